@@ -24,7 +24,7 @@ mod refused;
 mod reserved;
 pub mod wire;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
 
 pub use classic::ClassicMember;
 pub(crate) use connection::open_connections;
@@ -38,6 +38,22 @@ pub use refused::{RecordPrint, RefusedRecord};
 pub struct TopicPartition {
     pub topic: Arc<str>,
     pub partition: i32,
+}
+
+/// The ID that brokers give a topic (KIP-516). A topic that is deleted and recreated gets another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TopicId(NonZeroU128);
+
+impl TopicId {
+    /// Returns `None` for the nil ID, which means "unknown" and must never be compared.
+    pub fn new(bits: u128) -> Option<Self> {
+        NonZeroU128::new(bits).map(Self)
+    }
+
+    /// Returns the UUID as a big-endian number.
+    pub fn bits(self) -> u128 {
+        self.0.get()
+    }
 }
 
 /// Wakes the thread that waits for a consumer, a group answer or a command.
@@ -76,6 +92,13 @@ pub struct ClusterError {
 }
 
 impl ClusterError {
+    /// Code of a `Corrupted` fetch: a broker says that the position is outside the log.
+    pub const OFFSET_OUT_OF_RANGE: i32 = 1;
+    /// Code of a `Corrupted` fetch: the topic's ID has changed since the partition was assigned (INCONSISTENT_TOPIC_ID).
+    pub const TOPIC_RECREATED: i32 = 103;
+    /// Code of a `Corrupted` fetch: the log has lost records below the position. See [`Consumer::truncated_at`].
+    pub const LOG_TRUNCATED: i32 = -139;
+
     /// The brokers know no such topic or partition: UNKNOWN_TOPIC_OR_PARTITION, and librdkafka's two names for it.
     pub fn is_unknown_topic(&self) -> bool {
         matches!(self.code, 3 | -188 | -190)
@@ -207,6 +230,18 @@ pub trait Consumer: Send {
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
         let _ = partition;
         Ok(None)
+    }
+    /// Returns the ID of the topic that an assigned partition is read from. Sends no request. Where brokers have IDs, it is
+    /// known by the time `fetch` returns records, an end or a `Corrupted` error.
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        let _ = partition;
+        None
+    }
+    /// Returns the offset at which the log diverges from what was read, after `fetch` has failed with
+    /// [`ClusterError::LOG_TRUNCATED`] and before the partition is moved or unassigned.
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        let _ = partition;
+        None
     }
 }
 
@@ -439,6 +474,10 @@ pub trait Admin: Send {
     /// What tells this cluster from all others, if anything does.
     fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {
         Ok(None)
+    }
+    /// Returns the ID of each topic, or `None` where the topic does not exist or the brokers have no IDs.
+    fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        Ok(vec![None; topics.len()])
     }
     /// One setting of each topic, as text; `None`: nothing is known of it.
     fn topic_setting(&mut self, topics: &[String], _name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
