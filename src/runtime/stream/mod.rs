@@ -2,6 +2,7 @@
 
 mod assignment;
 mod commits;
+mod fetch;
 mod offsets;
 mod round;
 mod slot;
