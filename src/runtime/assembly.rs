@@ -14,8 +14,8 @@ use std::{
 use super::{
     Next,
     control::{
-        ClassicControl, ClassicParts, Control, GroupLeader, LeaderHandle, LeaderParts, StreamsControl, Topologies,
-        arrangements,
+        ClassicControl, ClassicParts, Compatibility, Control, GroupLeader, LeaderHandle, LeaderParts, StreamsControl,
+        Topologies, arrangements,
     },
     globals::{GlobalMaker, Globals},
     link::{ControlHandle, Joining, MemberLink, MemberShared, ToControl},
@@ -207,7 +207,10 @@ fn make_classic_control(
     leader_waker: Arc<dyn Waker>,
 ) -> Result<MadeControl> {
     let group = &b.config.group;
+    let compatibility = Compatibility::new(&b.topology, &b.config.application_id, b.patterns.clone());
+    let fingerprint = compatibility.fingerprint().to_owned();
     let parts = LeaderParts {
+        compatibility,
         group_id: b.config.application_id.clone(),
         admin: b.cluster.admin(&format!("{client_id}-leader"))?,
         groups: b.cluster.group_admin(&format!("{client_id}-leader"))?,
@@ -227,6 +230,7 @@ fn make_classic_control(
     let (leader, handle): (GroupLeader, LeaderHandle) = GroupLeader::new(parts, leader_waker, waker.clone());
     let (sender, receiver) = channel();
     let parts = ClassicParts {
+        fingerprint,
         cluster: b.cluster.clone(),
         client_id: client_id.to_owned(),
         group_id: b.config.application_id.clone(),

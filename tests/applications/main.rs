@@ -11,6 +11,7 @@ mod json_errors;
 mod memory_cluster;
 mod metrics;
 mod missing_topics;
+mod mixed_versions;
 mod more_partitions;
 mod offset_reset;
 mod old_state;

@@ -12,16 +12,17 @@ use std::{
 use sha2::{Digest, Sha256};
 
 use super::{
+    compatibility::{FINGERPRINT_TAG, is_rejection, membership_error},
     leader::{FromLeader, LeaderHandle, ToLeader, written},
     millis,
     trouble::{Complaints, Outage},
     wait_until,
 };
 use crate::{
-    assignor::{Instructions, Subscription},
+    assignor::{Instructions, PayloadError, Subscription},
     clock::Now,
     cluster::{
-        Cluster, ClusterError, TaskId, TaskLists, TopicPartition, TopologyDescription, Waker,
+        Cluster, ClusterError, ErrorClass, TaskId, TaskLists, TopicPartition, TopologyDescription, Waker,
         classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
         derivation::all_inputs,
     },
@@ -48,8 +49,13 @@ const BEAT: Duration = Duration::from_millis(500);
 const SURVEY: Duration = Duration::from_secs(30);
 /// How long a member that wants all others to stop waits until they have heard it.
 const FAREWELL: Duration = Duration::from_secs(10);
+/// How often a member joins again before it accepts a rejection. A static member first inherits the assignment of its predecessor,
+/// and a broker may not know a new internal topic yet.
+const REJOINS: u32 = 3;
 
 pub(crate) struct ClassicParts {
+    /// See [`super::Compatibility`].
+    pub(crate) fingerprint: String,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) client_id: String,
     pub(crate) group_id: String,
@@ -63,6 +69,14 @@ pub(crate) struct ClassicParts {
     pub(crate) places: Arc<Places>,
     /// Wakes whoever steps the control.
     pub(crate) waker: Arc<dyn Waker>,
+}
+
+impl ClassicParts {
+    /// The coordinator selects this protocol only if all members have the same fingerprint. When a static member is replaced by
+    /// another version, the selection changes, and that forces a rebalance.
+    fn preferred_protocol(&self) -> String {
+        format!("{PROTOCOL}-{}", self.fingerprint)
+    }
 }
 
 /// Drives every [`ClassicMembership`] of the process.
@@ -90,6 +104,13 @@ struct Member {
     joins: i8,
     /// The last join, until it is answered: repeated with the same bytes, it costs the others nothing.
     last_join: Option<(i32, TaskLists, Vec<u8>)>,
+    /// All members of this generation have the same fingerprint.
+    uniform: bool,
+    /// An assignment that is being verified, and the result once it is known.
+    unverified: Option<Instructions>,
+    verdict: Option<Result<(), ClusterError>>,
+    /// Consecutive assignments that were rejected.
+    rejections: u32,
     complaints: Complaints,
     /// The application is to stop: this member leaves when all have heard it, or then.
     farewell: Option<Duration>,
@@ -208,6 +229,10 @@ impl ClassicControl {
             running: Vec::new(),
             joins: 0,
             last_join: None,
+            uniform: false,
+            unverified: None,
+            verdict: None,
+            rejections: 0,
             complaints: Complaints::default(),
             farewell: None,
             finished: false,
@@ -238,6 +263,11 @@ impl ClassicControl {
                     }
                 }
             }
+            FromLeader::Verified { member, result } => {
+                if let Some(m) = self.member(member) {
+                    m.verdict = Some(result);
+                }
+            }
             FromLeader::TopicsChanged { member } => {
                 if let Some(m) = self.member(member) {
                     tracing::info!("the topics of the application have changed: its tasks are shared out anew");
@@ -262,7 +292,10 @@ impl ClassicControl {
         if let Some(answer) = &answer {
             outage.note(&parts.state, answer.as_ref().err(), now.elapsed);
         }
-        let answer = answer.map(|answer| answer.and_then(|answer| member.read(answer, &parts.places, now)));
+        let answer = match answer {
+            Some(answer) => answer.map(|answer| member.read(answer, parts, leader, now)).transpose(),
+            None => member.verified(&parts.places, now),
+        };
         let actions = member.membership.step(millis(now.elapsed), answer);
         // Before the news: who hears of an assignment may commit at once, who hears of a loss must not.
         let membership = &member.membership;
@@ -291,7 +324,7 @@ impl ClassicControl {
                     member.client.send(ClassicRequest::Sync(request));
                 }
                 ClassicAction::Beat(identity) => member.client.send(ClassicRequest::Beat(identity)),
-                ClassicAction::Leave(identity) => member.client.send(ClassicRequest::Leave(identity)),
+                ClassicAction::Leave(identity) => member.leave(identity),
                 ClassicAction::Plan(group) => leader.send(ToLeader::Plan {
                     member: member.joining.member,
                     generation: group.generation,
@@ -301,7 +334,8 @@ impl ClassicControl {
                 ClassicAction::Assign(lists) => member.joining.tell(ToThread::Assign(lists)),
                 ClassicAction::Lost => member.joining.tell(ToThread::Lost),
                 ClassicAction::Fatal(error) => {
-                    member.joining.tell(ToThread::Failed(error.into()));
+                    let error = membership_error(error, &parts.group_id);
+                    member.joining.tell(ToThread::Failed(error));
                     member.end(parts);
                 }
                 ClassicAction::Left => member.end(parts),
@@ -335,7 +369,10 @@ impl Member {
             _ => self.subscribe(&identity, owned, parts, topics)?,
         };
         self.last_join = Some((identity.generation, owned.clone(), subscription.clone()));
-        let mut protocols = vec![(PROTOCOL.to_owned(), subscription.clone())];
+        let mut protocols = vec![
+            (parts.preferred_protocol(), subscription.clone()),
+            (PROTOCOL.to_owned(), subscription.clone()),
+        ];
         if parts.with_java {
             protocols.push((PROTOCOL_OF_JAVA.to_owned(), subscription));
         }
@@ -358,6 +395,8 @@ impl Member {
         self.joins = self.joins.wrapping_add(1);
         let config = &self.joining.config;
         let reads = owned.active.iter().filter_map(|task| self.inputs.get(task));
+        let mut tags = config.client_tags.clone();
+        tags.push((FINGERPRINT_TAG.to_owned(), parts.fingerprint.clone()));
         let subscription = Subscription {
             topics: topics.to_vec(),
             owned: reads.flatten().cloned().collect(),
@@ -367,37 +406,68 @@ impl Member {
             positions: parts.positions.told_by(self.joining.member),
             unique: self.joins,
             shutdown: self.farewell.is_some(),
-            tags: config.client_tags.clone(),
+            tags,
         };
         written(subscription.encode())
     }
 
-    fn read(&mut self, answer: ClassicResponse, places: &Places, now: Now) -> Result<Answer, ClusterError> {
-        Ok(match answer {
+    fn leave(&mut self, identity: ClassicIdentity) {
+        // The next answer must be that of this request.
+        self.unverified = None;
+        self.client.send(ClassicRequest::Leave(identity));
+    }
+
+    /// None: the response is an assignment that has to be verified first.
+    fn read(
+        &mut self,
+        answer: ClassicResponse,
+        parts: &ClassicParts,
+        leader: &LeaderHandle,
+        now: Now,
+    ) -> Option<Answer> {
+        Some(match answer {
             ClassicResponse::Joined(group) => {
                 self.last_join = None;
+                self.uniform = group.protocol == parts.preferred_protocol();
                 Answer::Joined(group)
             }
             ClassicResponse::Named(member_id) => Answer::Named(member_id),
-            ClassicResponse::Synced(bytes) => Answer::Synced(self.assigned(&bytes, places, now)),
+            ClassicResponse::Synced(bytes) => match decode(&bytes) {
+                Some(instructions) if !self.uniform => {
+                    leader.send(ToLeader::Verify {
+                        member: self.joining.member,
+                        instructions: Box::new(instructions.clone()),
+                    });
+                    self.unverified = Some(instructions);
+                    return None;
+                }
+                instructions => Answer::Synced(instructions.map(|i| self.assigned(i, &parts.places, now))),
+            },
             ClassicResponse::Beaten => Answer::Beaten,
             ClassicResponse::Left => Answer::Left,
         })
     }
 
-    /// None: there is no telling what this member is to do.
-    fn assigned(&mut self, bytes: &[u8], places: &Places, now: Now) -> Option<Assigned> {
-        let instructions = match Instructions::decode(bytes) {
-            Ok(instructions) => instructions,
-            Err(error) if bytes.is_empty() => {
-                tracing::debug!(%error, "the leader of the group did not know this member yet");
-                return None;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the leader of the group says something that cannot be read");
-                return None;
-            }
+    /// The answer to the last sync, once its assignment has been verified.
+    fn verified(&mut self, places: &Places, now: Now) -> Option<Result<Answer, ClusterError>> {
+        let verdict = self.verdict.take()?;
+        let instructions = self.unverified.take()?;
+        let Err(error) = verdict else {
+            return Some(Ok(Answer::Synced(Some(self.assigned(instructions, places, now)))));
         };
+        if is_rejection(&error) && self.rejections < REJOINS {
+            self.rejections += 1;
+            return Some(Ok(Answer::Synced(None)));
+        }
+        if error.class == ErrorClass::Fatal {
+            return Some(Err(error));
+        }
+        tracing::warn!(%error, "could not verify the assignment; joining the group again");
+        Some(Ok(Answer::Synced(None)))
+    }
+
+    fn assigned(&mut self, instructions: Instructions, places: &Places, now: Now) -> Assigned {
+        self.rejections = 0;
         self.told(&instructions, now);
         self.renew(&instructions);
         places.learn(instructions.endpoints);
@@ -410,10 +480,10 @@ impl Member {
         self.joining.shared.read(&self.inputs);
         let by_our_clock =
             |wall_ms: i64| millis(now.elapsed).saturating_add(wall_ms.saturating_sub(now.wall_ms).max(0));
-        Some(Assigned {
+        Assigned {
             tasks,
             join_again_ms: instructions.join_again_ms.map(by_our_clock),
-        })
+        }
     }
 
     /// Tasks that go on with other partitions are given back first: the machine sees that they are missing, and has them taken again.
@@ -472,8 +542,17 @@ impl Member {
     }
 }
 
+/// None: the bytes are no assignment.
+fn decode(bytes: &[u8]) -> Option<Instructions> {
+    let log = |error: &PayloadError| match bytes.is_empty() {
+        true => tracing::debug!(%error, "the leader of the group did not know this member yet"),
+        false => tracing::warn!(%error, "the leader of the group says something that cannot be read"),
+    };
+    Instructions::decode(bytes).inspect_err(log).ok()
+}
+
 /// Kafka Streams knows processes by UUID. Any other text stands for itself by its hash.
-fn bytes_of(process_id: &str) -> [u8; 16] {
+pub(super) fn bytes_of(process_id: &str) -> [u8; 16] {
     let digits: String = process_id.chars().filter(|c| *c != '-').collect();
     match u128::from_str_radix(&digits, 16) {
         Ok(id) if digits.len() == 32 => id.to_be_bytes(),

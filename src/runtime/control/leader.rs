@@ -1,6 +1,7 @@
 //! The work of a classic group's leader: looking up topics, creating the application's own, and sharing the tasks out.
 //!
-//! It waits for brokers, and heartbeats must not wait for it: so it is a machine of its own.
+//! It waits for brokers, and heartbeats must not wait for it: so it is a machine of its own. For the same reason it also
+//! verifies the assignments of a leader that may run another version.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use super::trouble::{NO_RIGHT, NOT_CREATED};
+use super::{
+    compatibility::{Admission, Compatibility, rejection},
+    trouble::{NO_RIGHT, NOT_CREATED},
+};
 use crate::{
     assignor::{Instructions, PayloadError, Settings, TaskFacts, plan},
     clock::Now,
@@ -59,6 +63,11 @@ pub(super) enum ToLeader {
     Watch {
         member: u64,
     },
+    /// A member has an assignment from a leader that may run another version.
+    Verify {
+        member: u64,
+        instructions: Box<Instructions>,
+    },
     /// No member of this process leads.
     Rest,
     Stop,
@@ -71,6 +80,11 @@ pub(super) enum FromLeader {
         plan: Result<Assignments, ClusterError>,
         /// Every topic that the application reads.
         inputs: Vec<String>,
+    },
+    /// The result of [`ToLeader::Verify`].
+    Verified {
+        member: u64,
+        result: Result<(), ClusterError>,
     },
     /// The topics are not those any more that this member has shared out.
     TopicsChanged { member: u64 },
@@ -98,6 +112,7 @@ pub(crate) struct LeaderParts {
     pub(crate) groups: Option<Box<dyn GroupAdmin>>,
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) patterns: Arc<Patterns>,
+    pub(crate) compatibility: Compatibility,
     pub(crate) settings: Settings,
     /// How long a generation may take to be shared out.
     pub(crate) patience: Duration,
@@ -184,6 +199,10 @@ impl GroupLeader {
                     });
                 }
                 Ok(ToLeader::Watch { member }) => self.watch(member, None, now),
+                Ok(ToLeader::Verify { member, instructions }) => {
+                    let result = self.verify(&instructions);
+                    self.answer(FromLeader::Verified { member, result });
+                }
                 Ok(ToLeader::Rest) => self.watching = None,
                 Ok(ToLeader::Stop) | Err(TryRecvError::Disconnected) => return Next::Stopped,
                 Err(TryRecvError::Empty) => break,
@@ -203,6 +222,43 @@ impl GroupLeader {
         if self.answers.send(answer).is_ok() {
             self.control.wake();
         }
+    }
+
+    fn verify(&mut self, own: &Instructions) -> Result<(), ClusterError> {
+        let (topology, counts) = self.look_up()?;
+        // Best effort: the member's own assignment is enough to keep it from running a wrong task.
+        let group = self.assignments().unwrap_or_default().unwrap_or_default();
+        self.parts.compatibility.verify(own, &group, &counts)?;
+        // A leader creates all of its internal topics before it assigns a task.
+        let has_tasks = !own.active.is_empty() || !own.standby.is_empty();
+        match configure(&topology, |name| counts.get(name).copied()).missing.first() {
+            Some(topic) if has_tasks => Err(rejection(&format!(
+                "the group does not have the internal topic {}",
+                topic.name
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The current assignment of each member, by member ID. None: the cluster does not report them.
+    fn assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
+        let Some(groups) = &mut self.parts.groups else {
+            return Ok(None);
+        };
+        let found = groups.members(&self.parts.group_id, REQUEST_LIMIT)?;
+        let members = found.map(|found| found.members).unwrap_or_default();
+        let decoded = members
+            .into_iter()
+            .map(|member| match Instructions::decode(&member.assignment) {
+                Ok(instructions) => Ok((member.id, instructions)),
+                Err(_) => Err(ClusterError {
+                    class: ErrorClass::Retry,
+                    code: 0,
+                    message: format!("the member {} has no assignment yet", member.id),
+                    partition: None,
+                }),
+            });
+        decoded.collect::<Result<_, _>>().map(Some)
     }
 
     fn plan(&mut self, mut planning: Planning, now: Now) {
@@ -237,6 +293,8 @@ impl GroupLeader {
     }
 
     fn attempt(&mut self, planning: &Planning, now: Now) -> Result<Attempt, ClusterError> {
+        // First: a version that is rejected must not create its topics.
+        let admission = self.parts.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.look_up()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
         let status = match &layout.status {
@@ -248,7 +306,7 @@ impl GroupLeader {
             wrong => wrong.clone(),
         };
         let assignments = match &status {
-            None => self.share_out(&planning.members, &topology, &layout, &counts, now)?,
+            None => self.share_out(admission, &topology, &layout, &counts, now)?,
             Some(status) => tell_all(&planning.members, status)?,
         };
         self.watch(planning.member, Some(counts), now);
@@ -313,7 +371,7 @@ impl GroupLeader {
 
     fn share_out(
         &mut self,
-        members: &[JoinedMember],
+        admission: Admission,
         topology: &TopologyDescription,
         layout: &Layout,
         counts: &Counts,
@@ -321,7 +379,8 @@ impl GroupLeader {
     ) -> Result<Assignments, ClusterError> {
         let mut tasks = facts(topology, layout, counts);
         self.find_ends(&mut tasks);
-        let plan = plan(members, &tasks, &self.parts.settings, now.wall_ms);
+        let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
+        admission.complete(&mut plan.instructions);
         for (member, error) in &plan.unreadable {
             tracing::warn!(member, %error, "what this member of the group says cannot be read: it gets no task");
         }
@@ -367,23 +426,13 @@ impl GroupLeader {
     /// Whether members of the group have been told to read every partition. One that came while the leader was restarted would
     /// belong to nobody.
     fn are_all_read(&mut self, inputs: &[String], counts: &Counts) -> Result<bool, ClusterError> {
-        let Some(groups) = &mut self.parts.groups else {
+        let Some(assignments) = self.assignments()? else {
             return Ok(true);
         };
-        let found = groups.members(&self.parts.group_id, REQUEST_LIMIT)?;
-        let members = found.map(|found| found.members).unwrap_or_default();
-        let mut read = BTreeSet::new();
-        for member in &members {
-            let Ok(instructions) = Instructions::decode(&member.assignment) else {
-                return Err(ClusterError {
-                    class: ErrorClass::Retry,
-                    code: 0,
-                    message: format!("the member {} is being told what to do", member.id),
-                    partition: None,
-                });
-            };
-            read.extend(instructions.active.into_iter().flat_map(|(_, partitions)| partitions));
-        }
+        let active = assignments
+            .into_iter()
+            .flat_map(|(_, instructions)| instructions.active);
+        let read: BTreeSet<TopicPartition> = active.flat_map(|(_, partitions)| partitions).collect();
         let all = inputs.iter().flat_map(|topic| {
             let name: Arc<str> = topic.as_str().into();
             (0..counts.get(topic).copied().unwrap_or(0)).map(move |partition| TopicPartition {

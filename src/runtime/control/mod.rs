@@ -4,6 +4,7 @@
 
 mod arrangements;
 mod classic;
+mod compatibility;
 mod leader;
 mod streams;
 mod trouble;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 pub(crate) use arrangements::arrangements;
 pub(crate) use classic::{ClassicControl, ClassicParts};
+pub(crate) use compatibility::Compatibility;
 pub(crate) use leader::{GroupLeader, LeaderHandle, LeaderParts};
 pub(crate) use streams::{StreamsControl, Topologies};
 

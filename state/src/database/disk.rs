@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::memory::{Changes, MemoryDatabase};
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow};
-use crate::{Result, StateError};
+use crate::{Result, StateError, StoreSpec};
 
 /// A state directory in memory that outlives the engines opened on it. For simulations of crashes.
 ///
@@ -35,6 +35,8 @@ pub struct DiskCopy(BTreeMap<String, Files>);
 struct Files {
     /// Nothing can be read any more.
     damaged: bool,
+    /// The name of the store in each family.
+    stores: Vec<Arc<str>>,
     rows: MemoryDatabase,
     flushed: MemoryDatabase,
     /// Batches since the last flush, in order.
@@ -127,10 +129,24 @@ impl MemoryDisk {
         self.lock().tasks.remove(task);
     }
 
-    pub(crate) fn open(&self, task: &str, families: usize) -> Result<DiskDatabase> {
+    /// Families are numbered here, not named as in RocksDB: a task whose stores have changed starts empty.
+    pub(crate) fn open_stores(&self, task: &str, specs: &[StoreSpec]) -> Result<DiskDatabase> {
+        let stores: Vec<Arc<str>> = specs.iter().map(|spec| spec.name.clone()).collect();
+        self.lock()
+            .tasks
+            .retain(|name, files| name != task || files.stores.starts_with(&stores));
+        let database = self.open(task, stores.len())?;
+        if let Some(files) = self.lock().tasks.get_mut(task).filter(|files| files.stores.is_empty()) {
+            files.stores = stores;
+        }
+        Ok(database)
+    }
+
+    fn open(&self, task: &str, families: usize) -> Result<DiskDatabase> {
         let mut inner = self.lock();
         let files = inner.tasks.entry(task.to_owned()).or_insert_with(|| Files {
             damaged: false,
+            stores: Vec::new(),
             rows: MemoryDatabase::new(families),
             flushed: MemoryDatabase::new(families),
             log: Vec::new(),

@@ -166,7 +166,7 @@ impl StateEngine {
             return Ok(Some(Box::new(database)));
         }
         match &self.inner.disk {
-            Some(disk) => Ok(Some(Box::new(disk.open(name, specs.len())?))),
+            Some(disk) => Ok(Some(Box::new(disk.open_stores(name, specs)?))),
             None => Ok(None),
         }
     }

@@ -1,0 +1,245 @@
+//! Keeps incompatible versions of an application apart in a classic group, whose coordinator knows no topology.
+//!
+//! Two versions are compatible if each task number stands for the same source, repartition and changelog topics in both. Members
+//! send a fingerprint of these as a client tag, and the leader assigns tasks only to members with its own. Earlier releases and
+//! Kafka Streams send none and check none, so while one of them is in the group, members verify what the leader has assigned.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use sha2::{Digest, Sha256};
+
+use super::classic::bytes_of;
+use crate::{
+    assignor::{Instructions, Subscription},
+    cluster::{ClusterError, ErrorClass, TaskId, TopicPartition, classic::JoinedMember},
+    dsl::engine::{TopicRef, Topology},
+    error::{Error, ErrorKind},
+    runtime::patterns::Patterns,
+    task::task_name,
+};
+
+/// The client tag that carries the fingerprint.
+pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
+/// The group status of a member that gets no tasks because of its topology. Brokers use small numbers; earlier releases log it.
+const EXCLUDED: i8 = 100;
+const STREAMS_INVALID_TOPOLOGY: i32 = 130;
+const DIFFERS: &str = "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
+const UNVERIFIED: &str =
+    "it runs an earlier release of Millstream, which neither reports its topology nor checks its tasks";
+
+/// The topics behind each task number of this version.
+pub(crate) struct Compatibility {
+    fingerprint: String,
+    /// The topics that each sub-topology reads by name.
+    sources: BTreeMap<u32, BTreeSet<String>>,
+    patterns: Arc<Patterns>,
+    /// IDs of members whose assignment came from a topology that agrees with this one.
+    verified: BTreeSet<String>,
+}
+
+/// The members of one generation, divided by whether they may run this version's tasks.
+#[derive(Default)]
+pub(super) struct Admission {
+    pub(super) admitted: Vec<JoinedMember>,
+    excluded: BTreeMap<String, Instructions>,
+    /// Partitions that excluded members still own.
+    withheld: BTreeSet<TopicPartition>,
+}
+
+impl Compatibility {
+    pub(crate) fn new(topology: &Topology, application_id: &str, patterns: Arc<Patterns>) -> Self {
+        // Members of different releases compare the hash of these lines: their format must not change.
+        let mut lines = BTreeSet::new();
+        let mut sources = BTreeMap::new();
+        for s in topology.subtopologies() {
+            let name = |topic: &TopicRef| topic.full_name(application_id);
+            let sinks = s.sinks.iter().filter(|topic| matches!(topic, TopicRef::Internal(_)));
+            let changelogs = s.stores.iter().filter_map(|store| store.changelog.as_ref());
+            lines.extend(
+                s.sources
+                    .iter()
+                    .map(|topic| format!("{} source {}\n", s.id, name(topic))),
+            );
+            lines.extend(sinks.map(|topic| format!("{} sink {}\n", s.id, name(topic))));
+            lines.extend(changelogs.map(|topic| format!("{} changelog {}\n", s.id, topic.name)));
+            sources.insert(
+                s.id,
+                s.sources.iter().filter(|topic| !topic.is_pattern()).map(name).collect(),
+            );
+        }
+        let hash: [u8; 32] = Sha256::digest(lines.into_iter().collect::<String>()).into();
+        let number = u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
+        Self {
+            fingerprint: format!("{number:016x}"),
+            sources,
+            patterns,
+            verified: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn fingerprint(&self) -> &str {
+        &self.fingerprint
+    }
+
+    /// The sub-topology that reads a topic.
+    fn reader(&self, topic: &str) -> Option<u32> {
+        let by_name = self.sources.iter().find(|(_, names)| names.contains(topic));
+        by_name
+            .map(|(id, _)| *id)
+            .or_else(|| Some(self.patterns.reader(topic)?.0))
+    }
+
+    /// Decides, on the leader, which members get tasks.
+    ///
+    /// # Errors
+    /// The running version keeps the group: if only members of another version own tasks, the leader itself is rejected.
+    pub(super) fn admit(&self, members: &[JoinedMember]) -> Result<Admission, ClusterError> {
+        let mut admission = Admission::default();
+        let (mut this_runs, mut other_runs) = (false, false);
+        for member in members {
+            // The assignor reports unreadable subscriptions.
+            let Ok(subscription) = Subscription::decode(&member.subscription) else {
+                admission.admitted.push(member.clone());
+                continue;
+            };
+            let owns = !subscription.owned.is_empty();
+            let Some(reason) = self.objection(member, &subscription) else {
+                this_runs |= owns;
+                admission.admitted.push(member.clone());
+                continue;
+            };
+            other_runs |= owns && reason == DIFFERS;
+            let instructions = Instructions {
+                status: Some((
+                    EXCLUDED,
+                    format!("the leader assigns no tasks to this member: {reason}"),
+                )),
+                join_again_ms: owns.then_some(0),
+                ..Instructions::default()
+            };
+            admission.excluded.insert(member.member_id.clone(), instructions);
+            admission.withheld.extend(subscription.owned);
+        }
+        if other_runs && !this_runs {
+            return Err(rejection(DIFFERS));
+        }
+        Ok(admission)
+    }
+
+    fn objection(&self, member: &JoinedMember, subscription: &Subscription) -> Option<&'static str> {
+        if let Some((_, fingerprint)) = subscription.tags.iter().find(|(tag, _)| tag == FINGERPRINT_TAG) {
+            return (*fingerprint != self.fingerprint).then_some(DIFFERS);
+        }
+        let named = || self.sources.values().flatten();
+        let reads_more = subscription.topics.iter().any(|topic| self.reader(topic).is_none());
+        // With a pattern, Kafka Streams subscribes only to the topics that exist.
+        let reads_less = self.patterns.is_empty() && named().any(|topic| !subscription.topics.contains(topic));
+        if reads_more || reads_less {
+            return Some(DIFFERS);
+        }
+        // Kafka Streams reads exactly the assigned partitions, and fails if they do not fit the task. An earlier release of
+        // Millstream derives them from the task number. It is recognised by its instance ID, `<process ID>-<thread>`.
+        let process = member.instance_id.as_deref().and_then(|id| id.rsplit_once('-'));
+        let derives_partitions = process.is_some_and(|(id, _)| bytes_of(id) == subscription.process_id);
+        let unambiguous = self.sources.len() == 1 && named().count() <= 1;
+        (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED)
+    }
+
+    /// Checks a member's assignment, and those of the whole `group` as far as they are known, against this topology.
+    /// `counts`: the partitions of each topic.
+    pub(super) fn verify(
+        &mut self,
+        own: &Instructions,
+        group: &[(String, Instructions)],
+        counts: &BTreeMap<String, i32>,
+    ) -> Result<(), ClusterError> {
+        if let Some((EXCLUDED, reason)) = &own.status {
+            return Err(rejection(reason));
+        }
+        let all = std::iter::once(own).chain(group.iter().map(|(_, instructions)| instructions));
+        let tasks: Vec<&(TaskId, Vec<TopicPartition>)> = all.flat_map(|i| i.active.iter().chain(&i.standby)).collect();
+        let assigned: BTreeSet<&str> = tasks.iter().flat_map(|(_, inputs)| inputs).map(|p| &*p.topic).collect();
+        for (task, inputs) in &tasks {
+            let name = task_name(*task);
+            if let Some(foreign) = inputs.iter().find(|p| self.reader(&p.topic) != Some(task.subtopology)) {
+                let topic = &foreign.topic;
+                return Err(rejection(&format!(
+                    "task {name} reads the topic {topic} in the group, but not in this version"
+                )));
+            }
+            // A topic that other tasks read may merely have grown since the leader fetched its metadata.
+            let is_missing = |topic: &&String| {
+                !assigned.contains(topic.as_str()) && counts.get(*topic).is_none_or(|count| task.partition < *count)
+            };
+            if let Some(topic) = self
+                .sources
+                .get(&task.subtopology)
+                .into_iter()
+                .flatten()
+                .find(is_missing)
+            {
+                return Err(rejection(&format!(
+                    "task {name} reads the topic {topic} in this version, but not in the group"
+                )));
+            }
+        }
+        if !group.is_empty()
+            && self
+                .sources
+                .values()
+                .flatten()
+                .all(|topic| assigned.contains(topic.as_str()))
+        {
+            let admitted = group.iter().filter(|(_, instructions)| instructions.status.is_none());
+            self.verified = admitted.map(|(id, _)| id.clone()).collect();
+        }
+        Ok(())
+    }
+}
+
+impl Admission {
+    /// Adds the excluded members to a plan. Tasks whose partitions they still own wait for the next generation.
+    pub(super) fn complete(self, plan: &mut BTreeMap<String, Instructions>) {
+        for instructions in plan.values_mut() {
+            instructions
+                .active
+                .retain(|(_, inputs)| !inputs.iter().any(|p| self.withheld.contains(p)));
+        }
+        for (member, instructions) in self.excluded {
+            if let Some((_, reason)) = &instructions.status {
+                tracing::warn!(member, "{reason}");
+            }
+            plan.insert(member, instructions);
+        }
+    }
+}
+
+/// Ends the membership of an instance whose topology is not the group's.
+pub(super) fn rejection(reason: &str) -> ClusterError {
+    ClusterError {
+        class: ErrorClass::Fatal,
+        code: STREAMS_INVALID_TOPOLOGY,
+        message: reason.to_owned(),
+        partition: None,
+    }
+}
+
+pub(super) fn is_rejection(error: &ClusterError) -> bool {
+    error.code == STREAMS_INVALID_TOPOLOGY
+}
+
+/// The error that a stream thread ends with when its membership has failed.
+pub(super) fn membership_error(error: ClusterError, group: &str) -> Error {
+    if !is_rejection(&error) {
+        return error.into();
+    }
+    let message = format!(
+        "the topology of this instance is incompatible with the version that is running in the group {group} ({})",
+        error.message
+    );
+    Error::new(ErrorKind::TopologyChanged, message)
+        .advised("this change cannot be rolled out: stop all instances of the running version, then start this one")
+}

@@ -1,0 +1,322 @@
+//! Two versions of an application in one group: compatible versions share the tasks, others never process a record twice.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream::{
+    ErrorKind,
+    cluster::{
+        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
+        classic::{ClassicMember, ClassicRequest, ClassicResponse},
+    },
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::{self, PATIENCE};
+
+const KEYS: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Version {
+    First,
+    /// Compatible with the first: the same topics and stores.
+    Filtered,
+    Reordered,
+    AddedSource,
+    AddedSubtopology,
+    AddedStore,
+}
+
+/// Counts `orders` and `visits` into `<topic>-counts`.
+fn topology(version: Version) -> Topology {
+    let builder = StreamsBuilder::new();
+    let topics = match version {
+        Version::Reordered => ["visits", "orders"],
+        _ => ["orders", "visits"],
+    };
+    for topic in topics {
+        let mut stream = builder.stream::<String, i64>(topic);
+        match (version, topic) {
+            (Version::Filtered, _) => stream = stream.filter(|_, n| *n > 0),
+            (Version::AddedSource, "orders") => stream = stream.merge(&builder.stream::<String, i64>("returns")),
+            (Version::AddedStore, "orders") => drop(stream.group_by_key().count_with("extra")),
+            _ => {}
+        }
+        let counts = stream.group_by_key().count_with(topic);
+        counts.to_stream().to(format!("{topic}-counts").as_str());
+    }
+    if version == Version::AddedSubtopology {
+        builder.stream::<String, i64>("returns").to("refunds");
+    }
+    builder.build().unwrap()
+}
+
+struct Shop {
+    cluster: MemoryCluster,
+    rounds: i64,
+    dirs: [TempDir; 3],
+}
+
+impl Shop {
+    fn new() -> Self {
+        support::logging();
+        let cluster = MemoryCluster::new();
+        let topics = [
+            "orders",
+            "orders-counts",
+            "visits",
+            "visits-counts",
+            "returns",
+            "refunds",
+        ];
+        cluster.create_topics(&topics, 4).unwrap();
+        Self {
+            cluster,
+            rounds: 0,
+            dirs: [(); 3].map(|()| tempdir().unwrap()),
+        }
+    }
+
+    fn app(&self, dir: usize) -> KafkaStreamsBuilder {
+        support::app(self.dirs[dir].path()).group_protocol(GroupProtocol::Classic)
+    }
+
+    async fn start(&self, dir: usize, version: Version) -> millstream::Result<KafkaStreams> {
+        self.app(dir).start_on(self.cluster.clone(), topology(version)).await
+    }
+
+    async fn start_earlier_release(&self, dir: usize, version: Version) -> KafkaStreams {
+        let cluster = EarlierRelease(self.cluster.clone());
+        self.app(dir).start_on(cluster, topology(version)).await.unwrap()
+    }
+
+    /// Writes one more record for each key, and checks that every record so far was counted exactly once.
+    async fn count(&mut self, app: &KafkaStreams) {
+        self.rounds += 1;
+        for topic in ["orders", "visits"] {
+            let records = (0..KEYS).map(|n| (format!("key {n}"), 1_i64));
+            self.cluster.write(topic, StringSerde, I64Serde, records).unwrap();
+        }
+        app.until_caught_up(PATIENCE).await.unwrap();
+        for topic in ["orders-counts", "visits-counts"] {
+            let mut counts = BTreeMap::<String, Vec<i64>>::new();
+            for (key, count) in self.cluster.read(topic, StringSerde, I64Serde).unwrap() {
+                counts.entry(key).or_default().push(count);
+            }
+            let expected = vec![(1..=self.rounds).collect::<Vec<_>>(); KEYS];
+            assert_eq!(counts.into_values().collect::<Vec<_>>(), expected, "{topic}");
+        }
+    }
+}
+
+async fn until_it_has_a_task_or_fails(app: &KafkaStreams) {
+    let start = Instant::now();
+    while app.metrics().tasks_restored == 0 && app.error().is_none() {
+        assert!(start.elapsed() < PATIENCE, "no task and no error");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Version) {
+    let error = match started {
+        Ok(app) => {
+            until_it_has_a_task_or_fails(&app).await;
+            assert_eq!(app.metrics().tasks_restored, 0, "{version:?}");
+            app.close(CloseOptions::default()).await.unwrap_err()
+        }
+        Err(error) => error,
+    };
+    assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{version:?}: {error}");
+}
+
+async fn close(app: KafkaStreams) {
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped() {
+    let mut shop = Shop::new();
+    let mut running = shop.start(0, Version::First).await.unwrap();
+    shop.count(&running).await;
+    // Each version also removes what its predecessor added. Task directories change their meaning on the way.
+    let versions = [
+        Version::Reordered,
+        Version::AddedSource,
+        Version::AddedStore,
+        Version::AddedSubtopology,
+        Version::First,
+    ];
+    for version in versions {
+        assert_rejected(shop.start(1, version).await, version).await;
+        shop.count(&running).await;
+        close(running).await;
+        running = shop.start(0, version).await.unwrap();
+        shop.count(&running).await;
+    }
+}
+
+#[tokio::test]
+async fn a_streams_group_rejects_reordered_subtopologies_until_it_is_empty() {
+    let mut shop = Shop::new();
+    let app = |shop: &Shop, dir| shop.app(dir).group_protocol(GroupProtocol::Streams);
+    let old = app(&shop, 0)
+        .start_on(shop.cluster.clone(), topology(Version::First))
+        .await
+        .unwrap();
+    shop.count(&old).await;
+    let new = app(&shop, 1)
+        .startup_timeout(seconds(1))
+        .start_on(shop.cluster.clone(), topology(Version::Reordered));
+    assert_rejected(new.await, Version::Reordered).await;
+    close(old).await;
+    let new = app(&shop, 0)
+        .start_on(shop.cluster.clone(), topology(Version::Reordered))
+        .await
+        .unwrap();
+    shop.count(&new).await;
+}
+
+/// A static member inherits the assignment and the leadership of its predecessor.
+#[tokio::test]
+async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
+    let mut shop = Shop::new();
+    let leader = shop.start(0, Version::First).await.unwrap();
+    let follower = shop.start(1, Version::Filtered).await.unwrap();
+    until_it_has_a_task_or_fails(&follower).await;
+    shop.count(&follower).await;
+    leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
+    assert_rejected(shop.start(0, Version::Reordered).await, Version::Reordered).await;
+    shop.count(&follower).await;
+    // The only member may be replaced by any version.
+    follower.close(CloseOptions::default().remain_in_group()).await.unwrap();
+    let only = shop.start(1, Version::AddedStore).await.unwrap();
+    shop.count(&only).await;
+}
+
+#[tokio::test]
+async fn the_assignment_of_an_earlier_release_is_checked() {
+    let mut shop = Shop::new();
+    let old = shop.start_earlier_release(0, Version::First).await;
+    shop.count(&old).await;
+    for version in [Version::Reordered, Version::AddedStore] {
+        assert_rejected(shop.start(1, version).await, version).await;
+        shop.count(&old).await;
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
+    let mut shop = Shop::new();
+    let new = shop.start(0, Version::First).await.unwrap();
+    shop.count(&new).await;
+    let old = shop.start_earlier_release(1, Version::Reordered).await;
+    // Time for the second rebalance, which would hand tasks over.
+    tokio::time::sleep(seconds(2)).await;
+    shop.count(&new).await;
+    assert_eq!(old.metrics().tasks_restored, 0);
+    close(new).await;
+    shop.count(&old).await;
+}
+
+#[tokio::test]
+async fn a_compatible_version_rolls_over_an_earlier_release() {
+    let mut shop = Shop::new();
+    let leader = shop.start_earlier_release(0, Version::First).await;
+    let old = shop.start_earlier_release(1, Version::First).await;
+    until_it_has_a_task_or_fails(&old).await;
+    shop.count(&old).await;
+    leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
+    let leader = shop.start(0, Version::Filtered).await.unwrap();
+    shop.count(&leader).await;
+    let third = shop.start(2, Version::Filtered).await.unwrap();
+    until_it_has_a_task_or_fails(&third).await;
+    let before = old.metrics().records_processed;
+    shop.count(&third).await;
+    assert!(
+        old.metrics().records_processed > before,
+        "the earlier release keeps tasks under the new leader"
+    );
+    close(old).await;
+    shop.count(&leader).await;
+}
+
+/// Makes an instance behave like a release that neither sends nor checks a topology fingerprint.
+struct EarlierRelease(MemoryCluster);
+
+struct EarlierMember {
+    inner: Box<dyn ClassicMember>,
+    /// The protocol under which the instance trusts its assignment.
+    preferred: String,
+}
+
+fn hide_fingerprint(subscription: &mut [u8]) {
+    const TAG: &[u8] = b"millstream.topology";
+    if let Some(at) = subscription.windows(TAG.len()).position(|bytes| bytes == TAG) {
+        subscription[at] = b'_';
+    }
+}
+
+impl ClassicMember for EarlierMember {
+    fn send(&mut self, mut request: ClassicRequest) {
+        match &mut request {
+            ClassicRequest::Join(join) => {
+                self.preferred.clone_from(&join.protocols[0].0);
+                join.protocols.retain(|(name, _)| name == "millstream");
+                hide_fingerprint(&mut join.protocols[0].1);
+            }
+            ClassicRequest::Sync(sync) => sync.protocol = "millstream".into(),
+            _ => {}
+        }
+        self.inner.send(request);
+    }
+
+    fn poll(&mut self) -> Option<Checked<ClassicResponse>> {
+        let mut response = self.inner.poll();
+        if let Some(Ok(ClassicResponse::Joined(group))) = &mut response {
+            group.protocol.clone_from(&self.preferred);
+            for member in &mut group.members {
+                // A leader takes such a member for Kafka Streams, which checks its assignment itself.
+                hide_fingerprint(&mut member.subscription);
+                member.instance_id = None;
+            }
+        }
+        response
+    }
+}
+
+type Checked<T> = std::result::Result<T, ClusterError>;
+
+impl Cluster for EarlierRelease {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Consumer>> {
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Producer>> {
+        self.0.producer(config, waker)
+    }
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Checked<Box<dyn GroupClient>> {
+        self.0.group(client_id, group_id, waker)
+    }
+    fn admin(&self, client_id: &str) -> Checked<Box<dyn Admin>> {
+        self.0.admin(client_id)
+    }
+    fn group_admin(&self, client_id: &str) -> Checked<Option<Box<dyn millstream::cluster::GroupAdmin>>> {
+        self.0.group_admin(client_id)
+    }
+    fn classic_member(
+        &self,
+        client_id: &str,
+        group_id: &str,
+        waker: Arc<dyn Waker>,
+    ) -> Checked<Box<dyn ClassicMember>> {
+        let inner = self.0.classic_member(client_id, group_id, waker)?;
+        Ok(Box::new(EarlierMember {
+            inner,
+            preferred: String::new(),
+        }))
+    }
+}
