@@ -117,6 +117,7 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
     restored
 }
 
+/// Leaves out `millstream-home`: it names the recording host and cluster, and the topics are replayed into another cluster.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -124,7 +125,7 @@ fn copy(from: &Path, to: &Path) {
         let name = entry.file_name().into_string().unwrap();
         if entry.path().is_dir() {
             copy(&entry.path(), &target);
-        } else if !["LOG", "OPTIONS", "LOCK"]
+        } else if !["LOG", "OPTIONS", "LOCK", ".lock", "millstream-home"]
             .iter()
             .any(|useless| name.starts_with(useless))
         {
