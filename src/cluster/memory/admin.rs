@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Admin, Isolation, Result, TopicInfo, TopicPartition},
+    super::{Admin, Isolation, Result, TopicId, TopicInfo, TopicPartition},
     broker::Broker,
     dispatch::{MemoryCluster, Request, RequestKind},
 };
@@ -40,6 +40,10 @@ impl<T, F: FnOnce(&mut Broker) -> Result<T>> Request for Ask<F> {
 impl Admin for MemoryAdmin {
     fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {
         Ok(Some(self.cluster.id().to_owned()))
+    }
+
+    fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        self.ask(|broker| Ok(topics.iter().map(|name| broker.topics.id(name)).collect()))
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {

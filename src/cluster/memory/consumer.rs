@@ -4,7 +4,10 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::{
-    super::{Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicPartition, Waker},
+    super::{
+        Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicId, TopicPartition, Waker,
+    },
+    admin::ask,
     broker::Broker,
     dispatch::{MemoryCluster, Request, RequestKind},
     errors::Code,
@@ -27,6 +30,16 @@ struct Position {
     reported_end: Option<i64>,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
+    seen: SeenLog,
+}
+
+/// The log that a position refers to.
+#[derive(Default)]
+struct SeenLog {
+    topic_id: Option<TopicId>,
+    /// The number of truncations that the log had had at the last read.
+    truncations: Option<usize>,
+    truncated_at: Option<i64>,
 }
 
 impl Position {
@@ -36,6 +49,7 @@ impl Position {
             met_end: None,
             reported_end: None,
             log_end: None,
+            seen: SeenLog::default(),
         }
     }
 
@@ -96,6 +110,7 @@ struct Fetch<'a> {
     partition: &'a TopicPartition,
     from: StartOffset,
     max_records: usize,
+    seen: &'a mut SeenLog,
 }
 
 impl Request for Fetch<'_> {
@@ -109,6 +124,26 @@ impl Request for Fetch<'_> {
             StartOffset::Earliest => log.start_offset(),
             StartOffset::Latest => log.end_offset(self.isolation),
         };
+        let TopicPartition { topic, partition } = self.partition;
+        let id = broker.topics.id(topic);
+        self.seen.topic_id = self.seen.topic_id.or(id);
+        if self.seen.topic_id != id {
+            let message = format!("topic {topic} was deleted and recreated");
+            return Err(Code::InconsistentTopicId.on(self.partition, message));
+        }
+        let unseen = log
+            .truncations()
+            .iter()
+            .skip(self.seen.truncations.unwrap_or(usize::MAX));
+        self.seen.truncated_at = unseen
+            .min()
+            .copied()
+            .filter(|end| *end < from && self.from == StartOffset::At(from));
+        if let Some(end) = self.seen.truncated_at {
+            let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
+            return Err(Code::LogTruncated.on(self.partition, message));
+        }
+        self.seen.truncations = Some(log.truncations().len());
         let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
             error.message = format!(
                 "{}-{}: {}",
@@ -151,7 +186,9 @@ impl Consumer for MemoryConsumer {
         let Some(position) = self.assigned.get_mut(partition) else {
             return Err(not_assigned(partition));
         };
+        let topic_id = position.seen.topic_id;
         *position = Position::new(StartOffset::At(offset));
+        position.seen.topic_id = topic_id;
         self.waker.wake();
         Ok(())
     }
@@ -170,6 +207,7 @@ impl Consumer for MemoryConsumer {
             partition,
             from: position.next,
             max_records: max_records.max(1),
+            seen: &mut position.seen,
         }) {
             // A fetch that got no answer is made again.
             Err(e) if e.class == ErrorClass::Retry => return Ok(Fetched::Nothing),
@@ -207,6 +245,21 @@ impl Consumer for MemoryConsumer {
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {
         self.assigned.get(partition)?.log_end
+    }
+
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        ask(&self.cluster, |broker| {
+            broker.offsets(partition, Isolation::ReadUncommitted)
+        })
+        .map(Some)
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.assigned.get(partition)?.seen.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.assigned.get(partition)?.seen.truncated_at
     }
 }
 

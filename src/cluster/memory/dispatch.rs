@@ -221,6 +221,22 @@ impl MemoryCluster {
         self.with_broker(|broker| broker.topics.grow(topic, count))
     }
 
+    /// Removes the records of a partition from offset `end` on, as an unclean leader election does. Open consumers that have
+    /// read past `end` get [`LOG_TRUNCATED`](crate::cluster::ClusterError::LOG_TRUNCATED).
+    pub fn truncate(&self, topic: &str, partition: i32, end: i64) -> Result<()> {
+        let partition = self::partition(&topic.into(), partition);
+        self.with_broker(|broker| {
+            broker.topics.log_mut(&partition)?.0.truncate(end)?;
+            broker.grown(&partition, true);
+            Ok(())
+        })
+    }
+
+    /// Removes committed offsets of a group, as a broker does after `offsets.retention.minutes`.
+    pub fn expire_offsets(&self, group: &str, partitions: &[TopicPartition]) {
+        self.with_broker(|broker| broker.groups.expire_offsets(group, partitions));
+    }
+
     /// Settings a topic was created with, by name; `None` if there is no such topic.
     #[must_use]
     pub fn topic_configs(&self, topic: &str) -> Option<Vec<(String, String)>> {

@@ -4,6 +4,7 @@ use super::super::{ClusterError, ErrorClass, TopicPartition};
 /// The protocol's error codes that this cluster produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
+    LogTruncated = ClusterError::LOG_TRUNCATED as isize,
     UnknownServerError = -1,
     OffsetOutOfRange = 1,
     UnknownTopicOrPartition = 3,
@@ -32,6 +33,7 @@ pub(super) enum Code {
     InvalidRecord = 87,
     UnstableOffsetCommit = 88,
     ProducerFenced = 90,
+    InconsistentTopicId = 103,
     FencedMemberEpoch = 110,
     StaleMemberEpoch = 113,
     StreamsInvalidTopology = 130,
@@ -41,7 +43,7 @@ impl Code {
     /// The error table: what the caller must do next.
     pub(super) fn class(self) -> ErrorClass {
         match self {
-            Code::OffsetOutOfRange => ErrorClass::Corrupted,
+            Code::OffsetOutOfRange | Code::InconsistentTopicId | Code::LogTruncated => ErrorClass::Corrupted,
             // Members of another kind may leave.
             Code::UnstableOffsetCommit | Code::RebalanceInProgress | Code::InconsistentGroupProtocol => {
                 ErrorClass::Retry

@@ -45,6 +45,8 @@ pub(super) struct PartitionLog {
     open: BTreeMap<i64, i64>,
     producers: BTreeMap<i64, ProducerState>,
     size_bytes: usize,
+    /// The end offset after each truncation, oldest first.
+    truncations: Vec<i64>,
 }
 
 /// Answer to a fetch: records (maybe none) and the position after them.
@@ -216,6 +218,34 @@ impl PartitionLog {
             self.entries.pop_front();
         }
         Ok(())
+    }
+
+    /// Removes everything from `end` on. Producers keep their sequence numbers, and transactions their outcome.
+    pub(super) fn truncate(&mut self, end: i64) -> Result<()> {
+        if !(self.start_offset..=self.end_offset).contains(&end) {
+            return Err(Code::OffsetOutOfRange.error(format!(
+                "cannot truncate at {end}: the log has the offsets {}..{}",
+                self.start_offset, self.end_offset
+            )));
+        }
+        self.entries.retain(|entry| entry.base_offset < end);
+        if let Some(last) = self.entries.back_mut().filter(|last| last.last_offset >= end) {
+            let kept = last
+                .batch
+                .retain(|index| last.base_offset + last.batch.offset_delta(index) < end);
+            last.batch = Arc::new(kept);
+            last.last_offset = end - 1;
+        }
+        self.open.retain(|_, first| *first < end);
+        self.end_offset = end;
+        self.truncations.push(end);
+        self.recount();
+        Ok(())
+    }
+
+    /// Returns the end offset after each truncation, oldest first.
+    pub(super) fn truncations(&self) -> &[i64] {
+        &self.truncations
     }
 
     /// After entries were exchanged by compaction.

@@ -5,7 +5,7 @@ use std::{
 };
 
 use super::{
-    super::{Result, TopicInfo, TopicPartition},
+    super::{Result, TopicId, TopicInfo, TopicPartition},
     errors::{Code, unknown_partition},
     log::PartitionLog,
 };
@@ -115,6 +115,10 @@ pub(super) struct Topics {
 impl Topics {
     pub(super) fn get(&self, name: &str) -> Option<&Topic> {
         self.by_name.get(name)
+    }
+
+    pub(super) fn id(&self, name: &str) -> Option<TopicId> {
+        TopicId::new(self.get(name)?.id.into())
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::offsets;
 use crate::{
     cluster::{
-        Admin, GroupClient, GroupRequest, GroupResponse, Isolation, QueryEndpoint, RequestId, Result, TopicInfo,
-        TopicPartition,
+        Admin, GroupClient, GroupRequest, GroupResponse, Isolation, QueryEndpoint, RequestId, Result, TopicId,
+        TopicInfo, TopicPartition,
     },
     mutants::{Mutant, planted},
 };
@@ -41,6 +41,10 @@ pub(super) struct MistakenAdmin(pub(super) Box<dyn Admin>);
 impl Admin for MistakenAdmin {
     fn cluster_id(&mut self, timeout: Duration) -> Result<Option<String>> {
         self.0.cluster_id(timeout)
+    }
+
+    fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        self.0.topic_ids(topics, timeout)
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {

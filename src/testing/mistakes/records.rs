@@ -4,7 +4,7 @@ use super::{offsets, restores};
 use crate::{
     cluster::{
         Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord,
-        RecordBatch, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicPartition,
+        RecordBatch, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
     },
     dsl::engine::RawRecord,
     mutants::{Mutant, planted},
@@ -117,6 +117,14 @@ impl Consumer for MistakenConsumer {
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {
         self.0.end(partition)
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.0.topic_id(partition)
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.0.truncated_at(partition)
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {

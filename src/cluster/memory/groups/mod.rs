@@ -112,6 +112,12 @@ impl Groups {
         self.by_id.get(group).map_or_else(Vec::new, |g| g.offsets.all())
     }
 
+    pub(super) fn expire_offsets(&mut self, group: &str, partitions: &[TopicPartition]) {
+        if let Some(group) = self.by_id.get_mut(group) {
+            group.offsets.expire(partitions);
+        }
+    }
+
     pub(super) fn delete(&mut self, group: &str) -> Result<()> {
         match self.by_id.get(group) {
             None => Err(Code::GroupIdNotFound.error(format!("Group {group} not found."))),

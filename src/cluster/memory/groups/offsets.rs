@@ -28,6 +28,10 @@ impl Offsets {
         }
     }
 
+    pub(super) fn expire(&mut self, partitions: &[TopicPartition]) {
+        self.committed.retain(|partition, _| !partitions.contains(partition));
+    }
+
     pub(super) fn hold(&mut self, producer_id: i64, offsets: &[OffsetToCommit]) {
         let held = self.held.entry(producer_id).or_default();
         for offset in offsets {
