@@ -9,10 +9,12 @@
 
 mod age;
 mod plan;
+mod replay;
 mod task;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use age::{DELETIONS_KEPT_MS, is_too_old};
 pub(crate) use plan::{ChangelogBounds, Lost, StorePlan};
+pub(crate) use replay::Replay;
 pub(crate) use task::{Changelog, Progress, Purpose, RestoringTask, StoreStanding};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{ChangelogBounds, Lost, StorePlan};
+use super::{ChangelogBounds, Lost, Replay, StorePlan};
 use crate::{
-    cluster::{Consumer, ErrorClass, Fetched, RecordBatch, TopicPartition},
+    cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, planted},
@@ -44,6 +44,8 @@ struct StoreProgress {
     target: i64,
     /// Only records below it belong to the store (source topics).
     limit: Option<i64>,
+    /// Converts the records of a source topic.
+    replay: Option<Replay>,
     /// Where the changelog begins.
     first: i64,
     restored: u64,
@@ -151,8 +153,8 @@ impl RestoringTask {
                 database.wipe(store).map_err(|e| state_error(&task, e))?;
             }
             let (target, done) = match purpose {
-                Purpose::Run => (plan.target, plan.is_done_at_once(bounds)),
-                Purpose::StandBy => (i64::MAX, false),
+                Purpose::StandBy if limit.is_none() => (i64::MAX, false),
+                Purpose::Run | Purpose::StandBy => (plan.target, plan.is_done_at_once(bounds)),
             };
             if !done {
                 consumer.assign(&partition, plan.start)?;
@@ -162,6 +164,7 @@ impl RestoringTask {
                 partition,
                 target,
                 limit,
+                replay: None,
                 first: bounds.first,
                 restored: 0,
                 done,
@@ -178,6 +181,40 @@ impl RestoringTask {
         })
     }
 
+    /// Sets how the stores that are restored from source topics get their rows.
+    pub(crate) fn replaying<'a>(mut self, replays: impl Iterator<Item = &'a Replay>) -> Self {
+        for replay in replays {
+            if let Some(store) = self.stores.iter_mut().find(|s| s.store == replay.store) {
+                store.replay = Some(replay.clone());
+            }
+        }
+        self
+    }
+
+    /// The number of stores that are restored from source topics.
+    pub(crate) fn source_tables(&self) -> usize {
+        self.stores.iter().filter(|s| s.limit.is_some()).count()
+    }
+
+    /// Lets a standby store follow its source topic up to a new committed offset. False: that offset has gone back.
+    pub(crate) fn raise_limit(&mut self, store: StoreIndex, limit: i64, consumer: &mut dyn Consumer) -> Result<bool> {
+        let fits = |s: &&mut StoreProgress| s.store == store && s.limit.is_some_and(|before| before <= limit);
+        let Some(progress) = self.stores.iter_mut().find(fits) else {
+            return Ok(false);
+        };
+        if progress.done && limit > progress.target {
+            let start = self
+                .database
+                .offset(store)
+                .map_or(StartOffset::Earliest, StartOffset::At);
+            consumer.assign(&progress.partition, start)?;
+            progress.done = false;
+        }
+        (progress.limit, progress.target) = (Some(limit), limit);
+        self.heard_of_end |= progress.done;
+        Ok(true)
+    }
+
     /// Applies at most one batch of each store.
     pub(crate) fn step(&mut self, consumer: &mut dyn Consumer, max_records: usize) -> Result<Progress> {
         let mut moved = false;
@@ -185,7 +222,8 @@ impl RestoringTask {
         for index in 0..self.stores.len() {
             moved |= self.step_store(index, consumer, max_records)?;
         }
-        if self.stores.iter().all(|s| s.done) {
+        let follows = self.purpose == Purpose::StandBy && !self.stores.is_empty();
+        if !follows && self.stores.iter().all(|s| s.done) {
             self.database.settle().map_err(|e| state_error(&self.task, e))?;
             fail_point!("restore.done");
             return Ok(Progress::Done);
@@ -201,6 +239,10 @@ impl RestoringTask {
             Ok(Fetched::Nothing) => return Ok(false),
             Ok(Fetched::Records(records)) => {
                 store.at_end = false;
+                let records = match (&mut store.replay, store.limit) {
+                    (Some(replay), Some(limit)) => replay.convert(records.as_ref(), limit)?,
+                    _ => records,
+                };
                 let (applied, position) =
                     apply(&mut self.database, store, self.purpose, records.as_ref()).map_err(|e| {
                         state_error(&self.task, e).at(store.partition.topic.clone(), store.partition.partition)
@@ -235,6 +277,7 @@ impl RestoringTask {
         };
         if position >= store.target {
             store.done = true;
+            self.heard_of_end = true;
             consumer.unassign(&store.partition);
         }
         Ok(true)
@@ -242,7 +285,7 @@ impl RestoringTask {
 
     /// To be told after each step: a copy that has just heard that there is nothing more is whole. Gives whether it is.
     pub(crate) fn is_whole_at_ms(&mut self, now_ms: i64) -> Result<bool> {
-        if !self.heard_of_end || !self.stores.iter().all(|s| s.at_end) {
+        if !self.heard_of_end || !self.stores.iter().all(|s| s.at_end || s.done) {
             return Ok(false);
         }
         let noted = self.database.set_whole_at_ms(now_ms);
@@ -267,7 +310,7 @@ impl RestoringTask {
             let end = match self.purpose {
                 _ if store.done => Some(position),
                 Purpose::Run => Some(store.target),
-                Purpose::StandBy => consumer.end(&store.partition),
+                Purpose::StandBy => store.limit.or_else(|| consumer.end(&store.partition)),
             };
             Some(StoreStanding {
                 index: store.store,

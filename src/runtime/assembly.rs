@@ -24,6 +24,8 @@ use super::{
     patterns::Patterns,
     positions::Positions,
     source_counts::SourceCounts,
+    source_tables::{is_restored, source_changelogs, warn_of_missing_standbys},
+    standby_offsets::StandbyOffsets,
     state_machine::{State, StateMachine, ThreadState},
     stream::{StopFlags, StreamThread, ThreadContext, UncaughtAction},
     updater::{Command, StateUpdater, UpdaterHandle, UpdaterParts},
@@ -109,10 +111,11 @@ impl Assembly {
             None => make_control(&b, &client_id, wakers.control)?,
             Some(positions) => make_classic_control(&b, &client_id, positions, wakers.control, wakers.leader)?,
         };
-        let (updater, updater_machine) = make_updater(&b, &client_id, wakers.updater, positions)?;
+        let globals = Globals::of(&b.topology, &b.state);
+        let (updater, updater_machine) = make_updater(&b, &client_id, wakers.updater, positions, globals.clone())?;
         let assembly = Self {
             description: b.description.clone(),
-            globals: Globals::of(&b.topology, &b.state),
+            globals,
             b,
             client_id,
             control,
@@ -181,6 +184,7 @@ fn client_id(b: &Blueprint) -> String {
 type MadeControl = (ControlHandle, Control, Option<GroupLeader>);
 
 fn make_control(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> Result<MadeControl> {
+    warn_of_missing_standbys(&b.topology, &b.config);
     let group = b
         .cluster
         .group(&format!("{client_id}-control"), &b.config.application_id, waker.clone())?;
@@ -211,6 +215,7 @@ fn make_classic_control(
     let fingerprint = compatibility.fingerprint().to_owned();
     let parts = LeaderParts {
         compatibility,
+        source_changelogs: source_changelogs(&b.topology),
         group_id: b.config.application_id.clone(),
         admin: b.cluster.admin(&format!("{client_id}-leader"))?,
         groups: b.cluster.group_admin(&format!("{client_id}-leader"))?,
@@ -231,6 +236,13 @@ fn make_classic_control(
     let (sender, receiver) = channel();
     let parts = ClassicParts {
         fingerprint,
+        stateful: b
+            .topology
+            .subtopologies()
+            .iter()
+            .filter(|s| s.stores.iter().any(is_restored))
+            .map(|s| s.id)
+            .collect(),
         cluster: b.cluster.clone(),
         client_id: client_id.to_owned(),
         group_id: b.config.application_id.clone(),
@@ -252,12 +264,21 @@ fn make_updater(
     client_id: &str,
     waker: Arc<dyn Waker>,
     positions: Option<Arc<Positions>>,
+    globals: Arc<Globals>,
 ) -> Result<(UpdaterHandle, StateUpdater)> {
     let (sender, commands) = channel();
     let processed = Arc::new(Processed::of(&b.topology, &b.config.application_id));
     let parts = UpdaterParts {
         application_id: b.config.application_id.clone(),
         topology: b.topology.clone(),
+        config: b.config.clone(),
+        globals,
+        standby_offsets: StandbyOffsets::new(
+            b.cluster.clone(),
+            client_id,
+            b.config.application_id.clone(),
+            waker.clone(),
+        ),
         engine: b.engine.clone(),
         consumer: b.cluster.consumer_of(
             &b.config.application_id,

@@ -113,7 +113,7 @@ impl UpdaterParts {
             .stores
             .iter()
             .enumerate()
-            .filter(|(_, store)| store.changelog.is_some());
+            .filter(|(_, store)| super::source_tables::is_restored(store));
         let offsets = stores.map(|(index, _)| database.offset(StoreIndex(index as u32)).unwrap_or(0));
         let offsets: Vec<i64> = offsets.collect();
         if !offsets.is_empty() {

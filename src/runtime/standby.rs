@@ -4,18 +4,19 @@
 //! restored, and never fails the instance. One that is not wanted any more stays open for a moment: when its task comes to us, the
 //! group takes the copy away first and gives the task a heartbeat later.
 //!
-//! Stores that have a source topic for a changelog are left out: only what has been processed belongs into them, and that is not
-//! known here.
+//! A store that is restored from a source topic follows it up to the committed offset: only processed records belong in it.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Next,
+    source_tables::in_source,
     updater::{UpdaterParts, close, sooner, wipe},
 };
 use crate::{
     clock::Now,
     cluster::TaskId,
+    dsl::engine::{Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{Progress, Purpose, RestoringTask},
@@ -69,6 +70,7 @@ impl Standbys {
 
     pub(super) fn let_go(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts, now: Now) {
         if let Some(standby) = self.tasks.get_mut(&task).filter(|s| s.owner == owner) {
+            parts.standby_offsets.forget(task);
             let until = now.elapsed + LINGER;
             standby.stage = match std::mem::replace(&mut standby.stage, Stage::Nothing) {
                 Stage::Following(copy) => Stage::Lingering(Some(Box::new(copy.finish(parts.consumer.as_mut()))), until),
@@ -84,6 +86,7 @@ impl Standbys {
 
     /// The task comes to us: its database, if there is a copy.
     pub(super) fn take(&mut self, task: TaskId, parts: &mut UpdaterParts) -> Option<TaskDatabase> {
+        parts.standby_offsets.forget(task);
         match self.tasks.remove(&task)?.stage {
             Stage::Following(copy) => Some(copy.finish(parts.consumer.as_mut())),
             Stage::Lingering(database, _) => database.map(|database| *database),
@@ -119,7 +122,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
     match stage {
         Stage::Opening(due) if now.elapsed < due => (Some(Stage::Opening(due)), Next::WaitUntil(due)),
-        Stage::Opening(_) => match open(task, parts, now.wall_ms) {
+        Stage::Opening(_) => match open(task, parts, now) {
             Ok(mut copy) => {
                 if let Some(view) = copy.view() {
                     parts.views.show_copy(task, view);
@@ -133,47 +136,9 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
                 (Some(Stage::Opening(now.elapsed + wait)), at(wait))
             }
         },
-        Stage::Following(mut copy) => {
-            let before = copy.restored();
-            let progress = copy.step(parts.consumer.as_mut(), parts.batch_records);
-            let restored = copy.restored() - before;
-            add(&parts.metrics.standby_records, restored);
-            parts
-                .metrics
-                .board
-                .stores
-                .see(&copy, parts.consumer.as_ref(), now.elapsed);
-            if restored > 0 {
-                parts.note(copy.task(), copy.database());
-            }
-            match progress {
-                Ok(moved @ (Progress::Moved | Progress::Waiting)) => match copy.is_whole_at_ms(now.wall_ms) {
-                    Ok(is_whole) => {
-                        if is_whole {
-                            parts.views.copy_is_whole(task, now.wall_ms);
-                        }
-                        let next = if moved == Progress::Moved {
-                            Next::Again
-                        } else {
-                            at(IDLE)
-                        };
-                        (Some(Stage::Following(copy)), next)
-                    }
-                    Err(e) => {
-                        give_up(task, *copy, &e, parts);
-                        (Some(Stage::Opening(now.elapsed + LATER)), at(LATER))
-                    }
-                },
-                Ok(Progress::Done) => {
-                    let database = copy.finish(parts.consumer.as_mut());
-                    parts.close(&task_name(task), database);
-                    (Some(Stage::Nothing), at(IDLE))
-                }
-                Err(e) => {
-                    give_up(task, *copy, &e, parts);
-                    (Some(Stage::Opening(now.elapsed + LATER)), at(LATER))
-                }
-            }
+        Stage::Following(copy) => {
+            let (stage, next) = follow(task, copy, parts, now);
+            (Some(stage), next)
         }
         Stage::Nothing => (Some(Stage::Nothing), at(IDLE)),
         Stage::Lingering(database, until) if now.elapsed < until => {
@@ -188,17 +153,88 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
     }
 }
 
-fn open(task: TaskId, parts: &mut UpdaterParts, now_ms: i64) -> Result<RestoringTask> {
+/// Applies one batch.
+fn follow(task: TaskId, mut copy: Box<RestoringTask>, parts: &mut UpdaterParts, now: Now) -> (Stage, Next) {
+    let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
+    let before = copy.restored();
+    let progress = copy.step(parts.consumer.as_mut(), parts.batch_records);
+    add(&parts.metrics.standby_records, copy.restored() - before);
+    parts
+        .metrics
+        .board
+        .stores
+        .see(&copy, parts.consumer.as_ref(), now.elapsed);
+    if copy.restored() > before {
+        parts.note(copy.task(), copy.database());
+    }
+    let progress = progress.and_then(|progress| {
+        follow_commits(task, &mut copy, parts, now)?;
+        if copy.is_whole_at_ms(now.wall_ms)? {
+            parts.views.copy_is_whole(task, now.wall_ms);
+        }
+        Ok(progress)
+    });
+    match progress {
+        Ok(Progress::Moved) => (Stage::Following(copy), Next::Again),
+        Ok(Progress::Waiting) => (Stage::Following(copy), at(IDLE)),
+        Ok(Progress::Done) => {
+            let database = copy.finish(parts.consumer.as_mut());
+            parts.close(&task_name(task), database);
+            (Stage::Nothing, at(IDLE))
+        }
+        Err(e) => {
+            give_up(task, *copy, &e, parts);
+            (Stage::Opening(now.elapsed + LATER), at(LATER))
+        }
+    }
+}
+
+/// Lets source tables advance to the offsets that the active task has committed.
+fn follow_commits(task: TaskId, copy: &mut RestoringTask, parts: &mut UpdaterParts, now: Now) -> Result<()> {
+    if copy.source_tables() == 0 {
+        return Ok(());
+    }
     let topology = parts.topology.clone();
-    let subtopology = topology.subtopologies().iter().find(|s| s.id == task.subtopology);
-    let Some(subtopology) = subtopology else {
-        let message = "the group assigned a copy of a task this topology does not have";
-        return Err(Error::new(ErrorKind::Topology, message));
+    let Some(committed) = parts.standby_offsets.poll(&topology, task, now.elapsed) else {
+        return Ok(());
     };
-    let changelogs = parts.changelogs(subtopology, task, None)?;
+    let tables = parts.source_tables(subtopology(&topology, task)?, task, &committed)?;
+    let mut raised = 0;
+    for table in in_source(&tables) {
+        raised += usize::from(copy.raise_limit(table.replay.store, table.processed, parts.consumer.as_mut())?);
+    }
+    if raised < copy.source_tables() {
+        let message = "a source table has moved to its changelog, or its committed offset has gone back";
+        return Err(Error::new(ErrorKind::Retry, message));
+    }
+    Ok(())
+}
+
+fn subtopology(topology: &Topology, task: TaskId) -> Result<&Subtopology> {
+    let found = topology.subtopologies().iter().find(|s| s.id == task.subtopology);
+    found.ok_or_else(|| {
+        Error::new(
+            ErrorKind::Topology,
+            "the group assigned a copy of a task this topology does not have",
+        )
+    })
+}
+
+fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<RestoringTask> {
+    let topology = parts.topology.clone();
+    let subtopology = subtopology(&topology, task)?;
+    let Some(committed) = parts.standby_offsets.poll(&topology, task, now.elapsed) else {
+        return Err(Error::new(
+            ErrorKind::Retry,
+            "the committed offsets have not arrived yet",
+        ));
+    };
+    let tables = parts.source_tables(subtopology, task, &committed)?;
+    let changelogs = parts.changelogs(subtopology, task, None, &tables)?;
     let name = task_name(task);
     let mut database = parts.open_database(subtopology, &name)?;
-    parts.refuse_outdated(&name, &mut database, &changelogs, now_ms)?;
+    parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
+    parts.refuse_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
     RestoringTask::begin(
         name.into(),
         database,
@@ -206,6 +242,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now_ms: i64) -> Result<Restoring
         Purpose::StandBy,
         parts.consumer.as_mut(),
     )
+    .map(|copy| copy.replaying(in_source(&tables).map(|table| &table.replay)))
 }
 
 fn give_up(task: TaskId, copy: RestoringTask, error: &Error, parts: &mut UpdaterParts) {

@@ -14,17 +14,21 @@ use std::{
 
 use super::{
     Next,
+    globals::Globals,
     leftovers::Leftovers,
     outdated::DeletionsKept,
     patterns::Patterns,
     positions::Positions,
+    source_tables::{SourceTable, in_source},
     standby::Standbys,
+    standby_offsets::StandbyOffsets,
     state_machine::StateMachine,
     upkeep::{Processed, Upkeep},
 };
 use crate::{
     clock::{Now, before},
     cluster::{Admin, ClusterError, Consumer, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
+    config::StreamsConfig,
     dsl::engine::{OffsetReset, SourceIndex, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     metrics::counters::{Metrics, add},
@@ -58,6 +62,7 @@ pub(crate) struct Opened {
 pub(crate) struct OpenedTask {
     pub(crate) database: TaskDatabase,
     pub(crate) inputs: Vec<CommittedInput>,
+    pub(crate) tables: Vec<SourceTable>,
 }
 
 pub(crate) enum Command {
@@ -116,6 +121,9 @@ impl UpdaterHandle {
 pub(crate) struct UpdaterParts {
     pub(crate) application_id: String,
     pub(crate) topology: Topology,
+    pub(crate) config: Arc<StreamsConfig>,
+    pub(crate) globals: Arc<Globals>,
+    pub(crate) standby_offsets: StandbyOffsets,
     pub(crate) engine: StateEngine,
     pub(crate) consumer: Box<dyn Consumer>,
     pub(crate) admin: Box<dyn Admin>,
@@ -138,6 +146,7 @@ enum Stage {
 
 /// What is known of a task before its state is up to date.
 struct Prepared {
+    tables: Vec<SourceTable>,
     inputs: Vec<CommittedInput>,
     /// There was a copy of its state here, and its stores stood at these offsets of their changelogs.
     copy: Option<Vec<(StoreIndex, i64)>>,
@@ -309,8 +318,15 @@ impl StateUpdater {
         if let Some(view) = database.view() {
             self.parts.views.show(request.task, view);
         }
-        let inputs = prepared.inputs;
-        answer(request, Ok(OpenedTask { database, inputs }));
+        let (inputs, tables) = (prepared.inputs, prepared.tables);
+        answer(
+            request,
+            Ok(OpenedTask {
+                database,
+                inputs,
+                tables,
+            }),
+        );
     }
 
     fn cancel(&mut self, ticket: u64) {
@@ -334,11 +350,14 @@ impl StateUpdater {
             ));
         };
         let inputs = self.inputs(subtopology, request, wall_ms)?;
-        let changelogs = self.parts.changelogs(subtopology, task, Some(&inputs))?;
+        let tables = self.parts.source_tables(subtopology, task, &request.committed)?;
+        let changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
         let name = task_name(task);
         let mut copy = None;
         let database = match self.standbys.take(task, &mut self.parts) {
             Some(mut kept) => {
+                self.parts
+                    .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
                 copy = Some(marks(&kept, &changelogs));
                 if planted(Mutant::CopyIsNotUsed) {
                     for changelog in &changelogs {
@@ -350,6 +369,8 @@ impl StateUpdater {
             }
             None => {
                 let mut opened = self.parts.open_database(subtopology, &name)?;
+                self.parts
+                    .discard_foreign_rows(&name, &mut opened, &changelogs, &tables)?;
                 self.parts.refuse_outdated(&name, &mut opened, &changelogs, wall_ms)?;
                 opened
             }
@@ -361,7 +382,9 @@ impl StateUpdater {
             Purpose::Run,
             self.parts.consumer.as_mut(),
         )?;
+        let restoring = restoring.replaying(in_source(&tables).map(|table| &table.replay));
         let prepared = Prepared {
+            tables,
             inputs,
             copy,
             since_ms: wall_ms,
@@ -433,27 +456,21 @@ impl StateUpdater {
 }
 
 impl UpdaterParts {
-    /// What the stores of a task are restored from. `inputs`: how far the task has come, where a source topic serves as
-    /// changelog; without it such stores are left out.
+    /// What the stores of a task are restored from. `inputs`: what is committed, for an active task.
     pub(super) fn changelogs(
         &mut self,
         subtopology: &Subtopology,
         task: TaskId,
         inputs: Option<&[CommittedInput]>,
+        tables: &[SourceTable],
     ) -> Result<Vec<Changelog>> {
         let with_records = inputs.map(LoggedStores::of).unwrap_or_default();
         let mut wanted = Vec::new();
         for (index, store) in subtopology.stores.iter().enumerate() {
-            let (topic, limit) = match (&store.changelog, &store.source_changelog) {
-                (Some(topic), _) => (topic.full_name(&self.application_id), None),
-                (None, Some(topic)) => {
-                    let Some(inputs) = inputs else { continue };
-                    let input = inputs.iter().find(|i| i.partition.topic == *topic);
-                    let processed = input
-                        .and_then(|i| i.committed.as_ref())
-                        .map_or(0, |(offset, _)| *offset);
-                    (topic.to_string(), Some(processed))
-                }
+            let table = in_source(tables).find(|table| table.replay.store_name == store.spec.name);
+            let (topic, limit) = match (table, &store.changelog) {
+                (Some(table), _) => (table.replay.partition.topic.to_string(), Some(table.processed)),
+                (None, Some(topic)) => (topic.full_name(&self.application_id), None),
                 (None, None) => continue,
             };
             let partition = TopicPartition {

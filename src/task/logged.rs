@@ -79,7 +79,11 @@ pub(crate) struct LoggedStores {
 impl LoggedStores {
     pub(crate) fn of(inputs: &[CommittedInput]) -> Self {
         let metadata = inputs.iter().filter_map(|i| i.committed.as_ref());
-        let processors = metadata.flat_map(|(_, text)| CommittedMetadata::decode(text).processors);
+        Self::in_metadata(metadata.map(|(_, text)| text.as_str()))
+    }
+
+    pub(crate) fn in_metadata<'a>(metadata: impl Iterator<Item = &'a str>) -> Self {
+        let processors = metadata.flat_map(|text| CommittedMetadata::decode(text).processors);
         let mut stores = Self::default();
         for (name, _) in processors {
             match name.strip_prefix(LOGGED).map(|rest| (rest, rest.strip_prefix(MANY))) {

@@ -17,6 +17,7 @@ mod partitioner;
 mod placement;
 mod readiness;
 mod refusals;
+mod table_marker;
 mod task_impl;
 
 pub(crate) use collector::TaskCollector;
@@ -29,4 +30,5 @@ pub(crate) use output::{Output, ProducerFactory};
 pub(crate) use partitioner::Sticky;
 pub use partitioner::partition_of;
 pub(crate) use placement::Placement;
+pub(crate) use table_marker::TableMarker;
 pub(crate) use task_impl::{CommittedInput, Task, TaskParts, at_record, task_name};

@@ -10,6 +10,7 @@ use super::{
     metadata::SIGNATURE,
     placement::Placement,
     readiness::{Readiness, readiness},
+    table_marker::{TableMarker, TableMarkers},
 };
 use crate::{
     cluster::{OffsetToCommit, RecordBatch, StartOffset, TaskId, TopicPartition},
@@ -54,6 +55,7 @@ pub(crate) struct Task {
     graph: TaskGraph,
     inputs: Vec<Input>,
     heads: Heads,
+    tables: TableMarkers,
     source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
@@ -101,6 +103,7 @@ impl Task {
             graph: parts.graph,
             inputs,
             heads: Heads::default(),
+            tables: TableMarkers::default(),
             source_changelogs: parts.source_changelogs,
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
@@ -120,6 +123,16 @@ impl Task {
 
     pub(crate) fn graph(&self) -> &TaskGraph {
         &self.graph
+    }
+
+    /// Sets the marker that is committed with the offsets of a table's source partition.
+    pub(crate) fn set_table_marker(&mut self, partition: &TopicPartition, marker: TableMarker) {
+        self.tables.0.insert(partition.clone(), marker);
+    }
+
+    /// Makes the task take part in the next commit although it has processed no record.
+    pub(crate) fn require_commit(&mut self) {
+        self.dirty = true;
     }
 
     /// Number of partitions it reads.
@@ -364,7 +377,7 @@ impl Task {
             let Some(offset) = input.processed_to() else { continue };
             let metadata = CommittedMetadata {
                 partition_time: input.partition_time,
-                processors: processors.clone(),
+                processors: self.tables.added_to(&input.partition, &processors),
             };
             let wanted = (offset, metadata.encode());
             if input.committed.as_ref() != Some(&wanted) {
@@ -380,7 +393,7 @@ impl Task {
         {
             let metadata = CommittedMetadata {
                 partition_time: input.partition_time,
-                processors,
+                processors: self.tables.added_to(&input.partition, &processors),
             };
             input.attempted = Some((offset, metadata.encode()));
         }
@@ -411,6 +424,8 @@ impl Task {
                 .find(|i| i.partition.topic == *topic)
                 .and_then(|i| i.committed.as_ref());
             if let Some((offset, _)) = position {
+                // A store whose changelog was backfilled keeps source offsets until the task is opened again.
+                positions.retain(|(logged, _)| logged != store);
                 positions.push((*store, *offset));
             }
         }

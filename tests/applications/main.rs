@@ -19,6 +19,7 @@ mod queries;
 mod refused_records;
 mod slow_functions;
 mod source_patterns;
+mod source_tables;
 mod standbys;
 mod startup;
 mod state_directory;

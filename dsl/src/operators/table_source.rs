@@ -19,7 +19,7 @@ use crate::{
         store::Placed,
         view::SourceView,
     },
-    topology::{Builder, GraphNode, SourceTopics, TopologyWriter},
+    topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter},
 };
 
 /// Looks into a key or value that may be null.
@@ -316,8 +316,12 @@ impl StreamsBuilder {
             if stored {
                 let mut store = planned.store.clone();
                 let reuse = writer.config.optimizations.reuse_table_source_topics;
-                if let (true, SourceTopics::Names(names)) = (reuse, &topics) {
-                    store.source_changelog = names.first().cloned();
+                if let SourceTopics::Names(names) = &topics
+                    && let Some(topic) = names.first().cloned()
+                {
+                    store.source_changelog = reuse.then(|| topic.clone());
+                    let nodes = [source_name.clone(), name.clone()];
+                    store.table_source = Some(StoreSource { topic, nodes });
                 }
                 writer.add_store(store, std::slice::from_ref(name));
             }

@@ -58,7 +58,7 @@ fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
     topics.flatten().collect()
 }
 
-fn build(
+pub(super) fn build(
     data: &TopologyData,
     members: &[usize],
     source_topics: Vec<TopicRef>,

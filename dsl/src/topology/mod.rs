@@ -16,6 +16,7 @@ mod node;
 mod optimize;
 mod origin;
 mod serdes;
+mod source_table;
 mod store;
 mod writer;
 
@@ -30,6 +31,7 @@ pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRol
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 pub use node::{SinkTarget, SourceTopics};
 pub use origin::StoreOrigin;
+pub(crate) use source_table::StoreSource;
 pub(crate) use store::StoreBuilder;
 pub use store::StoreDefinition;
 // A name that was here first; its home is above this module.

@@ -3,7 +3,7 @@ use std::{any::Any, sync::Arc};
 
 use millstream_state::{StoreKind, StoreSpec};
 
-use super::InternalTopic;
+use super::{InternalTopic, StoreSource};
 use crate::serde::RowText;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -28,6 +28,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) topic_config: Vec<(String, String)>,
     /// The input topic that serves as changelog, without one of its own.
     pub(crate) source_changelog: Option<Arc<str>>,
+    /// The source topic that fills it, whether or not that serves as changelog.
+    pub(crate) table_source: Option<StoreSource>,
     /// Whether the rows live where the application keeps them by default, and not where `spec` says.
     pub(crate) default_backend: bool,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
@@ -43,6 +45,7 @@ impl StoreBuilder {
             spec,
             topic_config: Vec::new(),
             source_changelog: None,
+            table_source: None,
             default_backend: false,
             serdes: None,
             text: None,

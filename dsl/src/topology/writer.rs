@@ -9,8 +9,8 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 
 use super::{
-    BuildError, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, Topology, TopologyConfig,
-    Violation, group,
+    BuildError, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, Topology,
+    TopologyConfig, Violation, group,
     naming::name_problem,
     node::{Node, NodeKind},
 };
@@ -333,6 +333,10 @@ impl TopologyWriter {
         self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1);
         let store = StoreBuilder {
             source_changelog: Some(topic.clone()),
+            table_source: Some(StoreSource {
+                topic: topic.clone(),
+                nodes: [source.0.clone(), processor.0.clone()],
+            }),
             ..store
         };
         self.add_store(store, std::slice::from_ref(processor.0));

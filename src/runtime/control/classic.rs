@@ -56,6 +56,8 @@ const REJOINS: u32 = 3;
 pub(crate) struct ClassicParts {
     /// See [`super::Compatibility`].
     pub(crate) fingerprint: String,
+    /// Sub-topologies with stores that are restored.
+    pub(crate) stateful: BTreeSet<u32>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) client_id: String,
     pub(crate) group_id: String,
@@ -84,8 +86,6 @@ pub(crate) struct ClassicControl {
     parts: ClassicParts,
     /// Every topic the application reads.
     topics: Vec<String>,
-    /// Subtopologies with changelogs.
-    stateful: BTreeSet<u32>,
     commands: Receiver<ToControl>,
     leader: LeaderHandle,
     leading: bool,
@@ -119,12 +119,8 @@ struct Member {
 
 impl ClassicControl {
     pub(crate) fn new(parts: ClassicParts, commands: Receiver<ToControl>, leader: LeaderHandle) -> Self {
-        let subtopologies = &parts.description.subtopologies;
-
-        let stateful = subtopologies.iter().filter(|s| !s.state_changelog_topics.is_empty());
         Self {
             topics: all_inputs(&parts.description),
-            stateful: stateful.filter_map(|s| s.id.parse().ok()).collect(),
             parts,
             commands,
             leader,
@@ -174,7 +170,7 @@ impl ClassicControl {
                 let with_state = owned
                     .active
                     .iter()
-                    .filter(|task| self.stateful.contains(&task.subtopology));
+                    .filter(|task| self.parts.stateful.contains(&task.subtopology));
                 self.parts.positions.run_by(member, with_state.copied().collect());
                 if let Some(m) = self.member(member) {
                     m.running.clone_from(&owned.active);

@@ -30,6 +30,8 @@ use crate::{
 };
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// The whole group waits for the leader, and committed offsets only improve its plan.
+const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
 /// Between two attempts.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// How often topics are looked at while something is wrong with them.
@@ -113,6 +115,8 @@ pub(crate) struct LeaderParts {
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) compatibility: Compatibility,
+    /// Source topics that serve as changelogs.
+    pub(crate) source_changelogs: BTreeSet<Arc<str>>,
     pub(crate) settings: Settings,
     /// How long a generation may take to be shared out.
     pub(crate) patience: Duration,
@@ -378,6 +382,13 @@ impl GroupLeader {
         now: Now,
     ) -> Result<Assignments, ClusterError> {
         let mut tasks = facts(topology, layout, counts);
+        for task in tasks.values_mut() {
+            let tables = task
+                .inputs
+                .iter()
+                .filter(|p| self.parts.source_changelogs.contains(&p.topic));
+            task.changelogs.extend(tables.cloned());
+        }
         self.find_ends(&mut tasks);
         let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
         admission.complete(&mut plan.instructions);
@@ -407,10 +418,29 @@ impl GroupLeader {
                 return;
             }
         };
-        let mut ends = ends.into_iter().map(|(_, end)| end);
+        let committed = self.committed_of_tables();
+        let mut ends = changelogs
+            .iter()
+            .zip(ends)
+            .map(|(partition, (_, end))| committed.get(partition).copied().unwrap_or(end));
         for task in tasks.values_mut() {
             task.end = Some(ends.by_ref().take(task.changelogs.len()).sum());
         }
+    }
+
+    /// A source table is complete at its committed offset. Where that is unavailable, the end of the log is an upper bound.
+    fn committed_of_tables(&mut self) -> BTreeMap<TopicPartition, i64> {
+        let groups = self
+            .parts
+            .groups
+            .as_mut()
+            .filter(|_| !self.parts.source_changelogs.is_empty());
+        let committed = groups.and_then(|groups| groups.committed(&self.parts.group_id, OFFSETS_LIMIT).ok());
+        committed
+            .into_iter()
+            .flatten()
+            .map(|o| (o.partition, o.offset))
+            .collect()
     }
 
     fn watch(&mut self, member: u64, counts: Option<Counts>, now: Now) {

@@ -12,6 +12,7 @@ use crate::{
     mutants::{Mutant, planted},
     runtime::{
         link::ToThread,
+        source_tables::in_source,
         updater::{Command, OpenRequest, Opened, OpenedTask},
     },
     state::{StoreIndex, TaskOptions, TaskState, row_cache_bytes},
@@ -160,6 +161,7 @@ impl StreamThread {
     fn let_go(&mut self, slot: Slot, clean: bool) {
         match slot {
             Slot::Running(task) => {
+                self.backfills.cancel(task.id(), self.consumer.as_mut());
                 for partition in task.partitions() {
                     self.consumer.unassign(partition);
                 }
@@ -317,12 +319,12 @@ impl StreamThread {
                     store,
                     name: s.spec.name.clone(),
                     changelog: changelog.clone()?,
-                    position: opened.database.offset(store),
+                    position: opened.changelog_position(store),
                 })
             })
             .collect();
-        let source_changelogs = stores()
-            .filter_map(|(n, s)| Some((StoreIndex(n as u32), s.source_changelog.clone()?)))
+        let source_changelogs = in_source(&opened.tables)
+            .map(|t| (t.replay.store, t.replay.partition.topic.clone()))
             .collect();
         let collector = Rc::new(TaskCollector::new(self.output.clone(), id, sinks, changelogs));
         let (cache_bytes, row_cache_bytes) = self.memory_of_a_task();
@@ -337,14 +339,14 @@ impl StreamThread {
             application_id: application_id.as_str().into(),
             task_id: name.clone(),
             partition: id.partition,
-            collector,
+            collector: collector.clone(),
             state,
             handlers: self.cx.config.handlers.clone(),
             wall_clock_ms: now.wall_ms,
         };
         let graph = self.cx.topology.build_task(id.subtopology, environment);
         let graph = graph.map_err(|error| not_built(*error, name))?;
-        let task = Task::new(TaskParts {
+        let mut task = Task::new(TaskParts {
             id,
             graph,
             inputs: opened.inputs,
@@ -358,6 +360,7 @@ impl StreamThread {
                 self.consumer.assign(partition, task.start_offset(input)?)?;
             }
         }
+        self.backfills.begin(&mut task, opened.tables, &collector);
         Ok(task)
     }
 }

@@ -1,6 +1,7 @@
 //! A stream thread as a stepped machine: news of the group, fetch, process a bounded batch, punctuate, maybe commit.
 
 mod assignment;
+mod backfill;
 mod commits;
 mod fetch;
 mod offsets;
@@ -118,6 +119,7 @@ pub(crate) struct StreamThread {
     sent_seen: u64,
     /// Tasks whose state has to be wiped when they are closed.
     damaged: Vec<String>,
+    backfills: backfill::Backfills,
     notes: Notes,
 }
 
@@ -166,6 +168,7 @@ impl StreamThread {
             ended: None,
             sent_seen: 0,
             damaged: Vec::new(),
+            backfills: backfill::Backfills::default(),
             notes: Notes::new(&cx.metrics.board, cx.index, &cx.config),
             cx,
         }

@@ -41,6 +41,13 @@ impl StreamThread {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
                     continue;
                 };
+                if let Some(moved) = self
+                    .backfills
+                    .step(task, self.consumer.as_mut(), &mut self.commit_requested)?
+                {
+                    work.any |= moved;
+                    continue;
+                }
                 fetch(task, self.consumer.as_mut(), &self.cx, now.elapsed, &mut work)?;
                 let (records, wake_at) = task.process(BATCH, now.elapsed, || round.goes_on())?;
                 work.any |= records > 0;

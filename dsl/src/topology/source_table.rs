@@ -1,0 +1,50 @@
+//! Stores that hold the records of one source topic, and can therefore be rebuilt from it.
+use std::sync::Arc;
+
+use super::{TopicRef, Topology, instantiate};
+use crate::engine::{ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
+
+/// The topic that fills a store, and the two nodes between them.
+#[derive(Clone)]
+pub(crate) struct StoreSource {
+    pub(crate) topic: Arc<str>,
+    pub(crate) nodes: [Arc<str>; 2],
+}
+
+impl Topology {
+    fn table_source(&self, store: &str) -> Option<&StoreSource> {
+        let found = self.inner.stores.iter().find(|known| *known.spec.name == *store)?;
+        found.table_source.as_ref()
+    }
+
+    /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.
+    #[doc(hidden)]
+    pub fn source_table_topic(&self, store: &str) -> Option<&Arc<str>> {
+        self.table_source(store).map(|source| &source.topic)
+    }
+
+    /// Builds only the source and the processor that fill such a store. Nothing downstream sees their records.
+    #[doc(hidden)]
+    pub fn build_source_table(
+        &self,
+        store: &str,
+        environment: TaskEnvironment,
+    ) -> Result<TaskGraph, Box<ProcessError>> {
+        let Some(source) = self.table_source(store) else {
+            let message = "the store is not filled from a source topic".to_owned();
+            return Err(ProcessError::new(ProcessErrorKind::Other, &store.into(), message));
+        };
+        let index = |name: &Arc<str>| self.inner.nodes.iter().position(|node| node.name == *name);
+        let members: Vec<usize> = source.nodes.iter().filter_map(index).collect();
+        let topics = vec![TopicRef::External(source.topic.clone())];
+        instantiate::build(&self.inner, &members, topics, Vec::new(), environment)
+    }
+}
+
+impl TaskGraph {
+    /// Sets the clock that operators see for a replayed record, without running punctuations.
+    #[doc(hidden)]
+    pub fn replay_at(&self, wall_clock_ms: i64) {
+        self.context.set_wall_clock(wall_clock_ms);
+    }
+}

@@ -1,0 +1,229 @@
+//! Decides whether a table is restored from its source topic or from a changelog.
+//!
+//! The topology alone cannot tell: after the source-table optimisation is switched off, the source topic remains the place to restore
+//! from until a task has backfilled the changelog. The [`TableMarker`] in the committed offsets decides.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use super::updater::{OpenedTask, UpdaterParts, soft};
+use crate::{
+    cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
+    config::{StreamsConfig, TopologyChanges},
+    dsl::engine::{StoreDefinition, Subtopology, Topology},
+    error::{Error, ErrorKind, Result},
+    restore::{Changelog, Replay},
+    state::{StateError, StoreIndex, TaskDatabase},
+    task::{CommittedMetadata, LoggedStores, TableMarker},
+};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// The note in a task's database that lists, one `<store> <topic>` a line, the topics that its checkpointed offsets refer to.
+const STORE_TOPICS: &str = "store-topics";
+
+/// One partition of a table that is filled from a source topic.
+pub(crate) struct SourceTable {
+    pub(super) replay: Replay,
+    /// The committed offset of the source partition.
+    pub(super) processed: i64,
+    /// The marker to commit.
+    pub(super) marker: TableMarker,
+    /// The changelog partition that has to be backfilled, and its end offset.
+    pub(super) backfill: Option<(TopicPartition, i64)>,
+    /// The source topic has been the place to restore from before.
+    was_in_source: bool,
+}
+
+/// The tables that are restored from their source topics.
+pub(super) fn in_source(tables: &[SourceTable]) -> impl Iterator<Item = &SourceTable> {
+    tables.iter().filter(|table| table.marker.in_source)
+}
+
+/// Whether a store has a topic to be restored from.
+pub(super) fn is_restored(store: &StoreDefinition) -> bool {
+    store.changelog.is_some() || store.source_changelog.is_some()
+}
+
+/// The source topics that serve as changelogs.
+pub(super) fn source_changelogs(topology: &Topology) -> BTreeSet<Arc<str>> {
+    let stores = topology.subtopologies().iter().flat_map(|s| &s.stores);
+    stores.filter_map(|store| store.source_changelog.clone()).collect()
+}
+
+/// The coordinator of a streams group assigns standby tasks only for sub-topologies that have a changelog topic.
+pub(super) fn warn_of_missing_standbys(topology: &Topology, config: &StreamsConfig) {
+    let wanted = config.group.standby_replicas.is_some_and(|replicas| replicas > 0);
+    for s in topology.subtopologies() {
+        if wanted && s.stores.iter().any(is_restored) && s.stores.iter().all(|store| store.changelog.is_none()) {
+            tracing::warn!(
+                subtopology = s.id,
+                "a streams group assigns no standby replicas to a sub-topology whose stores are all restored from source topics; \
+                 use GroupProtocol::Classic, or switch reuse_table_source_topics off"
+            );
+        }
+    }
+}
+
+impl OpenedTask {
+    /// The checkpointed offset of a store, unless it is an offset of a source topic.
+    pub(super) fn changelog_position(&self, store: StoreIndex) -> Option<i64> {
+        let of_source = in_source(&self.tables).any(|table| table.replay.store == store);
+        self.database.offset(store).filter(|_| !of_source)
+    }
+}
+
+impl UpdaterParts {
+    /// The source tables of a task that are restored at all.
+    pub(super) fn source_tables(
+        &mut self,
+        subtopology: &Subtopology,
+        task: TaskId,
+        committed: &[OffsetToCommit],
+    ) -> Result<Vec<SourceTable>> {
+        let partition_of = |topic: Arc<str>| TopicPartition {
+            topic,
+            partition: task.partition,
+        };
+        let mut tables = Vec::new();
+        for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
+            let topic = self.topology.source_table_topic(&store.spec.name);
+            let Some(topic) = topic.filter(|_| is_restored(store)) else {
+                continue;
+            };
+            let partition = partition_of(topic.clone());
+            let committed = committed.iter().find(|o| o.partition == partition);
+            let text = committed.map_or("", |o| o.metadata.as_str());
+            let metadata = CommittedMetadata::decode(text);
+            let found = TableMarker::of(&metadata);
+            let logged =
+                !found.in_source && LoggedStores::in_metadata(std::iter::once(text)).contains(&store.spec.name);
+            let mut backfill = None;
+            if let Some(changelog) = &store.changelog
+                && (found.in_source || (!logged && !found.switched && metadata.partition_time >= 0))
+            {
+                let changelog = partition_of(changelog.full_name(&self.application_id).into());
+                let (_, end) = self.bounds_of(&changelog)?;
+                // Earlier releases and Kafka Streams write no marker: they have processed records, and logged none.
+                backfill = (found.in_source || end == 0).then_some((changelog, end));
+            }
+            let in_source = store.changelog.is_none() || backfill.is_some();
+            let table = SourceTable {
+                replay: Replay {
+                    topology: self.topology.clone(),
+                    application_id: self.application_id.as_str().into(),
+                    handlers: self.config.handlers.clone(),
+                    globals: self.globals.reader().cloned(),
+                    task,
+                    store: index,
+                    store_name: store.spec.name.clone(),
+                    partition,
+                    committed_time: metadata.partition_time,
+                    partition_time: -1,
+                },
+                processed: committed.map_or(0, |o| o.offset),
+                marker: TableMarker {
+                    in_source,
+                    switched: found.switched || (in_source && logged),
+                },
+                backfill,
+                was_in_source: found.in_source,
+            };
+            if in_source && logged {
+                self.check_source_is_complete(&table)?;
+            }
+            tables.push(table);
+        }
+        Ok(tables)
+    }
+
+    fn bounds_of(&mut self, partition: &TopicPartition) -> Result<(i64, i64)> {
+        let bounds = self.admin.offsets(
+            std::slice::from_ref(partition),
+            Isolation::ReadUncommitted,
+            REQUEST_LIMIT,
+        );
+        Ok(bounds.map_err(soft)?.first().copied().unwrap_or_default())
+    }
+
+    /// A table gives up its changelog only if retention has deleted nothing from its source topic.
+    fn check_source_is_complete(&mut self, table: &SourceTable) -> Result<()> {
+        let Replay {
+            partition, store_name, ..
+        } = &table.replay;
+        let (first, _) = self.bounds_of(partition)?;
+        if first == 0 || self.config.topology_changes == TopologyChanges::Always {
+            return Ok(());
+        }
+        let policy = self
+            .admin
+            .topic_setting(&[partition.topic.to_string()], "cleanup.policy", REQUEST_LIMIT);
+        if policy
+            .map_err(soft)?
+            .into_iter()
+            .flatten()
+            .any(|policy| policy == "compact")
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "the store {store_name} had a changelog and would now be restored from its source topic, whose records before offset \
+             {first} have been deleted"
+        );
+        Err(Error::new(ErrorKind::TopologyChanged, message)
+            .at(partition.topic.clone(), partition.partition)
+            .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)"))
+    }
+
+    /// Empties the stores that the previous user of a task directory did not keep up to date from the same topic: the optimisation
+    /// was switched, or the task number stood for another sub-topology.
+    pub(super) fn discard_foreign_rows(
+        &mut self,
+        task: &str,
+        database: &mut TaskDatabase,
+        changelogs: &[Changelog],
+        tables: &[SourceTable],
+    ) -> Result<()> {
+        let failed = |e: StateError| {
+            Error::new(ErrorKind::State, "the state cannot be restored")
+                .task(task)
+                .caused_by(e)
+        };
+        let noted = database.note(STORE_TOPICS).map_err(failed)?;
+        let noted = noted.as_deref().map(String::from_utf8_lossy);
+        let mut lines = Vec::new();
+        for changelog in changelogs {
+            let Some(store) = database
+                .specs()
+                .get(changelog.store.0 as usize)
+                .map(|spec| spec.name.clone())
+            else {
+                continue;
+            };
+            let topic = &*changelog.partition.topic;
+            let line = format!("{store} {topic}");
+            let table = tables.iter().find(|table| table.replay.store == changelog.store);
+            let is_foreign = match &noted {
+                Some(noted) => !noted.lines().any(|known| known == line),
+                // The directory of an earlier release.
+                None => table.is_some_and(|table| table.marker.switched),
+            };
+            if is_foreign && database.offset(changelog.store).is_some() {
+                if let Some(table) = table.filter(|table| table.marker.in_source && !table.was_in_source) {
+                    self.check_source_is_complete(table)?;
+                }
+                tracing::info!(
+                    task,
+                    store = &*store,
+                    topic,
+                    "the local store is from another topology; restoring it from the beginning"
+                );
+                database.wipe(changelog.store).map_err(failed)?;
+            }
+            lines.push(line);
+        }
+        let current = lines.join("\n");
+        if noted.unwrap_or_default() != current {
+            database.write_note(STORE_TOPICS, current.as_bytes()).map_err(failed)?;
+        }
+        Ok(())
+    }
+}

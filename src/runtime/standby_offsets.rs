@@ -1,0 +1,110 @@
+//! Polls the committed offsets of source tables for standby tasks, which must not get ahead of the active task.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use crate::{
+    cluster::{
+        Cluster, ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId,
+        TopicPartition, Waker,
+    },
+    dsl::engine::Topology,
+    repeated,
+};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+enum Poll {
+    DueAt(Duration),
+    InFlight(RequestId),
+    Done(Result<GroupResponse, ClusterError>),
+}
+
+pub(crate) struct StandbyOffsets {
+    connect: Box<dyn Fn() -> Result<Box<dyn GroupClient>, ClusterError> + Send>,
+    /// Connected on first use: most applications never need it.
+    client: Option<Box<dyn GroupClient>>,
+    polls: BTreeMap<TaskId, Poll>,
+}
+
+impl StandbyOffsets {
+    pub(super) fn new(cluster: Arc<dyn Cluster>, client_id: &str, group_id: String, waker: Arc<dyn Waker>) -> Self {
+        let client_id = format!("{client_id}-standby-offsets");
+        Self {
+            connect: Box::new(move || cluster.group(&client_id, &group_id, waker.clone())),
+            client: None,
+            polls: BTreeMap::new(),
+        }
+    }
+
+    /// Discards a pending response, which could be older than the task's local state by the time it is used.
+    pub(super) fn forget(&mut self, task: TaskId) {
+        self.polls.remove(&task);
+    }
+
+    /// Returns the committed offsets of the task's source tables each time a response has arrived, and immediately if it has none.
+    pub(super) fn poll(&mut self, topology: &Topology, task: TaskId, now: Duration) -> Option<Vec<OffsetToCommit>> {
+        while let Some((id, response)) = self.client.as_mut().and_then(|client| client.poll()) {
+            if let Some(poll) = self
+                .polls
+                .values_mut()
+                .find(|poll| matches!(poll, Poll::InFlight(sent) if *sent == id))
+            {
+                *poll = Poll::Done(response);
+            }
+        }
+        let mut offsets = None;
+        let next = match self.polls.remove(&task).unwrap_or(Poll::DueAt(now)) {
+            Poll::DueAt(due) if due <= now => {
+                let partitions = table_partitions(topology, task);
+                if partitions.is_empty() {
+                    return Some(Vec::new());
+                }
+                self.send(partitions)
+                    .map_or_else(|error| Poll::Done(Err(error)), Poll::InFlight)
+            }
+            Poll::Done(response) => {
+                match response {
+                    Ok(GroupResponse::FetchOffsets(committed)) => offsets = Some(committed),
+                    Ok(_) => {}
+                    Err(error) => log(&error),
+                }
+                Poll::DueAt(now + INTERVAL)
+            }
+            waiting => waiting,
+        };
+        self.polls.insert(task, next);
+        offsets
+    }
+
+    fn send(&mut self, partitions: Vec<TopicPartition>) -> Result<RequestId, ClusterError> {
+        let client = self.client.take().map_or_else(&self.connect, Ok)?;
+        // An unstable offset may be behind the state of a task that was active here a moment ago.
+        let request = GroupRequest::FetchOffsets {
+            identity: None,
+            partitions,
+            require_stable: true,
+        };
+        Ok(self.client.insert(client).send(request))
+    }
+}
+
+fn table_partitions(topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
+    let subtopology = topology.subtopologies().iter().filter(|s| s.id == task.subtopology);
+    let topics = subtopology
+        .flat_map(|s| &s.stores)
+        .filter_map(|store| topology.source_table_topic(&store.spec.name));
+    topics
+        .map(|topic| TopicPartition {
+            topic: topic.clone(),
+            partition: task.partition,
+        })
+        .collect()
+}
+
+fn log(error: &ClusterError) {
+    if error.class == ErrorClass::Retry {
+        tracing::debug!(%error, "the committed offsets for a standby task are not available yet");
+    } else if let Some(left_out) = repeated::left_out(&error.message) {
+        tracing::warn!(%error, left_out, "could not fetch the committed offsets for a standby task; retrying");
+    }
+}

@@ -1,0 +1,248 @@
+//! Writes the rows of a table to its changelog after the source-table optimisation was switched off.
+//!
+//! The task does this before it processes input, with its own producer, so the writes are fenced like any others. They may span many
+//! commits. Until the last one changes the [`TableMarker`], the table is restored from its source topic and the backfill starts over.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use super::BATCH;
+use crate::{
+    cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TaskId, TopicPartition},
+    error::{Error, ErrorKind, Result},
+    restore::Replay,
+    runtime::source_tables::SourceTable,
+    state::{ChangeLogger, Headers, Rows, StateError},
+    task::{TableMarker, Task, TaskCollector},
+};
+
+enum Stage {
+    /// Commits the marker first, so that a partly written changelog is never taken for a complete one.
+    Begin,
+    AwaitCommit,
+    /// Logs the rows of the local store, which may have some that retention has deleted from the source topic.
+    Rows(Rows),
+    /// Replays the source topic: the changelog of a versioned store needs the history in its original order.
+    History,
+    /// Reads what the changelog held before, and deletes the keys that the table no longer has.
+    StaleKeys,
+    Done,
+}
+
+struct Backfill {
+    replay: Replay,
+    processed: i64,
+    changelog: TopicPartition,
+    stale_end: i64,
+    logger: Rc<TaskCollector>,
+    /// Keys whose deletion is part of the replayed history, with its true timestamp.
+    deleted: BTreeSet<Vec<u8>>,
+    stage: Stage,
+}
+
+/// The pending backfills of a stream thread.
+#[derive(Default)]
+pub(super) struct Backfills(BTreeMap<TaskId, Vec<Backfill>>);
+
+impl Backfills {
+    /// Takes over the source tables of a task that was just built.
+    pub(super) fn begin(&mut self, task: &mut Task, tables: Vec<SourceTable>, logger: &Rc<TaskCollector>) {
+        for table in tables {
+            task.set_table_marker(&table.replay.partition, table.marker);
+            let Some((changelog, stale_end)) = table.backfill else {
+                continue;
+            };
+            tracing::info!(
+                task = &**task.name(),
+                topic = &*changelog.topic,
+                "backfilling the changelog of a source table"
+            );
+            self.0.entry(task.id()).or_default().push(Backfill {
+                replay: table.replay,
+                processed: table.processed,
+                changelog,
+                stale_end,
+                logger: logger.clone(),
+                deleted: BTreeSet::new(),
+                stage: Stage::Begin,
+            });
+        }
+    }
+
+    pub(super) fn cancel(&mut self, task: TaskId, consumer: &mut dyn Consumer) {
+        for backfill in self.0.remove(&task).into_iter().flatten() {
+            consumer.unassign(&backfill.changelog);
+        }
+    }
+
+    /// Writes one batch. None: the task has nothing to backfill and may process input. Otherwise, whether there was progress.
+    pub(super) fn step(
+        &mut self,
+        task: &mut Task,
+        consumer: &mut dyn Consumer,
+        commit: &mut bool,
+    ) -> Result<Option<bool>> {
+        let Some(pending) = self.0.get_mut(&task.id()) else {
+            return Ok(None);
+        };
+        let Some(backfill) = pending.last_mut() else {
+            return Ok(None);
+        };
+        let moved = backfill.step(task, consumer).map_err(|e| e.task(task.name().clone()))?;
+        if moved {
+            task.require_commit();
+        }
+        *commit |= matches!(backfill.stage, Stage::AwaitCommit | Stage::Done);
+        if matches!(backfill.stage, Stage::Done) {
+            tracing::info!(
+                task = &**task.name(),
+                topic = &*backfill.changelog.topic,
+                "changelog backfilled"
+            );
+            task.set_table_marker(
+                &backfill.replay.partition,
+                TableMarker {
+                    in_source: false,
+                    switched: true,
+                },
+            );
+            pending.pop();
+        }
+        Ok(Some(moved))
+    }
+}
+
+impl Backfill {
+    fn step(&mut self, task: &Task, consumer: &mut dyn Consumer) -> Result<bool> {
+        let source = self.replay.partition.clone();
+        match &mut self.stage {
+            Stage::Begin => self.stage = Stage::AwaitCommit,
+            Stage::AwaitCommit if task.needs_commit() => return Ok(false),
+            Stage::AwaitCommit => {
+                self.stage = if let Some(store) = task.graph().state().key_value(&self.replay.store_name) {
+                    Stage::Rows(store.range(None, None, false))
+                } else {
+                    seek(consumer, &source, StartOffset::Earliest)?;
+                    Stage::History
+                };
+            }
+            Stage::Rows(rows) => {
+                let rows = rows
+                    .take(BATCH)
+                    .collect::<std::result::Result<Vec<_>, _>>()
+                    .map_err(failed)?;
+                for row in &rows {
+                    self.log(&row.key, Some(&row.value), row.timestamp, Some(&row.headers))?;
+                }
+                if rows.len() < BATCH {
+                    self.find_stale_keys(consumer)?;
+                }
+            }
+            Stage::History => {
+                let Some(done) = read(consumer, &source, self.processed, |records| self.log_history(records))? else {
+                    return Ok(false);
+                };
+                if done {
+                    let input = task.partitions().position(|partition| *partition == source);
+                    seek(consumer, &source, task.start_offset(input.unwrap_or_default())?)?;
+                    self.find_stale_keys(consumer)?;
+                }
+            }
+            Stage::StaleKeys => {
+                let Some(done) = read(consumer, &self.changelog, self.stale_end, |records| {
+                    self.delete_stale(task, records)
+                })?
+                else {
+                    return Ok(false);
+                };
+                if done {
+                    consumer.unassign(&self.changelog);
+                    self.stage = Stage::Done;
+                }
+            }
+            Stage::Done => {}
+        }
+        Ok(true)
+    }
+
+    fn find_stale_keys(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
+        self.stage = Stage::Done;
+        if self.stale_end > 0 {
+            self.stage = Stage::StaleKeys;
+            consumer.assign(&self.changelog, StartOffset::Earliest)?;
+        }
+        Ok(())
+    }
+
+    fn log_history(&mut self, records: &dyn RecordBatch) -> Result<()> {
+        let changes = self.replay.convert(records, self.processed)?;
+        for change in (0..changes.len()).map(|index| changes.get(index)) {
+            let Some(key) = change.key else { continue };
+            if change.value.is_none() && self.stale_end > 0 {
+                self.deleted.insert(key.to_vec());
+            }
+            self.log(key, change.value, change.timestamp, None)?;
+        }
+        Ok(())
+    }
+
+    fn delete_stale(&self, task: &Task, records: &dyn RecordBatch) -> Result<()> {
+        let (state, name) = (task.graph().state(), &self.replay.store_name);
+        let stores = (state.key_value(name), state.versioned(name));
+        let mut value = Vec::new();
+        for record in (0..records.len()).map(|index| records.get(index)) {
+            let (Some(key), Some(_)) = (record.key, record.value) else {
+                continue;
+            };
+            let is_stale = match &stores {
+                (Some(store), _) => store.get(key, &mut value).map_err(failed)?.is_none(),
+                (_, Some(store)) => store.get(key).map_err(failed)?.is_none() && !self.deleted.contains(key),
+                (None, None) => false,
+            };
+            if is_stale {
+                self.log(key, None, record.timestamp.max(self.replay.committed_time), None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn log(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, headers: Option<&Headers>) -> Result<()> {
+        let timestamp = (timestamp >= 0).then_some(timestamp);
+        self.logger
+            .log(self.replay.store, key, value, timestamp, headers)
+            .map_err(failed)
+    }
+}
+
+fn seek(consumer: &mut dyn Consumer, partition: &TopicPartition, start: StartOffset) -> Result<()> {
+    consumer.unassign(partition);
+    Ok(consumer.assign(partition, start)?)
+}
+
+/// Passes one batch to `each`. None: nothing has arrived. Otherwise, whether `end` is reached.
+fn read(
+    consumer: &mut dyn Consumer,
+    partition: &TopicPartition,
+    end: i64,
+    each: impl FnOnce(&dyn RecordBatch) -> Result<()>,
+) -> Result<Option<bool>> {
+    match consumer.fetch(partition, BATCH) {
+        Ok(Fetched::Records(records)) => {
+            each(records.as_ref())?;
+            Ok(records
+                .len()
+                .checked_sub(1)
+                .map(|last| records.get(last).offset + 1 >= end))
+        }
+        Ok(Fetched::End { position }) => Ok((position >= end).then_some(true)),
+        Ok(Fetched::Nothing) => Ok(None),
+        Err(error) if error.class == ErrorClass::Retry => Ok(None),
+        Err(error) => Err(Error::from(error).at(partition.topic.clone(), partition.partition)),
+    }
+}
+
+fn failed(error: StateError) -> Error {
+    Error::new(ErrorKind::State, "could not backfill the changelog of a source table").caused_by(error)
+}

@@ -1,0 +1,243 @@
+//! Tables that use their source topic as their changelog: restoration, standby replicas, and switching the optimisation.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream::{
+    cluster::memory::{MemoryClusterConfig, SystemClock},
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::{self, PATIENCE};
+
+const KEYS: i64 = 40;
+
+fn cluster() -> MemoryCluster {
+    support::logging();
+    let config = MemoryClusterConfig {
+        heartbeat_interval_ms: 200,
+        ..MemoryClusterConfig::default()
+    };
+    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
+    cluster
+        .create_topics(&["prices", "asks", "out", "updates", "dead"], 4)
+        .unwrap();
+    cluster
+}
+
+fn app(dir: &TempDir) -> KafkaStreamsBuilder {
+    support::app(dir.path()).handlers(Handlers {
+        deserialization: Arc::new(LogAndContinue),
+        dead_letter_topic: Some("dead".into()),
+        ..Handlers::default()
+    })
+}
+
+/// Answers each record of `asks` with its price, or -1. A price is also its own timestamp, so a negative one is dropped.
+fn prices_in(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations,
+        ..TopologyConfig::default()
+    });
+    let times = TimestampExtractor::<String, i64>::custom(|record| *record.value);
+    let prices = builder.table_with::<String, i64>(Consumed::topic("prices").timestamps(times), store);
+    prices.to_stream().map_values(|_| 1_i64).to("updates");
+    let asks = builder.stream::<String, i64>("asks");
+    asks.left_join(&prices, |_, price| price.copied().unwrap_or(-1))
+        .to("out");
+    builder.build().unwrap()
+}
+
+fn prices(optimizations: Optimizations) -> Topology {
+    prices_in(optimizations, Materialized::named("prices"))
+}
+
+fn write(cluster: &MemoryCluster, topic: &str, keys: Range<i64>, value: Option<i64>) {
+    let nullable = OptionSerde::new(Arc::new(I64Serde) as SharedSerde<i64>);
+    let records = keys.map(|n| (format!("{n:02}"), value));
+    cluster.write(topic, StringSerde, nullable, records).unwrap();
+}
+
+fn write_unreadable(cluster: &MemoryCluster, keys: Range<i64>) {
+    let records = keys.map(|n| (format!("{n:02}"), "n/a"));
+    cluster.write("prices", StringSerde, StringSerde, records).unwrap();
+}
+
+fn records_in(cluster: &MemoryCluster, topic: &str) -> usize {
+    let nullable = OptionSerde::new(Arc::new(BytesSerde) as SharedSerde<Vec<u8>>);
+    cluster.read(topic, StringSerde, nullable).unwrap().len()
+}
+
+/// The price of each key, as the running application joins it.
+async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
+    app.until_caught_up(PATIENCE).await.unwrap();
+    write(cluster, "asks", 0..KEYS, Some(0));
+    app.until_caught_up(PATIENCE).await.unwrap();
+    let answers = cluster.read("out", StringSerde, I64Serde).unwrap();
+    answers
+        .into_iter()
+        .collect::<BTreeMap<String, i64>>()
+        .into_values()
+        .collect()
+}
+
+async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> Vec<i64> {
+    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    let answers = ask(&app, cluster).await;
+    app.close(CloseOptions::default()).await.unwrap();
+    answers
+}
+
+/// Processes the topic on one instance and restores it on another.
+async fn processed_and_restored(cluster: &MemoryCluster, topology: &Topology) -> Vec<i64> {
+    let (first, second) = (tempdir().unwrap(), tempdir().unwrap());
+    let processed = run(app(&first), cluster, topology.clone()).await;
+    assert_eq!(run(app(&second), cluster, topology.clone()).await, processed);
+    processed
+}
+
+#[tokio::test]
+async fn records_that_processing_dropped_are_not_restored() {
+    let cluster = cluster();
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    write_unreadable(&cluster, 0..10);
+    write(&cluster, "prices", 10..20, Some(-5));
+    write(&cluster, "prices", 30..KEYS, None);
+    let nullable = OptionSerde::new(Arc::new(StringSerde) as SharedSerde<String>);
+    cluster
+        .write("prices", nullable, I64Serde, [(None::<String>, 9_i64)])
+        .unwrap();
+    let found = processed_and_restored(&cluster, &prices(Optimizations::ALL)).await;
+    assert_eq!(found, [[3; 10], [3; 10], [3; 10], [-1; 10]].concat());
+    assert_eq!(
+        (records_in(&cluster, "dead"), records_in(&cluster, "updates")),
+        (10, 50)
+    );
+}
+
+#[tokio::test]
+async fn rows_are_restored_with_their_extracted_timestamps() {
+    let cluster = cluster();
+    write(&cluster, "prices", 0..KEYS, Some(7));
+    write(&cluster, "prices", 0..KEYS, Some(5));
+    let topology = prices_in(Optimizations::ALL, Materialized::named("prices").versioned(hours(1)));
+    assert_eq!(processed_and_restored(&cluster, &topology).await, [7; 40]);
+}
+
+#[tokio::test]
+async fn rows_are_restored_in_the_format_of_their_store() {
+    let cluster = cluster();
+    write(&cluster, "prices", 0..KEYS, Some(7));
+    let topology = prices_in(
+        Optimizations::ALL,
+        Materialized::named("prices").value_serde(json::<i64>()),
+    );
+    assert_eq!(processed_and_restored(&cluster, &topology).await, [7; 40]);
+}
+
+#[tokio::test]
+async fn a_global_table_drops_the_same_records_on_every_instance() {
+    let cluster = cluster();
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    write_unreadable(&cluster, 0..10);
+    let builder = StreamsBuilder::new();
+    let prices = builder.global_table::<String, i64>("prices");
+    let asks = builder.stream::<String, i64>("asks");
+    asks.join_global(&prices, |key, _| key.clone(), |_, price| *price)
+        .to("out");
+    assert_eq!(
+        processed_and_restored(&cluster, &builder.build().unwrap()).await,
+        [3; 40]
+    );
+}
+
+async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) -> Topology) {
+    let (cluster, kept) = (cluster(), tempdir().unwrap());
+    let mut expected = vec![3; 40];
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    write_unreadable(&cluster, 20..30);
+    let (on, off) = (Optimizations::ALL, Optimizations::NONE);
+    let steps = [
+        (on, true),
+        (off, true),
+        (off, false),
+        (on, true),
+        (off, false),
+        (off, true),
+        (on, false),
+    ];
+    for (step, (optimizations, keeps_directory)) in (0_u8..).zip(steps) {
+        // One update and one deletion in each step: a changelog from an earlier step is stale.
+        for (key, price) in [(step, Some(100)), (step + 10, None)] {
+            write(&cluster, "prices", key.into()..i64::from(key) + 1, price);
+            expected[usize::from(key)] = price.unwrap_or(-1);
+        }
+        let empty = tempdir().unwrap();
+        let app = app(if keeps_directory { &kept } else { &empty }).group_protocol(protocol);
+        assert_eq!(run(app, &cluster, prices(optimizations)).await, expected, "step {step}");
+    }
+    assert_eq!(
+        (records_in(&cluster, "dead"), records_in(&cluster, "updates")),
+        (10, 54)
+    );
+}
+
+#[tokio::test]
+async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_streams_group() {
+    switched_off_and_on(GroupProtocol::Streams, prices).await;
+}
+
+#[tokio::test]
+async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_classic_group() {
+    switched_off_and_on(GroupProtocol::Classic, prices).await;
+}
+
+#[tokio::test]
+async fn the_optimisation_of_a_versioned_table_is_switched_off_and_on_without_loss() {
+    // Tombstones have the time of the clock, prices a time near the epoch.
+    let versioned = |optimizations| prices_in(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
+    switched_off_and_on(GroupProtocol::Classic, versioned).await;
+}
+
+async fn until(what: &str, done: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !done() {
+        assert!(start.elapsed() < PATIENCE, "{what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
+    let (cluster, dirs) = (cluster(), [tempdir().unwrap(), tempdir().unwrap()]);
+    let start = |dir| {
+        let app = app(dir).group_protocol(GroupProtocol::Classic).standby_replicas(1);
+        app.start_on(cluster.clone(), prices(Optimizations::ALL))
+    };
+    let (first, second) = (start(&dirs[0]).await.unwrap(), start(&dirs[1]).await.unwrap());
+    until("tasks are shared", || second.metrics().tasks_restored == 2).await;
+    let replicated = || first.metrics().standby_records + second.metrics().standby_records;
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    until("standbys follow", || replicated() == 40).await;
+
+    first.handle().pause().unwrap();
+    second.handle().pause().unwrap();
+    tokio::time::sleep(millis(500)).await;
+    write(&cluster, "prices", 0..KEYS, Some(4));
+    write_unreadable(&cluster, 0..10);
+    tokio::time::sleep(millis(1500)).await;
+    assert_eq!(replicated(), 40, "nothing more is committed");
+    first.handle().resume().unwrap();
+    second.handle().resume().unwrap();
+    until("standbys continue", || replicated() == 80).await;
+
+    first.close(CloseOptions::default()).await.unwrap();
+    assert_eq!(ask(&second, &cluster).await, [4; 40]);
+    assert_eq!(second.metrics().records_restored, 0);
+}
