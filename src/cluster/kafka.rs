@@ -58,8 +58,9 @@ fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
 #[derive(Clone)]
 enum Records {
     Native {
-        shared: Arc<Shared>,
+        consumers: Arc<Shared>,
         reading: consumer::Settings,
+        producers: Arc<Shared>,
         writing: producer::Settings,
     },
     #[cfg(feature = "rdkafka")]
@@ -119,11 +120,16 @@ impl KafkaCluster {
         let records = match client {
             #[cfg(feature = "rdkafka")]
             Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, properties.pairs())?),
-            _ => Records::Native {
-                shared: shared.clone(),
-                reading: consumer::Settings::from_properties(&properties)?,
-                writing: producer::Settings::from_properties(&properties)?,
-            },
+            _ => {
+                let reading = consumer::Settings::from_properties(&properties)?;
+                let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);
+                Records::Native {
+                    consumers: shared.with_request_timeout(timeout("consumer.")? + reading.max_wait()),
+                    reading,
+                    producers: shared.with_request_timeout(timeout("producer.")?),
+                    writing: producer::Settings::from_properties(&properties)?,
+                }
+            }
         };
         Ok(Self {
             records,
@@ -164,8 +170,8 @@ impl Cluster for KafkaCluster {
         match &self.records {
             #[cfg(feature = "rdkafka")]
             Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, waker),
-            Records::Native { shared, reading, .. } => Ok(Box::new(NativeConsumer::new(
-                shared.clone(),
+            Records::Native { consumers, reading, .. } => Ok(Box::new(NativeConsumer::new(
+                consumers.clone(),
                 config,
                 reading.clone(),
                 waker,
@@ -177,8 +183,8 @@ impl Cluster for KafkaCluster {
         match &self.records {
             #[cfg(feature = "rdkafka")]
             Records::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
-            Records::Native { shared, writing, .. } => {
-                Ok(Box::new(NativeProducer::new(shared.clone(), config, writing, waker)))
+            Records::Native { producers, writing, .. } => {
+                Ok(Box::new(NativeProducer::new(producers.clone(), config, writing, waker)))
             }
         }
     }

@@ -22,6 +22,8 @@ pub mod rdkafka {
 }
 mod refused;
 mod reserved;
+#[cfg(test)]
+mod tests;
 pub mod wire;
 
 use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};

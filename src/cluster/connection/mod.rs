@@ -3,8 +3,10 @@
 //! They are opened by tasks on one tokio worker thread of the cluster, which [`Shared`] keeps; callers need no runtime of
 //! their own. An open connection may be taken apart ([`Connection::into_parts`]) and polled by any thread.
 mod abilities;
+pub(super) mod codes;
 mod counted;
 mod diagnosis;
+mod directory;
 pub(super) mod errors;
 mod frame;
 mod known;
@@ -15,10 +17,11 @@ mod settings;
 mod tls;
 mod transport;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 pub(super) use abilities::Abilities;
 pub(crate) use counted::open_connections;
+pub(super) use directory::{Address, Directory};
 pub(super) use frame::Frame;
 #[cfg(test)]
 pub(super) use frame::framed;
@@ -34,7 +37,7 @@ use super::Result;
 
 /// The thread behind the connections of one cluster, and how they are made; it ends with its last owner.
 pub(super) struct Shared {
-    runtime: Option<tokio::runtime::Runtime>,
+    runtime: Arc<Runtime>,
     pub(super) settings: Settings,
 }
 
@@ -51,22 +54,35 @@ impl Shared {
             .build()
             .map_err(|error| errors::fatal(0, format!("no thread for connections to Kafka: {error}")))?;
         Ok(Arc::new(Self {
-            runtime: Some(runtime),
+            runtime: Arc::new(Runtime(Some(runtime))),
             settings,
         }))
     }
 
+    /// The same thread and brokers, with another request timeout.
+    pub(super) fn with_request_timeout(&self, request_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: self.runtime.clone(),
+            settings: Settings {
+                request_timeout,
+                ..self.settings.clone()
+            },
+        })
+    }
+
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        if let Some(runtime) = &self.runtime {
+        if let Some(runtime) = &self.runtime.0 {
             runtime.spawn(task);
         }
     }
 }
 
-impl Drop for Shared {
+struct Runtime(Option<tokio::runtime::Runtime>);
+
+impl Drop for Runtime {
     fn drop(&mut self) {
         // In the background: the last owner may be dropped on a thread that runs async tasks, where waiting panics.
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
     }

@@ -12,13 +12,13 @@ use tokio::{
 };
 
 use super::{
-    Abilities, Frame, Settings, Transport, diagnosis,
+    Abilities, Frame, Settings, Transport, codes, diagnosis,
     errors::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, fatal, malformed, retry},
     frame::{encode, framed},
     sasl,
     tls::explained,
 };
-use crate::cluster::{ClusterError, ErrorClass, Result};
+use crate::cluster::{ClusterError, Result};
 
 /// Larger answers are taken for a broken stream, or something that is not Kafka.
 const MAX_FRAME_BYTES: usize = 64 << 20;
@@ -41,6 +41,8 @@ pub(in crate::cluster) struct Connection {
     client_id: StrBytes,
     correlation: i32,
     settings: Settings,
+    /// The generation of the directory in which it was opened.
+    generation: u64,
     /// It has answered a request that a broker answers only to those it has let in.
     is_proven: bool,
     last_used: Instant,
@@ -66,6 +68,15 @@ pub(in crate::cluster) struct Parts {
 impl Connection {
     /// Connects, negotiates versions, authenticates.
     pub(in crate::cluster) async fn open(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
+        let opened = Self::establish(settings, client_id, host, port).await;
+        match &opened {
+            Ok(_) => settings.directory.reached((host.into(), port)),
+            Err(_) => settings.directory.failed((host.into(), port)),
+        }
+        opened
+    }
+
+    async fn establish(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
         // Never closed: an error cannot happen.
         let _turn = settings.turns.acquire().await;
         let transport = Transport::connect(settings, host, port).await?;
@@ -91,6 +102,7 @@ impl Connection {
             client_id: StrBytes::from_string(client_id.to_string()),
             correlation: 0,
             settings: settings.clone(),
+            generation: settings.directory.generation(),
             is_proven: true,
             last_used: Instant::now(),
             silent_until: None,
@@ -118,8 +130,12 @@ impl Connection {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("millstream"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        // Part of the connection setup: a peer that accepts and stays silent is as unavailable as one that does not accept.
+        let limit = self.settings.connect_timeout;
         let mut answer = self
-            .exchange(Frame::of::<ApiVersionsRequest>(3), |body| encode(&request, body, 3))
+            .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {
+                encode(&request, body, 3)
+            })
             .await?;
         // A broker that does not know our version answers in the oldest format, which begins with the code.
         let too_new = answer.len() >= 2 && (&answer[..2]).get_i16() == UNSUPPORTED_VERSION;
@@ -133,6 +149,15 @@ impl Connection {
             ApiVersionsResponse::decode(&mut answer, 3)
         };
         let response = response.map_err(|_| malformed("ApiVersions"))?;
+        if codes::is_transient(response.error_code) {
+            let message = format!(
+                "ApiVersions request to {}: {}",
+                self.address,
+                codes::name(response.error_code)
+            );
+            codes::warn_of_retry(&message);
+            return Err(retry(NOT_SENT, message));
+        }
         if response.error_code != 0 {
             return Err(fatal(
                 i32::from(response.error_code),
@@ -156,6 +181,7 @@ impl Connection {
     pub(in crate::cluster) fn is_fresh(&mut self) -> bool {
         self.last_used.elapsed() < self.settings.longest_idle
             && self.fresh_until.is_none_or(|until| Instant::now() < until)
+            && self.generation == self.settings.directory.generation()
             && self.transport.is_quiet()
     }
 
@@ -227,12 +253,11 @@ impl Connection {
         }
         self.correlation = self.correlation.wrapping_add(1);
         let out = framed(frame, self.correlation, &self.client_id, body)?;
-        let mut answer = match timeout(limit, self.round_trip(&out)).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(error)) => return Err(self.explained(error).await),
-            Err(_) => {
-                let message = format!("{} did not answer within {limit:?}", self.address);
-                return Err(retry(TIMED_OUT, message));
+        let mut answer = match self.round_trip(&out, limit).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.settings.directory.failed((self.host.clone(), self.port));
+                return Err(self.explained(error).await);
             }
         };
         let header = ResponseHeader::decode(&mut answer, frame.response_header).map_err(|_| malformed("header"))?;
@@ -247,17 +272,22 @@ impl Connection {
         Ok(answer)
     }
 
-    async fn round_trip(&mut self, out: &[u8]) -> Result<Bytes> {
+    /// `limit` bounds the time to the start of the response, and then each pause within it.
+    async fn round_trip(&mut self, out: &[u8], limit: Duration) -> Result<Bytes> {
         let address = &self.address;
         let lost = |error: std::io::Error| match explained(&error) {
             // A broker may refuse our certificate after its side of the handshake is over.
             Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
             None => retry(LOST, format!("connection to {address} lost: {error}")),
         };
-        self.transport.write_all(out).await.map_err(lost)?;
-        self.transport.flush().await.map_err(lost)?;
+        let late = |_| retry(TIMED_OUT, format!("{address} did not answer within {limit:?}"));
         let mut length = [0; 4];
-        self.transport.read_exact(&mut length).await.map_err(lost)?;
+        let start = async {
+            self.transport.write_all(out).await?;
+            self.transport.flush().await?;
+            self.transport.read_exact(&mut length).await
+        };
+        timeout(limit, start).await.map_err(late)?.map_err(lost)?;
         if length.starts_with(&TLS_ALERT) {
             let message = format!(
                 "the broker at {address} speaks TLS there: set security.protocol to SSL or SASL_SSL, or use its port for plain text"
@@ -271,16 +301,19 @@ impl Connection {
         })?;
         // Grows with what arrives, whatever was announced.
         let mut answer = Vec::with_capacity(length.min(64 << 10));
-        let read = (&mut self.transport).take(length as u64).read_to_end(&mut answer).await;
-        match read.map_err(lost)? {
-            read if read == length => Ok(answer.into()),
-            _ => Err(lost(std::io::ErrorKind::UnexpectedEof.into())),
+        let mut rest = (&mut self.transport).take(length as u64);
+        while answer.len() < length {
+            let read = timeout(limit, rest.read_buf(&mut answer)).await.map_err(late)?;
+            if read.map_err(lost)? == 0 {
+                return Err(lost(std::io::ErrorKind::UnexpectedEof.into()));
+            }
         }
+        Ok(answer.into())
     }
 
     /// A broker that wants SASL hangs up on the first real request of those who did not authenticate.
     async fn explained(&self, error: ClusterError) -> ClusterError {
-        if self.is_proven || error.class != ErrorClass::Retry {
+        if self.is_proven || error.code != LOST {
             return error;
         }
         match diagnosis::wants_sasl(&self.settings, &self.host, self.port).await {

@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 #[cfg(feature = "kerberos")]
 use super::sasl::Kerberos;
 use super::{
+    Directory,
     errors::fatal,
     properties::Properties,
     sasl::{Hash, Mechanism, Sasl, Tokens},
@@ -18,11 +19,16 @@ use crate::{cluster::Result, config::SaslTokens};
 const OPENED_AT_ONCE: usize = 16;
 /// Brokers end connections that were idle for 10 minutes.
 const LONGEST_IDLE: Duration = Duration::from_secs(540);
+/// The default of `request.timeout.ms` for consumers and producers, as in Java.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Its default for group and admin requests: a member must find a new coordinator well within its session.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses, credentials and time-outs. Cheap to clone.
 #[derive(Clone)]
 pub struct Settings {
     pub(in crate::cluster) bootstrap: Vec<(String, u16)>,
+    pub(in crate::cluster) directory: Arc<Directory>,
     pub(super) tls: Option<Tls>,
     pub(super) sasl: Option<Sasl>,
     pub(super) connect_timeout: Duration,
@@ -43,8 +49,8 @@ impl std::fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Understands the names of librdkafka and of Java: `security.protocol`, `sasl.*`, `ssl.*`, `socket.connection.setup.timeout.ms`
-    /// and `connections.max.idle.ms`. Reads the certificates they name.
+    /// Understands the names of librdkafka and of Java: `security.protocol`, `sasl.*`, `ssl.*`, `socket.connection.setup.timeout.ms`,
+    /// `request.timeout.ms` and `connections.max.idle.ms`. Reads the certificates they name.
     ///
     /// # Errors
     /// `Fatal` for an address without a port, a property that is not known, security that is not spoken or lacks a part, and a
@@ -66,7 +72,10 @@ impl Settings {
         }
         let (encrypted, authenticated) = protocol(properties.get("security.protocol").unwrap_or("PLAINTEXT"))?;
         let idle = millis(properties, "connections.max.idle.ms")?.filter(|idle| !idle.is_zero());
+        let recovery = properties.get("metadata.recovery.strategy").unwrap_or_default();
+        let rebootstraps = !recovery.trim().eq_ignore_ascii_case("none");
         Ok(Self {
+            directory: Arc::new(Directory::new(bootstrap.clone(), rebootstraps)),
             bootstrap,
             tls: encrypted.then(|| tls(properties)).transpose()?,
             sasl: authenticated
@@ -75,10 +84,27 @@ impl Settings {
                 .map(Arc::new),
             connect_timeout: millis(properties, "socket.connection.setup.timeout.ms")?
                 .unwrap_or(Duration::from_secs(5)),
-            request_timeout: Duration::from_secs(10),
+            request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),
             longest_idle: idle.unwrap_or(LONGEST_IDLE).min(LONGEST_IDLE),
             turns: Arc::new(Semaphore::new(OPENED_AT_ONCE)),
         })
+    }
+
+    /// The request timeout of the clients with this prefix, `consumer.` or `producer.`.
+    pub(in crate::cluster) fn request_timeout_of(properties: &Properties, prefix: &str) -> Result<Duration> {
+        Ok(request_timeout(properties, prefix)?.unwrap_or(RECORDS_TIMEOUT))
+    }
+}
+
+fn request_timeout(properties: &Properties, prefix: &str) -> Result<Option<Duration>> {
+    let value = properties.of(prefix, "request.timeout.ms");
+    match value.map(|text| text.trim().parse::<u32>()) {
+        None => Ok(None),
+        Some(Ok(ms @ 1..)) => Ok(Some(Duration::from_millis(ms.into()))),
+        Some(_) => Err(fatal(
+            0,
+            "invalid request.timeout.ms: expected a positive number of milliseconds".into(),
+        )),
     }
 }
 

@@ -1,15 +1,16 @@
 //! What bytes travel over: a socket, or TLS on one.
 use std::{
-    io::{IoSlice, Result},
+    io::{Error, ErrorKind, IoSlice, Result},
     pin::Pin,
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
     time::timeout,
 };
 use tokio_rustls::client::TlsStream;
@@ -26,6 +27,8 @@ use crate::cluster;
 /// A peer that has vanished without a word is noticed after this time and three more questions.
 const QUIET: Duration = Duration::from_secs(30);
 const QUESTIONS: Duration = Duration::from_secs(10);
+/// How long an attempt to connect runs alone before the next address of the host is tried too (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A connected stream of bytes. Any thread may poll it, with any waker. Written bytes may wait inside until `poll_flush`.
 pub(in crate::cluster) enum Transport {
@@ -91,16 +94,40 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
         )
     };
     let limit = settings.connect_timeout;
-    let stream = match timeout(limit, TcpStream::connect((host, port))).await {
-        Err(_) => return Err(unreachable(format!("no answer within {limit:?}"))),
-        Ok(connected) => connected.map_err(|error| unreachable(error.to_string()))?,
+    let stream = async {
+        let addresses = within(limit, lookup_host((host, port))).await?;
+        let attempts: Vec<_> = addresses.map(TcpStream::connect).collect();
+        first_success(attempts, limit).await
     };
+    let stream = stream.await.map_err(|error| unreachable(error.to_string()))?;
     let keepalive = TcpKeepalive::new().with_time(QUIET).with_interval(QUESTIONS);
     stream
         .set_nodelay(true)
         .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&keepalive))
         .map_err(|error| unreachable(error.to_string()))?;
     Ok(stream)
+}
+
+async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::new(ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    timeout(limit, operation).await.map_err(late)?
+}
+
+/// Starts the attempts in order, each with its own timeout, so that an address that drops packets hides no other.
+async fn first_success<T>(attempts: Vec<impl Future<Output = Result<T>>>, limit: Duration) -> Result<T> {
+    let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut last = Error::new(ErrorKind::NotFound, "the host has no address");
+    loop {
+        if let Some(attempt) = waiting.next() {
+            running.push(within(limit, attempt));
+        }
+        match timeout(HEAD_START, running.next()).await {
+            Ok(Some(Ok(connected))) => return Ok(connected),
+            Ok(Some(Err(error))) => last = error,
+            Ok(None) => return Err(last),
+            Err(_) => {}
+        }
+    }
 }
 
 impl AsyncRead for Transport {
@@ -150,5 +177,26 @@ impl AsyncWrite for Transport {
             Self::Plain(stream, _) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream, _) => Pin::new(stream).poll_shutdown(context),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{
+        FutureExt,
+        future::{pending, ready},
+    };
+
+    use super::{Duration, ErrorKind, Result, first_success};
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_hides_no_other() {
+        let refused = || ready::<Result<u8>>(Err(ErrorKind::ConnectionRefused.into())).boxed();
+        for limit in [Duration::from_millis(10), Duration::from_secs(3_600)] {
+            let attempts = vec![pending().boxed(), refused(), ready(Ok(7)).boxed()];
+            assert_eq!(first_success(attempts, limit).await.unwrap(), 7);
+        }
+        let none = first_success(vec![refused(), pending().boxed()], Duration::from_millis(10)).await;
+        assert_eq!(none.unwrap_err().kind(), ErrorKind::TimedOut);
     }
 }

@@ -83,7 +83,7 @@ impl<T> Brokers<T> {
         Self {
             bell,
             alarm: Alarm::new(shared.clone(), waker.clone()),
-            control: Control::new(shared.settings.bootstrap.len(), Instant::now()),
+            control: Control::new(shared.settings.directory.clone(), Instant::now()),
             shared,
             client_id: client_id.into(),
             waker,
@@ -132,6 +132,11 @@ impl<T> Brokers<T> {
         self.control.coordinator(of, key)
     }
 
+    /// The error of a coordinator lookup that retries cannot cure.
+    pub(in crate::cluster) fn take_rejected_lookup(&mut self) -> Option<ClusterError> {
+        self.control.rejected.take()
+    }
+
     /// It has moved, or is not ready: looked up again after a pause.
     pub(in crate::cluster) fn forget_coordinator(&mut self, of: Coordinated, key: &str, now: Instant) {
         self.control.forget_coordinator(of, key, now);
@@ -175,6 +180,9 @@ impl<T> Brokers<T> {
     pub(in crate::cluster) fn poll(&mut self, now: Instant) -> Option<Event<T>> {
         // Before anything is looked at: what happens from here on rings again.
         self.bell.has_rung.swap(false, AcqRel);
+        if self.control.rebootstrap(now) {
+            self.links.iter_mut().for_each(|(_, _, link)| link.close());
+        }
         let mut context = Context::from_waker(&self.waker);
         for (node, purpose, link) in &mut self.links {
             match link.poll(now, &mut context) {

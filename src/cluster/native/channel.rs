@@ -39,7 +39,8 @@ struct Unanswered<T> {
     tag: T,
     correlation: i32,
     frame: Frame,
-    deadline: Instant,
+    queued: Instant,
+    timeout: Duration,
     /// Where in the stream it begins: before that has been written, it cannot have been carried out.
     begins: u64,
 }
@@ -66,6 +67,8 @@ pub(in crate::cluster) struct Channel<T> {
     ends: Option<Instant>,
     /// A broker has asked for silence until then (quotas).
     silent_until: Option<Instant>,
+    /// Timeouts run from here at the earliest: neither throttling nor a frame in transit counts towards them.
+    timeouts_from: Instant,
     polled: Instant,
     /// Why there is no connection any more.
     failure: Option<ClusterError>,
@@ -82,6 +85,7 @@ impl<T> Channel<T> {
             incoming: Incoming::new(frames),
             unanswered: VecDeque::new(),
             silent_until: None,
+            timeouts_from: now,
             polled: now,
             failure: None,
         }
@@ -89,6 +93,10 @@ impl<T> Channel<T> {
 
     pub(in crate::cluster) fn abilities(&self) -> &Abilities {
         &self.parts.abilities
+    }
+
+    pub(in crate::cluster) fn request_timeout(&self) -> Duration {
+        self.parts.request_timeout
     }
 
     /// Requests without an answer.
@@ -115,6 +123,7 @@ impl<T> Channel<T> {
     /// The broker is asked nothing before then.
     pub(in crate::cluster) fn be_silent_until(&mut self, until: Instant) {
         self.silent_until = self.silent_until.max(Some(until));
+        self.timeouts_from = self.timeouts_from.max(until);
     }
 
     /// Queues a request of the `kafka-protocol` crate in the highest version of `ours` that the broker speaks. Nothing is
@@ -152,7 +161,7 @@ impl<T> Channel<T> {
         })
     }
 
-    /// Queues a request whose body is written by hand.
+    /// Queues a request whose body is written by hand. The deadline moves while the connection makes progress.
     pub(in crate::cluster) fn write(
         &mut self,
         frame: Frame,
@@ -163,11 +172,13 @@ impl<T> Channel<T> {
         self.correlation = self.correlation.wrapping_add(1);
         let mut body = Body::begin(frame, self.correlation, &self.parts.client_id)?;
         write(&mut body)?;
+        let queued = Instant::now();
         self.unanswered.push_back(Unanswered {
             tag,
             correlation: self.correlation,
             frame,
-            deadline,
+            queued,
+            timeout: deadline.saturating_duration_since(queued),
             begins: self.outgoing.push(body)?,
         });
         Ok(())
@@ -189,9 +200,9 @@ impl<T> Channel<T> {
                 }
             }
         }
-        let late = self.unanswered.iter().any(|request| request.deadline <= now);
+        let late = self.deadline().is_some_and(|deadline| deadline <= now);
         if late && self.failure.is_none() {
-            let message = format!("{} did not answer in time", self.parts.address);
+            let message = format!("{} did not answer in time (request.timeout.ms)", self.parts.address);
             self.fail(retry(TIMED_OUT, message));
         }
         let failure = self.failure.as_ref()?;
@@ -209,16 +220,41 @@ impl<T> Channel<T> {
 
     /// When something is to be done even though nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let deadline = self.unanswered.iter().map(|request| request.deadline).min();
         let resumes = self.silent_until.filter(|_| self.outgoing.waiting() > 0);
         let moment = self.incoming.is_quiet().then(|| self.polled + MOMENT);
-        [deadline, resumes, moment].into_iter().flatten().min()
+        [self.deadline(), resumes, moment].into_iter().flatten().min()
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let from = self
+            .incoming
+            .moved()
+            .map_or(self.timeouts_from, |moved| moved.max(self.timeouts_from));
+        self.unanswered
+            .iter()
+            .map(|request| request.queued.max(from) + request.timeout)
+            .min()
+    }
+
+    /// Gives the connection up. Requests in flight fail as if it had been lost.
+    pub(super) fn close(&mut self) {
+        if self.failure.is_none() {
+            self.fail(retry(
+                LOST,
+                format!("the client closed its connection to {}", self.parts.address),
+            ));
+        }
     }
 
     fn exchange(&mut self, now: Instant, context: &mut Context<'_>) -> std::io::Result<Option<Bytes>> {
         if self.silent_until.is_none_or(|until| until <= now) {
             self.silent_until = None;
+            let before = self.outgoing.written();
             self.outgoing.write(&mut self.parts.transport, context)?;
+            // Only the oldest request counts: the socket takes later ones even if the broker is gone.
+            if self.outgoing.written() > before && self.unanswered.get(1).is_none_or(|next| before < next.begins) {
+                self.timeouts_from = self.timeouts_from.max(now);
+            }
         }
         self.incoming.read(&mut self.parts.transport, context, now)
     }

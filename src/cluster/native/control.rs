@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use kafka_protocol::{
-    ResponseError,
     messages::{MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic},
     protocol::{Decodable, StrBytes},
 };
@@ -20,7 +19,11 @@ use super::{
 };
 use crate::cluster::{
     ClusterError, ErrorClass, Result,
-    connection::{Shared, errors::malformed},
+    connection::{
+        Directory, Shared,
+        codes::{self, RetryBudget},
+        errors::malformed,
+    },
     wire::codec::coordinator,
 };
 
@@ -58,12 +61,12 @@ enum Question {
 
 /// Asks one broker after the other until one answers.
 pub(super) struct Control {
-    /// How many addresses there were to begin with.
-    bootstrap: usize,
+    directory: Arc<Directory>,
+    /// The generation of the directory that the connections and the metadata belong to.
+    generation: u64,
     link: Link<Question>,
     /// Where `link` leads.
     address: Option<Address>,
-    attempts: usize,
     /// Brokers that failed since one answered.
     failures: usize,
     pub(super) metadata: Metadata,
@@ -77,15 +80,18 @@ pub(super) struct Control {
     coordinators: Vec<Coordinator>,
     /// What went wrong since somebody looked.
     pub(super) trouble: Option<ClusterError>,
+    /// A coordinator lookup that failed for good.
+    pub(super) rejected: Option<ClusterError>,
+    budget: RetryBudget,
 }
 
 impl Control {
-    pub(super) fn new(bootstrap: usize, now: Instant) -> Self {
+    pub(super) fn new(directory: Arc<Directory>, now: Instant) -> Self {
         Self {
-            bootstrap,
+            generation: directory.generation(),
+            directory,
             link: Link::new(Arc::default()),
             address: None,
-            attempts: 0,
             failures: 0,
             metadata: Metadata::default(),
             version: 0,
@@ -95,6 +101,8 @@ impl Control {
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             coordinators: Vec::new(),
             trouble: None,
+            rejected: None,
+            budget: RetryBudget::default(),
         }
     }
 
@@ -157,6 +165,20 @@ impl Control {
         }
     }
 
+    /// Forgets all brokers if any client of the cluster was told to rebootstrap. Returns whether it did.
+    pub(super) fn rebootstrap(&mut self, now: Instant) -> bool {
+        let generation = self.directory.generation();
+        if std::mem::replace(&mut self.generation, generation) == generation {
+            return false;
+        }
+        self.address = None;
+        self.link.close();
+        self.metadata.forget_nodes();
+        self.forget(|_| true, now);
+        self.refresh(now);
+        true
+    }
+
     /// Asks what is to be asked and takes answers over.
     pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
         loop {
@@ -187,15 +209,11 @@ impl Control {
         if !metadata && !self.coordinators.iter().any(wanting) {
             return Ok(());
         }
-        let address = self.address.get_or_insert_with(|| {
-            let known = self.metadata.addresses().chain(&shared.settings.bootstrap);
-            let known: Vec<&Address> = known.collect();
-            known
-                .get(self.attempts % known.len().max(1))
-                .map_or_else(Address::default, |a| (*a).clone())
-        });
-        // Looked at right after this.
-        let _ = self.link.opens(shared, client_id, address, now);
+        if let Some(address) = self.directory.candidates().into_iter().next()
+            && self.link.opens(shared, client_id, &address, now)
+        {
+            self.address = Some(address);
+        }
         let Some(channel) = self.link.channel() else {
             return Ok(());
         };
@@ -223,12 +241,10 @@ impl Control {
 
     fn answered(&mut self, answer: Answer<Question>, now: Instant) {
         let Answer { tag, version, body } = answer;
-        if body.is_ok() {
-            self.failures = 0;
-        }
         let outcome = match tag {
             Question::Metadata => {
                 let known = body.and_then(|body| described(body, version));
+                let known = known.and_then(|answer| self.directory.learn(&answer).map(|()| answer));
                 let complete = known.as_ref().is_ok_and(|answer| self.metadata.learn(answer, now));
                 self.version += u64::from(known.is_ok());
                 let pause = if complete {
@@ -250,8 +266,9 @@ impl Control {
                 self.found(of, &key, found, now)
             }
         };
-        if let Err(error) = outcome {
-            self.failed(error);
+        match outcome {
+            Ok(()) => self.failures = 0,
+            Err(error) => self.failed(error),
         }
     }
 
@@ -273,14 +290,18 @@ impl Control {
             Some(found) if found.error_code == 0 => {
                 known.node = Some(found.node_id.0);
                 known.backoff.succeeded();
+                self.budget.succeeded();
                 self.metadata.learn_node(found.node_id.0, &found.host, found.port);
             }
             found => {
                 known.not_before = Some(now + known.backoff.failed());
                 let code = found.map_or(-1, |found| found.error_code);
-                // COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS: it starts.
-                if !matches!(code, 14 | 15) {
-                    self.trouble = Some(refused(of, key, code));
+                let mut error = refused(of, key, code);
+                if code == codes::UNKNOWN_SERVER_ERROR {
+                    self.budget.failed(&mut error, now);
+                }
+                if error.class == ErrorClass::Fatal {
+                    self.rejected = Some(error);
                 }
             }
         }
@@ -290,14 +311,16 @@ impl Control {
     /// `Fatal` at once, everything else only when no broker is left that might do better.
     pub(super) fn take_trouble(&mut self) -> Option<ClusterError> {
         let trouble = self.trouble.take()?;
-        let nobody_left = self.failures > self.metadata.addresses().count() + self.bootstrap;
+        let nobody_left = self.failures > self.directory.candidates().len();
         (nobody_left || trouble.class == ErrorClass::Fatal).then_some(trouble)
     }
 
     /// The next broker is asked instead.
     fn failed(&mut self, error: ClusterError) {
-        self.address = None;
-        self.attempts += 1;
+        if let Some(address) = self.address.take() {
+            self.directory.failed(address);
+        }
+        self.link.close();
         self.failures += 1;
         self.trouble = Some(error);
     }
@@ -312,20 +335,25 @@ fn described(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
     Ok(answer)
 }
 
-fn refused(of: Coordinated, key: &str, code: i16) -> ClusterError {
+pub(in crate::cluster) fn refused(of: Coordinated, key: &str, code: i16) -> ClusterError {
     let what = match of {
         Coordinated::Group => "group",
         Coordinated::Transaction => "transactional id",
     };
-    let name = ResponseError::try_from_code(code).map_or_else(|| "unknown error".into(), |error| format!("{error:?}"));
+    let name = codes::name(code);
+    let advice = if matches!(code, 30 | 53) {
+        "; grant DESCRIBE on it"
+    } else {
+        ""
+    };
     ClusterError {
-        class: match code {
-            // GROUP_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST
-            30 | 53 | 42 => ErrorClass::Fatal,
-            _ => ErrorClass::Retry,
+        class: if codes::is_transient(code) {
+            ErrorClass::Retry
+        } else {
+            ErrorClass::Fatal
         },
         code: i32::from(code),
-        message: format!("finding the coordinator of the {what} {key}: {name} ({code})"),
+        message: format!("finding the coordinator of the {what} {key}: {name} ({code}){advice}"),
         partition: None,
     }
 }

@@ -60,6 +60,11 @@ impl Incoming {
         self.is_quiet
     }
 
+    /// When the last byte of any frame arrived.
+    pub(super) fn moved(&self) -> Option<Instant> {
+        self.moved
+    }
+
     /// The next whole frame without its length; None: it has not arrived yet.
     pub(super) fn read(
         &mut self,

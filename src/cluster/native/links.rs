@@ -13,6 +13,7 @@ use super::{
     channel::{Answer, Channel},
     frames::Frames,
 };
+pub(super) use crate::cluster::connection::Address;
 use crate::cluster::{
     ClusterError, Result,
     connection::{Connection, Parts, Shared},
@@ -20,9 +21,6 @@ use crate::cluster::{
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-
-/// Host and port.
-pub(super) type Address = (String, u16);
 
 enum State<T> {
     Closed { until: Option<Instant> },
@@ -124,6 +122,18 @@ impl<T> Link<T> {
             self.state = State::Closed { until };
         }
         None
+    }
+
+    /// Closes its connections. [`Self::poll`] returns the failures of the requests in flight.
+    pub(super) fn close(&mut self) {
+        if let Some(channel) = &mut self.ending {
+            channel.close();
+        }
+        match &mut self.state {
+            State::Open(channel) => channel.close(),
+            State::Opening(_) => self.state = State::Closed { until: None },
+            State::Closed { .. } => {}
+        }
     }
 
     pub(super) fn be_silent(&mut self, until: Instant) {

@@ -51,8 +51,8 @@ impl Metadata {
         self.nodes.get(&node)
     }
 
-    pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.nodes.values()
+    pub(super) fn forget_nodes(&mut self) {
+        self.nodes.clear();
     }
 
     pub(super) fn topic(&self, name: &str) -> Option<&Topic> {

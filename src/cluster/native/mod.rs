@@ -7,7 +7,7 @@ pub(in crate::cluster) mod batch;
 pub(in crate::cluster) mod brokers;
 pub(in crate::cluster) mod channel;
 pub(in crate::cluster) mod consumer;
-mod control;
+pub(in crate::cluster) mod control;
 mod frames;
 mod incoming;
 mod links;

@@ -27,13 +27,14 @@ use crate::cluster::{
     Admin, ErrorClass, Isolation, Result, TopicInfo, TopicPartition,
     connection::{
         Shared,
+        codes::{UNKNOWN_SERVER_ERROR, warn_of_retry},
         errors::{TIMED_OUT, malformed, retry},
     },
 };
 
 // Versions, all by topic name.
 const CREATE_TOPICS: (i16, i16) = (4, 7);
-const DELETE_TOPICS: (i16, i16) = (5, 6);
+const DELETE_TOPICS: (i16, i16) = (4, 6);
 /// From 6 on topics to delete are given as states, before as names.
 const WITH_STATES: i16 = 6;
 const LIST_OFFSETS: (i16, i16) = (2, 7);
@@ -73,6 +74,9 @@ impl WireAdmin {
             let answer = loop {
                 match operation(&mut pool).await {
                     Err(error) if error.class == ErrorClass::Retry && Instant::now() + PAUSE < deadline => {
+                        if error.code == i32::from(UNKNOWN_SERVER_ERROR) {
+                            warn_of_retry(&error.message);
+                        }
                         tokio::time::sleep(PAUSE).await;
                     }
                     answer => break answer,
@@ -89,7 +93,7 @@ impl WireAdmin {
     }
 }
 
-/// A request any broker can answer, or pass on to the controller.
+/// A request any broker can answer.
 pub(super) async fn ask_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
     let address = pool.any().await?;
     ask(pool, &address, request, versions).await
@@ -106,6 +110,13 @@ async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(Str
     for topic in &metadata.topics {
         let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
         match topic.error_code {
+            // The topic is being created, and its partition count is not known yet.
+            LEADER_NOT_AVAILABLE if topic.partitions.is_empty() => {
+                return Err(retry(
+                    LEADER_NOT_AVAILABLE.into(),
+                    format!("topic {name} has no leaders yet"),
+                ));
+            }
             0 | LEADER_NOT_AVAILABLE => counts.push((name, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))),
             UNKNOWN_TOPIC => {}
             code => return Err(broker_error(Call::DescribeTopics, code, &format!("topic {name}"), None)),
@@ -184,7 +195,7 @@ fn by_leader(metadata: &MetadataResponse, partitions: &[TopicPartition]) -> Resu
                 let error = broker_error(Call::DescribeTopics, LEADER_NOT_AVAILABLE, "no leader", None);
                 return Err(with_partition(error, &wanted.topic, wanted.partition));
             }
-            (0 | LEADER_NOT_AVAILABLE, None) => {
+            (0, None) => {
                 let error = broker_error(Call::DescribeTopics, UNKNOWN_TOPIC, "no such partition", None);
                 return Err(with_partition(error, &wanted.topic, wanted.partition));
             }
@@ -231,7 +242,7 @@ async fn list_offsets(
         for topic in &answer.topics {
             for partition in &topic.partitions {
                 if partition.error_code != 0 {
-                    let error = broker_error(Call::DescribeTopics, partition.error_code, "listing offsets", None);
+                    let error = broker_error(Call::ListOffsets, partition.error_code, "listing offsets", None);
                     return Err(with_partition(error, &topic.name, partition.partition_index));
                 }
                 let key = TopicPartition {
@@ -272,7 +283,7 @@ async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, 
         let answer = ask(pool, &address, &request, DELETE_RECORDS).await?;
         for topic in &answer.topics {
             if let Some(partition) = topic.partitions.iter().find(|partition| partition.error_code != 0) {
-                let error = broker_error(Call::Delete, partition.error_code, "deleting records", None);
+                let error = broker_error(Call::DeleteRecords, partition.error_code, "deleting records", None);
                 return Err(with_partition(error, &topic.name, partition.partition_index));
             }
         }
@@ -338,7 +349,8 @@ impl Admin for WireAdmin {
         self.run(timeout, move |pool| {
             let request = request.clone();
             async move {
-                let answer = ask_any(pool, &request.0, CREATE_TOPICS).await?;
+                let controller = pool.controller().await?;
+                let answer = ask(pool, &controller, &request.0, CREATE_TOPICS).await?;
                 if let Some(topic) = answer
                     .topics
                     .iter()
@@ -387,7 +399,7 @@ impl Admin for WireAdmin {
         self.run(timeout, move |pool| {
             let topics = topics.clone();
             async move {
-                let address = pool.any().await?;
+                let address = pool.controller().await?;
                 let version = pool.at(&address).await?.version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
                 let request = deletion(version, &topics, timeout);
                 let answer = ask(pool, &address, &request, (version, version)).await?;
@@ -399,7 +411,7 @@ impl Admin for WireAdmin {
                     let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
                     let what = format!("deleting topic {name}");
                     return Err(broker_error(
-                        Call::Delete,
+                        Call::DeleteTopics,
                         topic.error_code,
                         &what,
                         topic.error_message.as_deref(),

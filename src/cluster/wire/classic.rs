@@ -140,8 +140,8 @@ struct Member {
 
 impl Member {
     async fn answer(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
-        let answer = self.attempt(request).await;
-        self.coordinator.heed(&answer);
+        let mut answer = self.attempt(request).await;
+        self.coordinator.heed(&mut answer);
         match &answer {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
             Ok(ClassicResponse::Joined(group)) => self.member_id.clone_from(&group.member_id),

@@ -5,13 +5,14 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     codec::coordinator,
-    errors::{COORDINATOR_NOT_AVAILABLE, Call, NOT_COORDINATOR, broker_error},
+    errors::{Call, broker_error, coordinator_may_have_moved},
     pool::{Address, Pool},
 };
 use crate::cluster::{
     ClusterError, ErrorClass, Result,
     connection::{
         Connection,
+        codes::{RetryBudget, UNKNOWN_SERVER_ERROR},
         errors::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, malformed, retry},
     },
 };
@@ -25,6 +26,9 @@ pub(super) struct Coordinator {
     pub(super) group_id: String,
     pool: Pool,
     address: Option<Address>,
+    /// The generation of the directory in which `address` was found.
+    generation: u64,
+    budget: RetryBudget,
     failures: u32,
     not_before: Instant,
 }
@@ -35,6 +39,8 @@ impl Coordinator {
             group_id: group_id.into(),
             pool,
             address: None,
+            generation: 0,
+            budget: RetryBudget::default(),
             failures: 0,
             not_before: Instant::now(),
         }
@@ -42,11 +48,19 @@ impl Coordinator {
 
     /// The connection to it, found and opened if need be.
     pub(super) async fn connection(&mut self) -> Result<&mut Connection> {
+        let generation = self.pool.directory().generation();
         let address = match &self.address {
-            Some(address) => address.clone(),
-            None => {
+            Some(address) if self.generation == generation => address.clone(),
+            _ => {
                 sleep_until(self.not_before).await;
-                let found = find_coordinator(&mut self.pool, &self.group_id).await.map_err(unsent)?;
+                let mut found = find_coordinator(&mut self.pool, &self.group_id).await;
+                self.limit_retries(&mut found);
+                let found = found.map_err(unsent)?;
+                if !self.pool.directory().knows_brokers() {
+                    // Only for a later failover, in which the bootstrap servers may be gone.
+                    let _ = self.pool.metadata([]).await;
+                }
+                self.generation = generation;
                 self.address = Some(found.clone());
                 found
             }
@@ -54,23 +68,30 @@ impl Coordinator {
         self.pool.at(&address).await.map_err(unsent)
     }
 
-    /// Forgets what an error shows to be wrong, and spaces out attempts.
-    pub(super) fn heed<T>(&mut self, answer: &Result<T>) {
+    fn limit_retries<T>(&mut self, answer: &mut Result<T>) {
+        if let Err(error) = answer
+            && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR.into())
+        {
+            self.budget.failed(error, Instant::now().into_std());
+        }
+    }
+
+    /// Forgets what an error shows to be wrong, and spaces out attempts. An error that persists may become `Fatal`.
+    pub(super) fn heed<T>(&mut self, answer: &mut Result<T>) {
+        self.limit_retries(answer);
         let code = match answer {
             Ok(_) => {
                 self.failures = 0;
+                self.budget.succeeded();
                 return;
             }
             Err(error) => error.code,
         };
-        let moved = [COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR]
-            .map(i32::from)
-            .contains(&code);
         if [NOT_SENT, LOST, TIMED_OUT, MALFORMED].contains(&code) {
             if let Some(address) = self.address.take() {
                 self.pool.forget(&address);
             }
-        } else if moved {
+        } else if coordinator_may_have_moved(code) {
             self.address = None;
         } else {
             return;

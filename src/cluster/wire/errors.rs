@@ -1,14 +1,18 @@
 //! What an error of a broker means for the caller: one table.
-use kafka_protocol::ResponseError;
+use crate::cluster::{
+    ClusterError, ErrorClass, TopicPartition,
+    connection::{codes, errors::fatal},
+};
 
-use crate::cluster::{ClusterError, ErrorClass, TopicPartition, connection::errors::fatal};
-
-pub(super) const COORDINATOR_NOT_AVAILABLE: i16 = 15;
-pub(super) const NOT_COORDINATOR: i16 = 16;
+/// Whether the coordinator is looked up again: UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT, COORDINATOR_NOT_AVAILABLE and
+/// NOT_COORDINATOR.
+pub(in crate::cluster) fn coordinator_may_have_moved(code: i32) -> bool {
+    matches!(code, -1 | 7 | 15 | 16)
+}
 
 /// What was asked of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(in crate::cluster) enum Call {
     /// Of a streams group.
     Heartbeat,
     /// JoinGroup, SyncGroup, Heartbeat and LeaveGroup of a classic group.
@@ -18,28 +22,21 @@ pub(super) enum Call {
     DescribeGroup,
     DeleteGroup,
     FindCoordinator,
-    /// Metadata, and where partitions begin and end.
+    /// Metadata and DescribeConfigs.
     DescribeTopics,
+    ListOffsets,
     CreateTopics,
     AlterTopics,
-    /// Topics, or records of them.
-    Delete,
+    DeleteTopics,
+    DeleteRecords,
 }
 
-impl Call {
-    fn is_about_topics(self) -> bool {
-        matches!(
-            self,
-            Self::DescribeTopics | Self::CreateTopics | Self::AlterTopics | Self::Delete
-        )
-    }
-}
-
-pub(super) fn classify(call: Call, code: i16) -> ErrorClass {
+pub(in crate::cluster) fn classify(call: Call, code: i16) -> ErrorClass {
     match (call, code) {
-        // The coordinator, or a leader, moves, starts or is busy; a request in flight at a moved leader.
-        // OFFSET_NOT_AVAILABLE (78): a new leader does not know yet how far the log is committed.
-        (_, 5 | 6 | 7 | 8 | 9 | 13 | 14 | 15 | 16 | 19 | 20 | 51 | 56 | 74 | 75 | 78 | 89) => ErrorClass::Retry,
+        // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata lags behind.
+        (Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics, 3) => ErrorClass::Fatal,
+        // Each of these requests can be repeated, as it is after a lost connection.
+        _ if codes::is_transient(code) => ErrorClass::Retry,
         // UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH
         (Call::Heartbeat, 25 | 110) => ErrorClass::Migrated,
         // UNKNOWN_MEMBER_ID
@@ -48,12 +45,8 @@ pub(super) fn classify(call: Call, code: i16) -> ErrorClass {
         (Call::Membership, 22 | 23 | 27) => ErrorClass::Retry,
         // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID, FENCED and STALE_MEMBER_EPOCH
         (Call::CommitOffsets | Call::FetchOffsets, 22 | 25 | 69 | 82 | 110 | 113) => ErrorClass::Migrated,
-        // REBALANCE_IN_PROGRESS; metadata of the partition has not reached the coordinator yet
-        (Call::CommitOffsets, 27 | 3) => ErrorClass::Retry,
-        // UNSTABLE_OFFSET_COMMIT: a transaction holds the offset
-        (Call::FetchOffsets, 88 | 3) => ErrorClass::Retry,
-        // REQUEST_TIMED_OUT is above; NOT_CONTROLLER, THROTTLING_QUOTA_EXCEEDED
-        (call, 41) if call.is_about_topics() => ErrorClass::Retry,
+        // REBALANCE_IN_PROGRESS
+        (Call::CommitOffsets, 27) => ErrorClass::Retry,
         _ => ErrorClass::Fatal,
     }
 }
@@ -63,7 +56,7 @@ fn missing_right(call: Call, code: i16) -> Option<&'static str> {
     Some(match (call, code) {
         (Call::CreateTopics, 29 | 31) => "CREATE on the topic or on the cluster",
         (Call::AlterTopics, 29 | 31) => "ALTER_CONFIGS on the topic",
-        (Call::Delete, 29) => "DELETE on the topic",
+        (Call::DeleteTopics | Call::DeleteRecords, 29) => "DELETE on the topic",
         (Call::CommitOffsets, 29) => "READ on the topic",
         (_, 29) => "DESCRIBE on the topic",
         (Call::Heartbeat | Call::Membership | Call::CommitOffsets, 30) => "READ on the group",
@@ -95,7 +88,7 @@ fn advice(call: Call, code: i16) -> Option<&'static str> {
 /// An error code of a response. `what` names the topic or the group, unless `with_partition` does.
 pub(super) fn broker_error(call: Call, code: i16, what: &str, detail: Option<&str>) -> ClusterError {
     let class = classify(call, code);
-    let name = ResponseError::try_from_code(code).map_or_else(|| "unknown error".into(), |error| format!("{error:?}"));
+    let name = codes::name(code);
     let detail = detail.filter(|text| !text.is_empty());
     let detail = detail.map(|text| format!(" {text}")).unwrap_or_default();
     let name = match missing_right(call, code) {
@@ -138,12 +131,12 @@ mod tests {
     #[test]
     fn each_code_of_each_call_says_what_to_do() {
         let table: [(Call, &[i16], ErrorClass); 15] = [
-            (Call::Heartbeat, &[14, 15, 16], Retry),
+            (Call::Heartbeat, &[-1, 14, 15, 16], Retry),
             (Call::Heartbeat, &[25, 110], Migrated),
-            (Call::Heartbeat, &[-1, 30, 35, 42, 69, 81, 130], Fatal),
-            (Call::Membership, &[14, 15, 16, 22, 23, 27], Retry),
+            (Call::Heartbeat, &[30, 35, 42, 69, 81, 130], Fatal),
+            (Call::Membership, &[-1, 14, 15, 16, 22, 23, 27], Retry),
             (Call::Membership, &[25], Migrated),
-            (Call::Membership, &[-1, 24, 26, 30, 35, 81, 82], Fatal),
+            (Call::Membership, &[24, 26, 30, 35, 81, 82], Fatal),
             (Call::CommitOffsets, &[22, 25, 69, 82, 110, 113], Migrated),
             (Call::CommitOffsets, &[3, 7, 14, 15, 16, 27], Retry),
             (Call::CommitOffsets, &[12, 28, 29, 30], Fatal),

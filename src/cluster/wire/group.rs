@@ -94,8 +94,8 @@ impl GroupClient for WireGroup {
 }
 
 async fn answer(coordinator: &mut Coordinator, request: GroupRequest, heard: &Endpoints) -> Result<GroupResponse> {
-    let answer = attempt(coordinator, request, heard).await;
-    coordinator.heed(&answer);
+    let mut answer = attempt(coordinator, request, heard).await;
+    coordinator.heed(&mut answer);
     answer
 }
 

@@ -5,7 +5,7 @@ mod admin;
 mod classic;
 pub(super) mod codec;
 mod coordinator;
-mod errors;
+pub(super) mod errors;
 mod group;
 mod group_admin;
 mod pool;

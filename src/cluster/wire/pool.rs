@@ -4,18 +4,17 @@ use std::collections::HashMap;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic};
 use kafka_protocol::protocol::StrBytes;
 
+pub(super) use crate::cluster::connection::Address;
 use crate::cluster::{
     Result,
     connection::{
-        Connection, Settings,
+        Connection, Directory, Settings,
         errors::{NOT_SENT, retry},
     },
 };
 
-/// Metadata without auto-creation (4) up to 12.
-const METADATA: (i16, i16) = (4, 12);
-
-pub(super) type Address = (String, u16);
+/// Metadata without auto-creation (4) up to 13, which can demand a rebootstrap.
+const METADATA: (i16, i16) = (4, 13);
 
 /// Open connections by address. A connection that failed is forgotten.
 pub(super) struct Pool {
@@ -24,8 +23,6 @@ pub(super) struct Pool {
     open: HashMap<Address, Connection>,
     /// Where brokers were last seen, by node id.
     brokers: HashMap<i32, Address>,
-    /// Rotates through bootstrap servers, so that one dead server does not stand in the way for ever.
-    next_bootstrap: usize,
 }
 
 impl Pool {
@@ -35,8 +32,11 @@ impl Pool {
             client_id: client_id.into(),
             open: HashMap::new(),
             brokers: HashMap::new(),
-            next_bootstrap: 0,
         }
+    }
+
+    pub(super) fn directory(&self) -> &Directory {
+        &self.config.directory
     }
 
     /// The connection to an address, opened if need be.
@@ -53,16 +53,11 @@ impl Pool {
 
     /// A connection to any broker: one that is open, a known broker, or a bootstrap server.
     pub(super) async fn any(&mut self) -> Result<Address> {
-        if let Some(address) = self.open.keys().next() {
-            return Ok(address.clone());
-        }
+        self.open.retain(|_, connection| connection.is_fresh());
+        let mut candidates = self.directory().candidates();
+        candidates.sort_by_key(|address| !self.open.contains_key(address));
         let mut last = None;
-        let bootstrap = self.config.bootstrap.clone();
-        let start = self.next_bootstrap;
-        let rotated = (0..bootstrap.len()).filter_map(|i| bootstrap.get((start + i) % bootstrap.len()));
-        let known: Vec<_> = self.brokers.values().cloned().collect();
-        for address in rotated.chain(&known) {
-            self.next_bootstrap = self.next_bootstrap.wrapping_add(1);
+        for address in &candidates {
             match self.at(address).await {
                 Ok(_) => return Ok(address.clone()),
                 // Wrong credentials, a broker that refuses: no other address makes it better.
@@ -88,6 +83,16 @@ impl Pool {
         self.brokers.get(&node).cloned().ok_or_else(unknown)
     }
 
+    /// The current controller. Brokers with ZooKeeper do not forward requests to it; with KRaft they name one that does.
+    pub(super) async fn controller(&mut self) -> Result<Address> {
+        let controller = self.metadata([]).await?.controller_id.0;
+        match self.brokers.get(&controller) {
+            Some(address) => Ok(address.clone()),
+            // During an election the response is NOT_CONTROLLER, which is retried.
+            None => self.any().await,
+        }
+    }
+
     /// Metadata of these topics (never creating them); remembers where the brokers are.
     pub(super) async fn metadata<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) -> Result<MetadataResponse> {
         let topics = topics
@@ -108,6 +113,12 @@ impl Pool {
         let address = self.any().await?;
         let answer = self.at(&address).await?.request(&request, METADATA).await;
         let answer = answer.inspect_err(|_| self.forget(&address))?;
+        if let Err(error) = self.directory().learn(&answer) {
+            self.forget(&address);
+            self.directory().failed(address);
+            return Err(error);
+        }
+        self.brokers.clear();
         for broker in &answer.brokers {
             if let Ok(port) = u16::try_from(broker.port) {
                 self.brokers.insert(broker.node_id.0, (broker.host.to_string(), port));

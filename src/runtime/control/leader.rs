@@ -281,7 +281,9 @@ impl GroupLeader {
                 return;
             }
             Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.give_up_at => {
-                tracing::debug!(%error, "the tasks are shared out again soon");
+                if let Some(left_out) = crate::repeated::left_out(&format!("assignment: {error}")) {
+                    tracing::warn!(%error, left_out, "the group leader cannot assign tasks; retrying");
+                }
                 planning.retry_at = now.elapsed + BACKOFF;
                 self.planning = Some(planning);
                 return;

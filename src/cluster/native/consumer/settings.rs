@@ -44,6 +44,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// How long a healthy broker may delay its response to a fetch.
+    pub(in crate::cluster) fn max_wait(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.wait_ms.unsigned_abs().into())
+    }
+
     /// Reads `fetch.wait.max.ms`, `fetch.min.bytes`, `max.partition.fetch.bytes`, `fetch.max.bytes`, `queued.max.messages.kbytes` and
     /// `client.rack`, by their names in librdkafka and Java; what is set for consumers goes first.
     ///

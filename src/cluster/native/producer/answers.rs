@@ -13,7 +13,10 @@ use super::{
 use crate::{
     cluster::{
         ErrorClass, Result, Step,
-        connection::errors::NOT_SENT,
+        connection::{
+            codes::{UNKNOWN_SERVER_ERROR, is_retriable, warn_of_retry},
+            errors::NOT_SENT,
+        },
         native::{
             brokers::{Coordinated, Event, Purpose},
             channel::Answer,
@@ -34,7 +37,8 @@ impl NativeProducer {
             Tag::Identify => {
                 self.identifying = false;
                 self.identify_at = now + IDENTIFY_AGAIN;
-                match body.and_then(|body| requests::coordinated(Call::Initialise, body, version)) {
+                let read = body.and_then(|body| requests::coordinated(Call::Initialise, body, version));
+                match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
                     Ok((_, Some(identity))) => self.outbox.identify(identity),
                     Ok((code, None)) => {
                         if let Verdict::Failed(class) = verdict(Call::Initialise, code) {
@@ -49,12 +53,34 @@ impl NativeProducer {
         }
     }
 
+    /// Fails the producer if an error persists that is retried although the protocol does not call it retriable.
+    fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
+        if code == 0 {
+            self.budget.succeeded();
+        } else if verdict(call, code) == Verdict::Again && !is_retriable(code) {
+            let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
+            let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
+            let mut error = error(ErrorClass::Retry, code.into(), message, None);
+            self.budget.failed(&mut error, now);
+            if error.class == ErrorClass::Fatal {
+                self.failed.get_or_insert(error);
+            }
+        }
+    }
+
     fn produced(&mut self, node: i32, flights: &[Flight], version: i16, body: Result<bytes::Bytes>, now: Instant) {
         self.hold.answered(now);
         let (names, outbox) = (&self.names, &mut self.outbox);
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
         let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
         let mut each = |flight: Flight, reply: Reply, said: Option<Said>| {
+            if let Reply::Code(code @ UNKNOWN_SERVER_ERROR, _) = reply {
+                warn_of_retry(&format!(
+                    "writing to topic {}: {}",
+                    name(flight.topic),
+                    describe(code.into())
+                ));
+            }
             match outbox.answered(flight, reply, now) {
                 Some(Verdict::Elsewhere) => moved = true,
                 Some(Verdict::Ambiguous) => ambiguous = true,
@@ -137,11 +163,13 @@ impl NativeProducer {
     }
 
     fn coordinated(&mut self, call: Call, round: u32, version: i16, body: Result<bytes::Bytes>, now: Instant) {
+        let read = body.and_then(|body| requests::coordinated(call, body, version));
+        let read = read.inspect(|(code, _)| self.limit_retries(call, *code, now));
         let Some(transaction) = &mut self.transaction else {
             return;
         };
-        let read = body.and_then(|body| requests::coordinated(call, body, version));
         let (answer, code) = match read {
+            Ok((UNKNOWN_SERVER_ERROR, _)) => (Answered::Lost, 0),
             Ok((code, identity)) => match verdict(call, code) {
                 Verdict::Done => (Answered::Yes(identity), 0),
                 verdict => (Answered::No(verdict), code),
@@ -193,12 +221,7 @@ impl NativeProducer {
             }
             Ended::Failed(class) => {
                 let id = self.transactional_id.as_deref().unwrap_or_default();
-                let what = match call {
-                    Call::Initialise => "initialising transactions",
-                    Call::AddPartitions => "adding partitions to the transaction",
-                    Call::AddOffsets | Call::CommitOffsets => "committing offsets in the transaction",
-                    Call::Produce | Call::End => "ending the transaction",
-                };
+                let what = call.activity();
                 let message = format!("{what} of {id}: {}", describe(code.into()));
                 self.failed.get_or_insert(error(class, code.into(), message, None));
             }

@@ -13,9 +13,6 @@ use crate::cluster::{
     native::brokers::{Coordinated, Purpose},
 };
 
-/// How long a broker may wait for its replicas, and how long we wait for it.
-const REPLICATION_MS: i32 = 25_000;
-const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often records are looked at that wait for too long.
 const CHECK_DELIVERY: Duration = Duration::from_millis(100);
 /// What an answer belongs to.
@@ -34,6 +31,9 @@ impl NativeProducer {
         loop {
             while let Some(event) = self.brokers.poll(now) {
                 self.answered(event, now);
+            }
+            if let Some(error) = self.brokers.take_rejected_lookup() {
+                self.failed.get_or_insert(error);
             }
             self.learn(now);
             match self.ask(now) {
@@ -169,9 +169,12 @@ impl NativeProducer {
             };
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
             let (names, id) = (&self.names, self.transactional_id.as_deref());
-            channel.write(frame, Tag::Produce(flights), now + PRODUCE_TIMEOUT, |body| {
+            let timeout = channel.request_timeout();
+            // The broker gives up on its replicas a little earlier, so that its error arrives.
+            let replication_ms = i32::try_from(timeout.as_millis() * 5 / 6).unwrap_or(i32::MAX);
+            channel.write(frame, Tag::Produce(flights), now + timeout, |body| {
                 let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
-                requests::produce(body, frame.version, id, REPLICATION_MS, &request.batches, name);
+                requests::produce(body, frame.version, id, replication_ms, &request.batches, name);
                 Ok(())
             })?;
             if let Some(transaction) = &mut self.transaction {

@@ -1,7 +1,7 @@
 //! What an error of a broker means for records and transactions: one table.
 use kafka_protocol::ResponseError;
 
-use crate::cluster::{ClusterError, ErrorClass, TopicPartition};
+use crate::cluster::{ClusterError, ErrorClass, TopicPartition, connection::codes};
 
 pub(super) const MESSAGE_TOO_LARGE: i32 = 10;
 pub(super) const OUT_OF_ORDER: i16 = 45;
@@ -11,7 +11,7 @@ pub(super) const INVALID_TXN_STATE: i32 = 48;
 
 /// What was asked of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(in crate::cluster) enum Call {
     Produce,
     /// InitProducerId
     Initialise,
@@ -25,9 +25,21 @@ pub(super) enum Call {
     End,
 }
 
+impl Call {
+    /// For error messages.
+    pub(super) fn activity(self) -> &'static str {
+        match self {
+            Self::Initialise => "initialising transactions",
+            Self::AddPartitions => "adding partitions to the transaction",
+            Self::AddOffsets | Self::CommitOffsets => "committing offsets in the transaction",
+            Self::Produce | Self::End => "ending the transaction",
+        }
+    }
+}
+
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(in crate::cluster) enum Verdict {
     Done,
     /// The same again after a pause.
     Again,
@@ -40,44 +52,50 @@ pub(super) enum Verdict {
     Failed(ErrorClass),
 }
 
-pub(super) fn verdict(call: Call, code: i16) -> Verdict {
+pub(in crate::cluster) fn verdict(call: Call, code: i16) -> Verdict {
     use Call as C;
     use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
     use Verdict::{Again, Ambiguous, Done, Elsewhere, Failed, Split};
     match (call, code) {
         // DUPLICATE_SEQUENCE_NUMBER: it has been there for long.
         (_, 0) | (C::Produce, 46) => Done,
-        // UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH,
-        // UNKNOWN_LEADER_EPOCH, UNKNOWN_TOPIC_ID
-        (C::Produce, 3 | 5 | 6 | 56 | 74 | 75 | 100) => Elsewhere,
+        // 75 is UNKNOWN_LEADER_EPOCH.
+        (C::Produce, _) if codes::is_stale_metadata(code) || code == 75 => Elsewhere,
         // MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE
         (C::Produce, 10 | 18) => Split,
         // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR: for a leader, the one of the transaction, which it asks itself.
         (C::Produce, 15 | 16) => Again,
-        (_, 15 | 16) => Elsewhere,
-        // CORRUPT_MESSAGE, REQUEST_TIMED_OUT, NETWORK_EXCEPTION, COORDINATOR_LOAD_IN_PROGRESS, NOT_ENOUGH_REPLICAS (also said
-        // while the coordinator of the transaction is away), NOT_ENOUGH_REPLICAS_AFTER_APPEND, CONCURRENT_TRANSACTIONS (the
-        // previous one is being completed), THROTTLING_QUOTA_EXCEEDED
-        (_, 2 | 7 | 13 | 14 | 19 | 20 | 51 | 89) => Again,
-        // UNKNOWN_TOPIC_OR_PARTITION: not known there yet. OPERATION_NOT_ATTEMPTED: because of another partition.
-        (C::AddPartitions | C::CommitOffsets, 3) | (C::AddPartitions, 55) => Again,
+        // 7 is REQUEST_TIMED_OUT.
+        (_, 15 | 16) | (C::CommitOffsets, 7) => Elsewhere,
+        // After UNKNOWN_SERVER_ERROR the callers take the same precautions as after a lost response.
+        _ if codes::is_transient(code) => Again,
+        // OPERATION_NOT_ATTEMPTED: because of another partition.
+        (C::AddPartitions, 55) => Again,
         // INVALID_PRODUCER_EPOCH
         (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, 47) => Ambiguous,
         // INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING (the id has expired), PRODUCER_FENCED
         (_, 47 | 49 | 90) => Failed(Migrated),
         // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH
         (C::CommitOffsets, 22 | 25 | 82 | 110 | 113) => Failed(Migrated),
-        // INVALID_TXN_STATE: it has ended otherwise, mostly by its time-out. The committed offsets tell.
-        (C::End, 48) => Failed(Unknown),
+        // INVALID_COMMIT_OFFSET_SIZE
+        (C::CommitOffsets, 28) => Failed(Fatal),
         // OFFSET_METADATA_TOO_LARGE, INVALID_TOPIC, INVALID_REQUIRED_ACKS, INVALID_GROUP_ID, TOPIC_, GROUP_ and
         // CLUSTER_AUTHORIZATION_FAILED, INVALID_TIMESTAMP, UNSUPPORTED_VERSION, INVALID_REQUEST, UNSUPPORTED_FOR_MESSAGE_FORMAT,
         // POLICY_VIOLATION, INVALID_TRANSACTION_TIMEOUT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, SECURITY_DISABLED,
         // UNSUPPORTED_COMPRESSION_TYPE, INVALID_RECORD
         (_, 12 | 17 | 21 | 24 | 29 | 30 | 31 | 32 | 35 | 42 | 43 | 44 | 50 | 53 | 54 | 76 | 87) => Failed(Fatal),
         (C::Initialise, _) => Again,
+        // This request or an earlier copy may have committed, or the transaction has timed out (INVALID_TXN_STATE). The
+        // committed offsets tell.
+        (C::End, _) => Failed(Unknown),
         // UNKNOWN_PRODUCER_ID, a real gap, TRANSACTION_ABORTABLE, whatever is new: its input has to be processed again.
         _ => Failed(AbortTransaction),
     }
+}
+
+/// Whether this error of a topic in a Metadata response ends the wait for its partitions immediately.
+pub(in crate::cluster) fn is_fatal_for_topic(code: i16) -> bool {
+    !codes::is_transient(code)
 }
 
 /// The name Kafka gives a code, and what to do where that helps.

@@ -4,7 +4,7 @@
 //! I/O. `drive` steps them, `answers` brings the answers of the brokers. The thread that owns the producer does all of it.
 mod answers;
 mod drive;
-mod errors;
+pub(in crate::cluster) mod errors;
 mod hold;
 mod outbox;
 mod refused;
@@ -28,7 +28,8 @@ use transaction::{Ended, Transaction};
 use super::{alarm::Alarm, brokers::Brokers};
 use crate::cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RefusedRecord,
-    Result, Sent, Step, TopicHandle, TopicPartition, Waker, connection::Shared,
+    Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+    connection::{Shared, codes::RetryBudget},
 };
 
 /// How long a topic's partitions are waited for.
@@ -46,6 +47,7 @@ pub(in crate::cluster) struct NativeProducer {
     transactional_id: Option<String>,
     transaction_timeout_ms: i32,
     hold: Hold,
+    budget: RetryBudget,
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
     /// The picture of the cluster that the outbox knows.
@@ -86,6 +88,7 @@ impl NativeProducer {
             transactional_id: config.transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
             hold: Hold::new(),
+            budget: RetryBudget::default(),
             names: Vec::new(),
             numbers: FxHashMap::default(),
             seen_version: 0,
@@ -145,10 +148,11 @@ impl NativeProducer {
                 return Ok(i32::try_from(count).unwrap_or(i32::MAX));
             }
             let refused = known.map(|known| (known.error, known.unknown_since));
+            let transient = refused.map(|(code, _)| i32::from(code)).filter(|code| *code != 0);
             let refused = refused.filter(|(code, unknown_since)| match code {
-                0 | 5 => false,
+                0 => false,
                 3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_FOR),
-                _ => true,
+                _ => errors::is_fatal_for_topic(*code),
             });
             let (class, code, why) = match (refused, self.brokers.take_trouble()) {
                 (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
@@ -156,7 +160,8 @@ impl NativeProducer {
                     (trouble.class, trouble.code, trouble.message)
                 }
                 (None, trouble) if now >= start + METADATA_TIMEOUT => {
-                    let why = trouble.map_or_else(|| "no broker has answered".into(), |trouble| trouble.message);
+                    let why = trouble.map(|trouble| trouble.message).or(transient.map(describe));
+                    let why = why.unwrap_or_else(|| "no broker has answered".into());
                     (ErrorClass::Retry, errors::TOO_LATE, why)
                 }
                 _ => {

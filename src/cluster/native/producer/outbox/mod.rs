@@ -16,6 +16,7 @@ use slot::{Batch, IN_FLIGHT, Slot};
 use super::errors::{Call, MESSAGE_TOO_LARGE, OUT_OF_ORDER, TOO_LATE, Verdict, verdict};
 use crate::cluster::{
     ProducerRecord,
+    connection::codes::UNKNOWN_SERVER_ERROR,
     native::batch::{
         compression::{Codec, Compressor},
         encode::{Builder, ProducerIdentity, RECORD_OVERHEAD, headers_length},
@@ -187,7 +188,7 @@ impl Outbox {
             + record.headers.map_or(0, headers_length)
             + RECORD_OVERHEAD;
         if let Some((builder, _)) = &mut slot.open
-            && builder.len() + size <= self.limits.batch_bytes
+            && builder.len() + size <= self.limits.batch_bytes.min(slot.size_limit)
             && self.growing_bytes + self.waiting_bytes + size <= self.limits.memory_bytes
         {
             let before = builder.len();
@@ -333,6 +334,7 @@ impl Outbox {
                     continue;
                 }
             }
+            self.split_oversized(topic, partition);
             let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
                 continue;
             };
@@ -373,7 +375,7 @@ impl Outbox {
 
     /// What became of one batch of a request. Gives the verdict if it is more than this partition's business.
     pub(super) fn answered(&mut self, flight: Flight, reply: Reply, now: Instant) -> Option<Verdict> {
-        self.lost |= reply == Reply::Lost;
+        self.lost |= matches!(reply, Reply::Lost | Reply::Code(UNKNOWN_SERVER_ERROR, _));
         if flight.round != self.round {
             return None;
         }
@@ -394,7 +396,7 @@ impl Outbox {
                 }
             }
             // What is behind another batch is looked at when it is its turn.
-            (Verdict::Split, _) if slot.is_front(flight) => self.split(flight),
+            (Verdict::Split, _) if slot.is_front(flight) => self.too_large(flight),
             (Verdict::Failed(_), _) if slot.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
             }
@@ -425,25 +427,41 @@ impl Outbox {
     }
 
     /// The first batch of a partition is larger than its topic allows.
-    fn split(&mut self, flight: Flight) {
-        let Some(identity) = self.identity else { return };
-        let most = self.largest_batch();
-        let Some(slot) = slot_of(&mut self.topics, flight.topic, flight.partition) else {
+    fn too_large(&mut self, flight: Flight) {
+        let Flight { topic, partition, .. } = flight;
+        let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
             return;
         };
-        let Some(front) = slot.front() else { return };
-        let before = front.length();
-        match split(front.bytes(), most, &mut self.compressor) {
-            Some(parts) => {
-                let after: usize = parts.iter().map(|part| part.bytes.len()).sum();
-                slot.replace_front(identity, self.transactional, parts);
-                self.waiting_bytes = self.waiting_bytes + after - before;
-            }
-            None => {
-                let bytes = (front.count() == 1).then_some(before);
-                self.fail(flight.topic, flight.partition, MESSAGE_TOO_LARGE, bytes);
-            }
+        let (length, count) = (front.length(), front.count());
+        if self.split(topic, partition, 0).is_none() {
+            return self.fail(topic, partition, MESSAGE_TOO_LARGE, (count == 1).then_some(length));
         }
+        // The rejected length exceeds max.message.bytes, so the limit never falls below half of that.
+        for slot in self.topics.get_mut(topic as usize).into_iter().flatten() {
+            slot.size_limit = slot.size_limit.min(length / 2);
+        }
+        if let Some(slot) = slot_of(&mut self.topics, topic, partition) {
+            slot.go_back();
+        }
+    }
+
+    /// Splits the next batch of a partition if it was closed before the limit of its topic was known.
+    fn split_oversized(&mut self, topic: u32, partition: i32) {
+        while let Some(at) = self.slot(topic, partition).and_then(Slot::oversized)
+            && self.split(topic, partition, at).is_some()
+        {}
+    }
+
+    /// Halves a queued batch. None: it cannot be split.
+    fn split(&mut self, topic: u32, partition: i32, at: usize) -> Option<()> {
+        let (identity, most) = (self.identity?, self.largest_batch());
+        let slot = slot_of(&mut self.topics, topic, partition)?;
+        let whole = slot.batch(at)?;
+        let parts = split(whole.bytes(), most, &mut self.compressor)?;
+        let after: usize = parts.iter().map(|part| part.bytes.len()).sum();
+        self.waiting_bytes = self.waiting_bytes + after - whole.length();
+        slot.replace(at, identity, self.transactional, parts);
+        Some(())
     }
 
     fn fail(&mut self, topic: u32, partition: i32, code: i32, record_bytes: Option<usize>) {

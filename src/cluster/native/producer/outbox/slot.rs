@@ -31,6 +31,8 @@ pub(super) struct Batch {
     /// When its first record came.
     since: Instant,
     length: usize,
+    /// A broker may have it, and would recognise a repetition only in this form.
+    was_sent: bool,
 }
 
 impl Batch {
@@ -41,6 +43,7 @@ impl Batch {
             count: sealed.count,
             sequence: -1,
             since,
+            was_sent: false,
         }
     }
 
@@ -83,6 +86,8 @@ pub(in crate::cluster::native::producer) struct Flight {
 pub(super) struct Slot {
     /// Gathers what is sent next, since then.
     pub(super) open: Option<(Builder, Instant)>,
+    /// The largest batch to send: half of the smallest one that the topic has rejected for its size.
+    pub(super) size_limit: usize,
     queue: VecDeque<Batch>,
     /// Batches at the front of the queue that have been sent.
     sent: usize,
@@ -112,6 +117,7 @@ impl Slot {
     pub(super) fn new(leader: Option<i32>) -> Self {
         Self {
             open: None,
+            size_limit: usize::MAX,
             queue: VecDeque::new(),
             sent: 0,
             in_flight: 0,
@@ -164,6 +170,7 @@ impl Slot {
             self.known = false;
         }
         let batch = self.queue.get_mut(self.sent)?;
+        batch.was_sent = true;
         if let Content::Unstamped(bytes) = &mut batch.content {
             let mut bytes = std::mem::take(bytes);
             batch.sequence = self.sequence;
@@ -216,25 +223,30 @@ impl Slot {
         self.queue.front()
     }
 
-    /// Smaller batches take the place of the first one, and of its sequence numbers.
-    pub(super) fn replace_front(&mut self, identity: ProducerIdentity, transactional: bool, parts: Vec<Sealed>) {
-        let Some(whole) = self.queue.pop_front() else { return };
+    pub(super) fn batch(&self, at: usize) -> Option<&Batch> {
+        self.queue.get(at)
+    }
+
+    /// The position of the next batch to send, if it should be split first.
+    pub(super) fn oversized(&self) -> Option<usize> {
+        let next = self.queue.get(self.sent)?;
+        (next.length > self.size_limit && next.count > 1 && !next.was_sent).then_some(self.sent)
+    }
+
+    /// Smaller batches take the place of one, and of its sequence numbers if it has any.
+    pub(super) fn replace(&mut self, at: usize, identity: ProducerIdentity, transactional: bool, parts: Vec<Sealed>) {
+        let Some(whole) = self.queue.remove(at) else { return };
         let mut sequence = whole.sequence;
-        let mut stamped = Vec::with_capacity(parts.len());
-        for mut part in parts {
-            stamp(&mut part.bytes, identity, sequence, transactional);
+        for (at, part) in (at..).zip(parts) {
             let mut batch = Batch::new(part, whole.since);
-            batch.sequence = sequence;
-            sequence = after(sequence, batch.count);
-            if let Content::Unstamped(bytes) = &mut batch.content {
+            if let (Content::Stamped(_), Content::Unstamped(bytes)) = (&whole.content, &mut batch.content) {
+                stamp(bytes, identity, sequence, transactional);
                 batch.content = Content::Stamped(std::mem::take(bytes).into());
+                batch.sequence = sequence;
+                sequence = after(sequence, batch.count);
             }
-            stamped.push(batch);
+            self.queue.insert(at, batch);
         }
-        for batch in stamped.into_iter().rev() {
-            self.queue.push_front(batch);
-        }
-        self.go_back();
     }
 
     pub(super) fn go_back(&mut self) {
