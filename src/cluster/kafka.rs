@@ -6,7 +6,7 @@ use super::rdkafka::Librdkafka;
 use super::{
     Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
     Waker,
-    connection::{Properties, Settings, Shared, errors::fatal},
+    connection::{Properties, Settings, Shared, errors::fatal, is_prefixed_credential, tls_policy},
     native::{
         consumer::{self, NativeConsumer},
         producer::{self, NativeProducer},
@@ -22,28 +22,51 @@ use crate::config::SaslTokens;
 pub enum Client {
     /// Millstream's own client. In every build, and the one that is taken when nobody has chosen.
     Native,
-    /// librdkafka. In builds with the feature `rdkafka`; taken by itself where a property needs it, such as `ssl.cipher.suites`.
+    /// librdkafka. In builds with the feature `rdkafka`; taken by itself where a property needs it, such as `ssl.providers`.
     Rdkafka,
 }
 
 /// What only librdkafka does.
-const NEEDS_LIBRDKAFKA: [&str; 6] = [
+const NEEDS_LIBRDKAFKA: [&str; 4] = [
     "sasl.oauthbearer.",
     "ssl.engine.",
     "ssl.providers",
-    "ssl.crl.location",
     "ssl.ca.certificate.stores",
-    "ssl.cipher.suites",
 ];
+/// Both clients enforce these. They select librdkafka where it can, so that existing applications keep their client.
+const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
 impl Client {
     /// The one for these properties, when nobody has chosen: our own, unless only the other one understands them.
     fn of(properties: &[(String, String)]) -> Self {
-        match only_for_librdkafka(properties) {
-            Some(_) if cfg!(feature = "rdkafka") => Self::Rdkafka,
+        let preferred = Properties::read(properties).is_ok_and(|properties| {
+            PREFERS_LIBRDKAFKA.iter().any(|name| properties.get(name).is_some())
+                && (!uses_tls(&properties)
+                    || cfg!(feature = "tls") && tls_policy::beyond_librdkafka(&properties).is_none())
+        });
+        match preferred || only_for_librdkafka(properties).is_some() {
+            true if cfg!(feature = "rdkafka") => Self::Rdkafka,
             _ => Self::Native,
         }
     }
+}
+
+fn uses_tls(properties: &Properties) -> bool {
+    let protocol = properties.get("security.protocol").unwrap_or_default();
+    protocol.to_ascii_uppercase().contains("SSL")
+}
+
+/// The properties to hand to librdkafka, if it can enforce them.
+#[cfg(feature = "rdkafka")]
+fn for_librdkafka(properties: &Properties) -> Result<Properties> {
+    if let Some(name) = tls_policy::beyond_librdkafka(properties).filter(|_| uses_tls(properties)) {
+        let why = "librdkafka restricts neither TLS versions nor suites by their IANA names";
+        return Err(fatal(
+            0,
+            format!("{name} cannot be enforced: {why}; use Client::Native"),
+        ));
+    }
+    Ok(properties.without(|name| tls_policy::VERSIONS.contains(&reserved::bare_name(name))))
 }
 
 fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
@@ -79,7 +102,8 @@ impl KafkaCluster {
     ///
     /// `bootstrap`: `host:port`, comma-separated. `properties`: any property of librdkafka, or Java's name for it; a name that
     /// begins with `consumer.` or `producer.` reaches only those clients. Properties the library decides itself are refused
-    /// with the reason, those that are not known with what to use instead.
+    /// with the reason, those that are not known with what to use instead. A security setting applies to every connection or
+    /// is rejected.
     ///
     /// # Errors
     /// `Fatal` for a property that is reserved, not known or has an impossible value, an address without a port, security that
@@ -116,10 +140,11 @@ impl KafkaCluster {
         let client = client.unwrap_or_else(|| Client::of(properties));
         check(client, properties)?;
         let properties = Properties::read(properties)?;
-        let shared = Shared::start(Settings::new(bootstrap, &properties, tokens)?)?;
+        let native = properties.without(|name| client == Client::Rdkafka && is_prefixed_credential(name));
+        let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;
         let records = match client {
             #[cfg(feature = "rdkafka")]
-            Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, properties.pairs())?),
+            Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, for_librdkafka(&properties)?.pairs())?),
             _ => {
                 let reading = consumer::Settings::from_properties(&properties)?;
                 let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);

@@ -150,6 +150,11 @@ const RULES: &[Rule] = &[
         },
     },
     Rule {
+        setting: "http_token",
+        must: "must not be empty; leave it unset to serve without authentication",
+        holds: |c| c.http_token.as_ref().is_none_or(|token| !token.trim().is_empty()),
+    },
+    Rule {
         setting: "client_tag",
         must: "must have a key, and each key once",
         holds: |c| {

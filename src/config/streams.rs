@@ -278,8 +278,8 @@ impl StreamsConfig {
         self
     }
 
-    /// What clients of the [HTTP service](crate::StreamsConfig::application_server) have to say, and what instances say to each other. The same
-    /// for all instances. Default: everybody may ask who reaches the port.
+    /// Sets the bearer token for the [HTTP service](crate::StreamsConfig::application_server) and for requests between instances.
+    /// It must not be empty, and must be the same for all instances. Default: no authentication.
     pub fn http_token(mut self, token: impl Into<String>) -> Self {
         self.http_token = Some(token.into());
         self

@@ -8,5 +8,6 @@
 mod groups;
 mod records;
 mod support;
+mod tls;
 mod topics;
 mod transactions;

@@ -5,6 +5,7 @@ use super::{
     errors::fatal,
     known::{self, closest, is_known},
     sasl::Login,
+    tls::policy,
 };
 use crate::cluster::Result;
 
@@ -23,13 +24,11 @@ const RENAMED: [(&str, &str); 10] = [
 ];
 
 /// Java needs to be told; here it follows from the files, or from what both sides speak. Or there is nothing to tune.
-const NEEDLESS: [&str; 34] = [
+const NEEDLESS: [&str; 32] = [
     "ssl.truststore.type",
     "ssl.truststore.password",
     "ssl.keystore.type",
     "ssl.keystore.password",
-    "ssl.protocol",
-    "ssl.enabled.protocols",
     "ssl.provider",
     "ssl.keymanager.algorithm",
     "ssl.trustmanager.algorithm",
@@ -118,6 +117,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         .chain(NEEDLESS)
         .chain(instead)
         .chain(translated)
+        .chain(policy::VERSIONS)
 }
 
 /// A property as people may have written it: its name here, and Java's if that is another.
@@ -182,7 +182,10 @@ impl Properties {
         own.map(|(_, value)| value.as_str()).or_else(|| self.get(name))
     }
 
-    #[cfg(feature = "rdkafka")]
+    pub(in crate::cluster) fn without(&self, unwanted: impl Fn(&str) -> bool) -> Self {
+        Self(self.0.iter().filter(|(name, _)| !unwanted(name)).cloned().collect())
+    }
+
     pub(in crate::cluster) fn pairs(&self) -> &[(String, String)] {
         &self.0
     }
@@ -217,6 +220,10 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
         "sasl.mechanism" | "sasl.mechanisms" if value.eq_ignore_ascii_case("AWS_MSK_IAM") => Err(format!(
             "AWS_MSK_IAM is spoken by Java only; the same brokers take {TOKENS}"
         )),
+        "sasl.mechanisms" => as_it_is("sasl.mechanism", value),
+        // Unlike other providers of Java, these restrict the algorithms.
+        "ssl.provider" | "security.providers" if value.to_ascii_lowercase().contains("fips") => as_it_is(name, value),
+        _ if policy::VERSIONS.contains(&name) => as_it_is(name, value),
         _ if NEEDLESS.contains(&name) => Ok(Vec::new()),
         _ if is_known(name) => as_it_is(name, value),
         _ => Err(match INSTEAD.iter().find(|(java, _)| *java == name) {

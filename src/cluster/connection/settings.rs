@@ -10,6 +10,7 @@ use super::{
     errors::fatal,
     properties::Properties,
     sasl::{Hash, Mechanism, Sasl, Tokens},
+    security,
     tls::{Check, Files, Source, Tls},
 };
 use crate::{cluster::Result, config::SaslTokens};
@@ -64,13 +65,17 @@ impl Settings {
         properties: &Properties,
         tokens: Option<SaslTokens>,
     ) -> Result<Self> {
+        let (encrypted, authenticated) = protocol(properties.get("security.protocol").unwrap_or("PLAINTEXT"))?;
+        security::check(bootstrap, properties, encrypted, authenticated)?;
+        if tokens.is_some() && !authenticated {
+            tracing::warn!("sasl_tokens has no effect unless security.protocol is SASL_SSL or SASL_PLAINTEXT");
+        }
         let addresses = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty());
         let bootstrap: Vec<_> = addresses.map(address).collect::<Result<_>>()?;
         if bootstrap.is_empty() {
             let message = "no bootstrap server given; expected host:port, comma-separated";
             return Err(fatal(0, message.into()));
         }
-        let (encrypted, authenticated) = protocol(properties.get("security.protocol").unwrap_or("PLAINTEXT"))?;
         let idle = millis(properties, "connections.max.idle.ms")?.filter(|idle| !idle.is_zero());
         let recovery = properties.get("metadata.recovery.strategy").unwrap_or_default();
         let rebootstraps = !recovery.trim().eq_ignore_ascii_case("none");
@@ -159,19 +164,19 @@ fn tls(properties: &Properties) -> Result<Tls> {
     } else {
         Check::Full
     };
-    Tls::new(&Files {
+    let files = Files {
         authorities,
         identity,
         key_password: get("ssl.key.password"),
+        revoked: get("ssl.crl.location"),
         check,
-    })
+    };
+    Tls::new(&files, properties)
 }
 
 fn mechanism(properties: &Properties, tokens: Option<SaslTokens>) -> Result<Mechanism> {
     let wrong = |message: &str| Err(fatal(0, message.into()));
-    let name = properties
-        .get("sasl.mechanism")
-        .or_else(|| properties.get("sasl.mechanisms"));
+    let name = properties.get("sasl.mechanism");
     let name = name.unwrap_or_default().trim().to_ascii_uppercase();
     let hash = match name.as_str() {
         "PLAIN" => None,

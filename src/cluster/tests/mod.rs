@@ -3,6 +3,7 @@ mod broker_errors;
 mod java_client;
 mod mock;
 mod network;
+mod security;
 
 use std::{
     sync::Arc,

@@ -1,6 +1,6 @@
 //! What becomes of the names and values that were found outside: settings, notes, and one error for all that is wrong.
 use super::{
-    names::{Meaning, meaning, rank},
+    names::{Meaning, meaning, rank, suggests_security},
     values::Given,
 };
 use crate::{
@@ -112,7 +112,16 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         Meaning::Elsewhere(instead, false) => Ok(Some(without_effect(instead))),
         Meaning::Unknown(Some(meant)) => Err(format!("is not known; did you mean {}?", (source.spelling)(&meant))),
         Meaning::Unknown(None) if source.ours_alone => Err("is not known".into()),
-        Meaning::Unknown(None) => Ok(Some("is not known and has no effect".into())),
+        Meaning::Unknown(None) => {
+            // Not an error: the file or the environment may serve other libraries too.
+            if suggests_security(&entry.name) {
+                tracing::warn!(
+                    "{}: unknown security setting; it does not apply to Kafka connections",
+                    entry.place
+                );
+            }
+            Ok(Some("is not known and has no effect".into()))
+        }
     }
 }
 

@@ -1,7 +1,10 @@
 //! Which settings are in environment variables?
 use std::ffi::OsString;
 
-use super::apply::{Entry, Source};
+use super::{
+    apply::{Entry, Source},
+    settings::HTTP_TOKEN,
+};
 
 /// Variables whose names begin with `prefix`, in the order of their names; empty ones count as not set.
 pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsString)>) -> Source {
@@ -13,7 +16,8 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
             continue;
         };
         match value.to_str().map(str::trim) {
-            Some("") => {}
+            // A secret that failed to expand must not switch authentication off.
+            Some("") if !own.eq_ignore_ascii_case(HTTP_TOKEN) => {}
             Some(value) => entries.push(Entry {
                 line: 0,
                 place: name.to_owned(),

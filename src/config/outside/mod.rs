@@ -75,7 +75,7 @@ impl StreamsConfig {
 
     /// Lays the environment variables that begin with `prefix` over these settings. Behind it is a name in upper case, with `_` where it
     /// has a dot: `MILLSTREAM_STREAM_THREADS`, `MILLSTREAM_COMMIT_INTERVAL_MS`, `MILLSTREAM_SASL_PASSWORD`. Empty variables count as
-    /// not set. The names of [client tags](Self::client_tag) become lower case.
+    /// not set, but an empty `HTTP_TOKEN` is an error. The names of [client tags](Self::client_tag) become lower case.
     ///
     /// # Errors
     /// One of kind `Configuration` with all that is wrong, as for [`read_file`](Self::read_file).

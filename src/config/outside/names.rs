@@ -1,7 +1,7 @@
 //! What is meant by a name from outside: a setting of ours, a client's property, or something that is not needed?
-use super::settings::{SETTINGS, Setting};
+use super::settings::{HTTP_TOKEN, SETTINGS, Setting};
 use crate::{
-    cluster::connection::{self, closest_of, same},
+    cluster::connection::{self, closest_of, is_security, same},
     config::reserved::{PREFIXES, RESERVED, Reserved},
 };
 
@@ -39,6 +39,10 @@ pub(super) fn meaning(name: &str) -> Meaning {
         return Meaning::Tag(tag.into());
     }
     let (prefix, bare) = split(name);
+    if behind(bare, HTTP_TOKEN).is_some() {
+        // Such as `http_token_file`: ignoring it would serve state without authentication.
+        return Meaning::Unknown(Some(HTTP_TOKEN.into()));
+    }
     if let Some((setting, known)) = setting(bare) {
         let for_all = matches!(prefix, "producer." | "consumer." | "main.consumer.");
         if for_all && OF_CLIENTS.contains(&known) {
@@ -55,16 +59,18 @@ pub(super) fn meaning(name: &str) -> Meaning {
             "" | "producer." | "consumer." => Meaning::Client(prefix, known),
             "main.consumer." => Meaning::Client("consumer.", known),
             // Some clients would have to log in in another way, and there is one way for all.
-            _ => Meaning::Elsewhere(
-                ALL_CLIENTS,
-                ["sasl.", "ssl.", "security."].iter().any(|s| known.starts_with(s)),
-            ),
+            _ => Meaning::Elsewhere(ALL_CLIENTS, is_security(known)),
         };
     }
     if behind(name, TOPICS).is_some() {
         return Meaning::Elsewhere("topic_config(..) of the store, or defaults of the brokers", false);
     }
     Meaning::Unknown(closest(prefix, bare))
+}
+
+/// Whether a name that is not known looks like a security setting.
+pub(super) fn suggests_security(name: &str) -> bool {
+    is_security(&split(name).1.to_ascii_lowercase().replace(['_', '-'], "."))
 }
 
 /// How special a name is: what is set for one client counts more than what is set for all, wherever it stands.

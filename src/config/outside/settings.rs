@@ -47,6 +47,7 @@ macro_rules! set {
     };
 }
 
+pub(super) const HTTP_TOKEN: &str = "http_token";
 const HANDLER: &str = "fail or continue, or the class of Kafka Streams that does so; for others use handlers(..)";
 
 pub(crate) const SETTINGS: &[Setting] = &[
@@ -294,6 +295,10 @@ pub(crate) const SETTINGS: &[Setting] = &[
             Some(())
         },
     ),
+    setting(&[HTTP_TOKEN], "http_token(..)", "a token", |config, given| {
+        config.http_token = Some(given.text.into());
+        Some(())
+    }),
     setting(&["client"], "client(..)", "native or rdkafka", |config, given| {
         config.client = Some(given.one_of(&[("native", Client::Native), ("rdkafka", Client::Rdkafka)])?);
         Some(())

@@ -391,3 +391,48 @@ fn what_only_java_needs_does_not_stop_a_start() {
     }));
     assert!(config.properties.is_empty());
 }
+
+#[test]
+fn the_http_token_is_read_from_every_source_and_never_shown() {
+    for config in [
+        from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN", "canary")]),
+        from("a.properties", "http_token=canary"),
+        #[cfg(feature = "toml")]
+        from("a.toml", "http_token = 'canary'"),
+    ] {
+        let config = config.unwrap();
+        assert_eq!(config.http_token.as_deref(), Some("canary"));
+        assert!(config.notes().is_empty() && !shown(&config).contains("canary"));
+    }
+}
+
+#[test]
+fn an_http_token_that_would_protect_nothing_is_rejected() {
+    for result in [
+        from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN", "")]).map(drop),
+        from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN_FILE", "canary")]).map(drop),
+        from("a.properties", "http_token=").map(drop),
+        from("a.properties", "admin.http_token=canary").map(drop),
+        in_code().http_token("").validate(),
+    ] {
+        let message = result.unwrap_err().to_string().to_lowercase();
+        assert!(
+            message.contains("http_token") && !message.contains("canary"),
+            "{message}"
+        );
+    }
+}
+
+#[test]
+fn every_setter_can_be_set_under_its_name() {
+    let sources = [include_str!("../streams.rs"), include_str!("../group.rs")].concat();
+    let setters = sources
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("pub fn ")?.split_once("(mut self"));
+    let without_setting = setters
+        .map(|(name, _)| name)
+        .filter(|name| !matches!(meaning(name), Meaning::Setting(..)));
+    // These take a key or code.
+    let expected = ["client_tag", "handlers", "property", "sasl_tokens<F, Answer>"];
+    assert_eq!(without_setting.collect::<Vec<_>>(), expected);
+}

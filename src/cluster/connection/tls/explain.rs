@@ -3,6 +3,8 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 use super::verify::{is_authority, reason};
 
+const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.cipher.suites and ssl.curves.list";
+
 /// A sentence after "the broker at X ...". None: the connection broke, which may be passing.
 pub(in crate::cluster) fn explained(error: &std::io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
@@ -17,7 +19,7 @@ pub(in crate::cluster) fn explained(error: &std::io::Error) -> Option<String> {
                 .into()
         }
         Error::PeerIncompatible(why) => {
-            format!("speaks neither TLS 1.3 nor TLS 1.2 in a way that is known here ({why:?})")
+            format!("supports no TLS parameters that this client allows ({why:?}); {RESTRICTIONS}")
         }
         other => format!("does not keep to TLS: {other}"),
     })
@@ -31,6 +33,11 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "it is not valid yet (or the clock of this machine is wrong)".into()
+        }
+        CertificateError::Revoked => "it has been revoked (ssl.crl.location)".into(),
+        CertificateError::UnknownRevocationStatus => "ssl.crl.location has no CRL of its issuer; add one".into(),
+        CertificateError::ExpiredRevocationList | CertificateError::ExpiredRevocationListContext { .. } => {
+            "the CRL of its issuer in ssl.crl.location has expired; replace the file".into()
         }
         CertificateError::UnknownIssuer => format!("the authority that signed it is not trusted; {AUTHORITY}"),
         CertificateError::NotValidForName => "it is for another host name".into(),
@@ -70,7 +77,8 @@ fn refused(alert: AlertDescription) -> String {
         | AlertDescription::BadCertificate
         | AlertDescription::HandshakeFailure
         | AlertDescription::NoCertificate => format!(
-            "ended the TLS handshake ({alert:?}): it may want a certificate of ours; set ssl.certificate.location and ssl.key.location"
+            "ended the TLS handshake ({alert:?}): it may want a certificate of ours; set ssl.certificate.location and ssl.key.location, \
+             or {RESTRICTIONS}"
         ),
         AlertDescription::UnknownCA
         | AlertDescription::CertificateUnknown
@@ -79,6 +87,9 @@ fn refused(alert: AlertDescription) -> String {
         | AlertDescription::AccessDenied
         | AlertDescription::UnsupportedCertificate => {
             format!("does not accept our certificate ({alert:?}); see ssl.certificate.location")
+        }
+        AlertDescription::ProtocolVersion | AlertDescription::InsufficientSecurity => {
+            format!("ended the TLS handshake ({alert:?}); {RESTRICTIONS}")
         }
         other => format!("ended the TLS handshake ({other:?})"),
     }

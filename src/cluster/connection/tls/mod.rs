@@ -2,12 +2,14 @@
 mod explain;
 mod files;
 mod pem;
+pub(in crate::cluster) mod policy;
 mod provider;
+mod revocation;
 mod verify;
 
 use std::{io, sync::Arc};
 
-use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use rustls::{ClientConfig, RootCertStore, client::Resumption, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -16,7 +18,10 @@ pub(in crate::cluster) use files::Source;
 pub use provider::provider as crypto_provider;
 pub(in crate::cluster) use verify::Check;
 
-use super::errors::{TLS, fatal};
+use super::{
+    Properties,
+    errors::{TLS, fatal},
+};
 use crate::cluster::Result;
 
 /// What is read from properties.
@@ -26,6 +31,8 @@ pub(super) struct Files<'a> {
     /// Certificate and key of ours.
     pub(super) identity: Option<(Source<'a>, Source<'a>)>,
     pub(super) key_password: Option<&'a str>,
+    /// The path of a file with certificate revocation lists.
+    pub(super) revoked: Option<&'a str>,
     pub(super) check: Check,
 }
 
@@ -34,22 +41,31 @@ pub(super) struct Files<'a> {
 pub(super) struct Tls(TlsConnector);
 
 impl Tls {
-    pub(super) fn new(files: &Files<'_>) -> Result<Self> {
+    pub(super) fn new(files: &Files<'_>, properties: &Properties) -> Result<Self> {
         let wrong = |message: String| fatal(TLS, message);
-        let provider = provider::provider()?;
+        if files.revoked.is_some() && files.check == Check::Nothing {
+            return Err(wrong(
+                "ssl.crl.location has no effect with enable.ssl.certificate.verification=false: remove one".into(),
+            ));
+        }
+        let mut provider = Arc::unwrap_or_clone(provider::provider()?);
+        let versions = policy::restrict(&mut provider, properties).map_err(wrong)?;
+        let provider = Arc::new(provider);
         let (roots, trusted) = authorities(files).map_err(wrong)?;
+        let revocation = |path| revocation::Revocation::new(path, Arc::new(roots.clone()), provider.clone());
         let verifier = verify::Verifier {
+            revocation: files.revoked.map(revocation).transpose().map_err(wrong)?,
             roots,
             trusted,
             algorithms: provider.signature_verification_algorithms,
             check: files.check,
         };
         let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&versions)
             .map_err(|error| wrong(format!("TLS cannot be set up: {error}")))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let config = match files.identity {
+        let mut config = match files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
                 let chain = files::certificates(certificate).map_err(wrong)?;
@@ -58,6 +74,10 @@ impl Tls {
                 config.map_err(|error| wrong(format!("certificate and key of this client do not fit: {error}")))?
             }
         };
+        if files.revoked.is_some() {
+            // A resumed session skips the verification of the certificate.
+            config.resumption = Resumption::disabled();
+        }
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 

@@ -10,6 +10,8 @@ use rustls::{
     server::ParsedCertificate,
 };
 
+use super::revocation::Revocation;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Check {
     /// The authority and the host name.
@@ -27,6 +29,7 @@ pub(super) struct Verifier {
     pub(super) trusted: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) check: Check,
+    pub(super) revocation: Option<Revocation>,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -48,6 +51,18 @@ impl ServerCertVerifier for Verifier {
             // other; its dates have been looked at before its kind.
             Err(error) if is_authority(&error) && self.trusted.iter().any(|own| own == certificate) => {}
             other => other?,
+        }
+        if let Some(revocation) = &self.revocation {
+            use CertificateError::{NotValidForName, NotValidForNameContext};
+            match revocation
+                .verifier()
+                .verify_server_cert(certificate, intermediates, name, &[], now)
+            {
+                // rustls checks the name last. Whether it matters is decided below.
+                Ok(_) | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {}
+                Err(error) if is_authority(&error) => return Err(CertificateError::UnknownRevocationStatus.into()),
+                Err(error) => return Err(error),
+            }
         }
         if self.check == Check::Full {
             verify_server_name(&parsed, name)?;
