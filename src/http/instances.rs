@@ -8,7 +8,6 @@ use axum::{
 
 use super::{reply::Refusal, service::Shared};
 use crate::{
-    cluster::TaskId,
     dsl::store::QueryKey,
     queries::{hop, source::Source},
 };
@@ -39,12 +38,8 @@ pub(super) async fn rows(
     let (question, window) = hop::read(&asked.ask, asked.from, asked.to).ok_or_else(unknown)?;
     let mut source = Source::of(&shared.handle.running()?.queries, &store)?;
     source.copies = asked.copies;
-    let task = source.subtopology().map(|subtopology| TaskId {
-        subtopology,
-        partition: asked.partition,
-    });
     let bytes = bytes.to_vec();
-    let (rows, freshness) = source.ask(task, &QueryKey { bytes, window }, question)?;
+    let (rows, freshness) = source.ask(asked.partition, &QueryKey { bytes, window }, question)?;
     let mut answer = hop::encode(&rows)?.into_response();
     if let Some(behind) = hop::behind(freshness).and_then(|text| HeaderValue::try_from(text).ok()) {
         answer.headers_mut().insert(hop::BEHIND, behind);

@@ -17,7 +17,7 @@ use crate::{
     queries::{
         Freshness,
         lookup::{FoundRow, Question},
-        remote::find_anywhere,
+        scan::RawScan,
         source::Source,
     },
     state::StoreKind,
@@ -26,6 +26,10 @@ use crate::{
 /// Rows that are shown where nobody says how many.
 const SOME: usize = 100;
 const MOST: usize = 10_000;
+/// Lists the partitions that a scan omits because this instance does not host them.
+const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
+/// Says whether this instance has more rows than the limit allowed.
+const TRUNCATED: &str = "millstream-truncated";
 /// How long an instance that has the key may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -34,6 +38,22 @@ pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoRespons
     shared.state_is_shown()?;
     let names = shared.handle.running()?.queries.stores();
     Ok(json_text(json::list(names.iter().map(|name| json::text(name)))))
+}
+
+/// Selects the partitions and replicas that a query reads.
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Scope {
+    partition: Option<i32>,
+    #[serde(default)]
+    copies: bool,
+}
+
+impl Scope {
+    fn apply(&self, mut source: Source) -> Source {
+        source.partition = self.partition;
+        source.copies = self.copies;
+        source
+    }
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -46,28 +66,38 @@ pub(super) async fn some(
     State(shared): State<Shared>,
     Path(store): Path<String>,
     Query(Some_ { limit }): Query<Some_>,
+    Query(scope): Query<Scope>,
 ) -> Result<impl IntoResponse, Refusal> {
     shared.state_is_shown()?;
     let limit = limit.unwrap_or(SOME).min(MOST);
     let queries = shared.handle.running()?.queries.clone();
-    let source = Source::of(&queries, &store)?;
+    let source = scope.apply(Source::of(&queries, &store)?);
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
-    let read = move || -> Result<String, Refusal> {
-        let mut rows = Vec::new();
-        for row in source.some_rows(limit) {
-            let (key, window, value) = row?;
+    let read = move || -> Result<_, Refusal> {
+        let (mut scan, mut rows) = (RawScan::default(), Vec::new());
+        while rows.len() < limit
+            && let Some((key, window, value)) = scan.next_row(&source)?
+        {
             let mut fields = vec![("key", text.key_json(&key))];
             fields.extend(window.map(|window| ("start", window.start.to_string())));
             fields.extend(window.map(|window| ("end", window.end.to_string())));
             fields.push(("value", text.value_json(&value)));
             rows.push(json::object(fields));
         }
-        Ok(json::list(rows))
+        let truncated = scan.next_row(&source)?.is_some();
+        let missing = match scan.missing_partitions(&source) {
+            Ok(partitions) => json::list(partitions.iter().map(i32::to_string)),
+            // The source topics are found by a pattern.
+            Err(_) => "unknown".to_owned(),
+        };
+        let headers = [(MISSING_PARTITIONS, missing), (TRUNCATED, truncated.to_string())];
+        Ok((headers, json::list(rows)))
     };
     // Pages of a disk: not on a thread that others wait for.
     let rows = tokio::task::spawn_blocking(read).await;
     let rows = rows.map_err(|error| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    Ok(json_text(rows?))
+    let (headers, rows) = rows?;
+    Ok((headers, json_text(rows)))
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -84,10 +114,11 @@ pub(super) async fn one(
     State(shared): State<Shared>,
     Path((store, key)): Path<(String, String)>,
     Query(times): Query<Times>,
+    Query(scope): Query<Scope>,
 ) -> Result<impl IntoResponse, Refusal> {
     shared.state_is_shown()?;
     let queries = shared.handle.running()?.queries.clone();
-    let source = Source::of(&queries, &store)?;
+    let source = scope.apply(Source::of(&queries, &store)?);
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
     let bytes = text.key_bytes(&key).map_err(|error| {
         let what = format!("{key:?} is no key of store `{store}`: {error}");
@@ -100,10 +131,10 @@ pub(super) async fn one(
         (_, Some(time)) => Question::AsOf(time),
         (_, None) => Question::Latest,
     };
-    let task = source.task_anywhere(text.partition_bytes(&bytes)).await?;
     let key_text = text.key_json(&bytes);
     let key = QueryKey { bytes, window: None };
-    let (rows, freshness) = find_anywhere(&source, task, &key, question, Instant::now() + PATIENCE).await?;
+    let (partition_bytes, deadline) = (text.partition_bytes(&key.bytes), Instant::now() + PATIENCE);
+    let (rows, freshness) = source.find_anywhere(partition_bytes, &key, question, deadline).await?;
     let mut fields = vec![("key", key_text)];
     match (question, &rows[..]) {
         (Question::Windows(..), rows) => {

@@ -196,6 +196,11 @@ impl Membership {
         &self.status
     }
 
+    /// The tasks that the group has assigned to this member, whether or not it owns them yet.
+    pub(crate) fn target(&self) -> &TaskLists {
+        &self.target
+    }
+
     /// Everything the broker gave is owned, acknowledged and certain.
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Member

@@ -41,14 +41,6 @@ pub(crate) struct Call<'a> {
     pub(crate) token: Option<&'a str>,
 }
 
-/// Why there is no answer.
-pub(crate) enum Trouble {
-    /// Another instance may know, or this one a moment later.
-    Passing(Error),
-    /// It would be the same everywhere.
-    Lasting(Error),
-}
-
 type Http = Client<HttpConnector, Full<Bytes>>;
 
 fn client() -> &'static Http {
@@ -61,19 +53,10 @@ fn client() -> &'static Http {
     })
 }
 
-pub(crate) async fn ask(
-    call: &Call<'_>,
-    key: &QueryKey,
-    question: Question,
-    limit: Duration,
-) -> std::result::Result<Found, Trouble> {
+/// Fails with `Retry` if another instance, or this one a moment later, may have a result.
+pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
-    let silent = |what: String| {
-        Trouble::Passing(Error::new(
-            ErrorKind::Retry,
-            format!("the instance at {host}:{port} {what}"),
-        ))
-    };
+    let silent = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
     let request = request(call, key, question).map_err(|error| silent(format!("cannot be asked: {error}")))?;
     let exchange = async {
         let answer = client().request(request).await.map_err(|error| {
@@ -99,17 +82,15 @@ pub(crate) async fn ask(
             Ok((rows, freshness))
         }
         StatusCode::MISDIRECTED_REQUEST | StatusCode::SERVICE_UNAVAILABLE => Err(silent(format!("says: {}", text()))),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Trouble::Lasting(
-            Error::new(
-                ErrorKind::Configuration,
-                format!("the instance at {host}:{port} does not let us ask: {}", text()),
-            )
-            .advised("give all instances the same http_token"),
-        )),
-        status => Err(Trouble::Lasting(Error::new(
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Error::new(
+            ErrorKind::Configuration,
+            format!("the instance at {host}:{port} does not let us ask: {}", text()),
+        )
+        .advised("give all instances the same http_token")),
+        status => Err(Error::new(
             ErrorKind::State,
             format!("the instance at {host}:{port} cannot answer ({status}): {}", text()),
-        ))),
+        )),
     }
 }
 

@@ -72,7 +72,18 @@ impl<K, V> Local<K, V> {
         self
     }
 
-    /// Asks this partition only: for keys that a partitioner of one's own has put there, and for one part of all rows.
+    /// Looks a key up only in the partition that Java's default partitioner (murmur2) selects, as Kafka Streams does.
+    ///
+    /// The instance that hosts that partition can then report a key as absent on its own. Use this only if every
+    /// producer of the input uses that partitioner, as automatic repartitioning does. librdkafka and Sarama do not by
+    /// default, and most of their keys would be reported as absent.
+    #[must_use]
+    pub fn assume_default_partitioner(mut self) -> Self {
+        self.source.default_partitioner = true;
+        self
+    }
+
+    /// Limits lookups and scans to one partition.
     #[doc(alias = "withPartition")]
     #[must_use]
     pub fn in_partition(mut self, partition: i32) -> Self {
@@ -89,14 +100,18 @@ impl<K, V> Local<K, V> {
 
     fn ask(&self, key: std::result::Result<QueryKey, SerdeError>, question: Question) -> Result<super::answer::Found> {
         let key = key.map_err(|error| unwritten(&self.source.store, &error))?;
-        let task = self.source.task_of(self.format.partition_bytes(&key.bytes))?;
-        self.source.ask(task, &key, question)
+        self.source
+            .find_here(self.format.partition_bytes(&key.bytes), &key, question)
     }
 
     /// Returns the latest value of a key; in a table of windows that of the key's window.
     ///
+    /// If the partition that murmur2 selects does not have the key, the others are searched. `None` means that no
+    /// partition has it; see also [`assume_default_partitioner`](Self::assume_default_partitioner).
+    ///
     /// # Errors
-    /// `NotHere`: another instance has the key. `Retry`: its task is moving. `State`: the disk cannot be read.
+    /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
+    /// search found different rows in two partitions. `State`: the disk cannot be read.
     pub fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
         self.shaping().plain(self.ask(self.format.key(key), Question::Latest)?)
     }

@@ -1,11 +1,13 @@
 //! Questions to a running application: what does it know of a key?
 //!
 //! Databases hold committed rows only, so whoever asks reads them beside the thread that processes, and neither waits for the other.
-//! - `views`: whose rows can be read in this process; the state updater says so.
+//! - `views`: whose rows can be read in this process.
 //! - `places`: which instance has which partition; the group says so.
-//! - `source`: from a key to its task, and to the rows that answer.
+//! - `assignment`: which tasks this instance should have.
+//! - `source`, `search`: which partitions a query needs, and whether their results are complete.
 //! - `local`, `scan`: typed questions to this process; `remote` ones go to whoever has the key.
 mod answer;
+pub(crate) mod assignment;
 #[cfg(feature = "http")]
 pub(crate) mod hop;
 mod local;
@@ -13,7 +15,8 @@ pub(crate) mod lookup;
 pub(crate) mod places;
 #[cfg(feature = "http")]
 pub(crate) mod remote;
-mod scan;
+pub(crate) mod scan;
+mod search;
 pub(crate) mod source;
 pub(crate) mod views;
 
@@ -28,10 +31,9 @@ pub use scan::Scan;
 use self::{places::Places, source::Source, views::Views};
 use crate::{
     client::Progress,
-    clock::Clock,
-    config::StreamsConfig,
     dsl::{store::Queryable, topology::Topology},
     error::{Error, ErrorKind, Result},
+    runtime::{assembly::Blueprint, state_machine::StateMachine},
     state::StoreKind,
 };
 
@@ -41,13 +43,15 @@ pub(crate) struct Queries {
     pub(crate) application_id: String,
     pub(crate) views: Arc<Views>,
     pub(crate) places: Arc<Places>,
-    pub(crate) clock: Clock,
+    state: Arc<StateMachine>,
+    /// The time in milliseconds since the epoch.
+    wall_ms: Box<dyn Fn() -> i64 + Send + Sync>,
     /// Knows how many partitions topics have, also those that no task of this instance has read.
     #[cfg_attr(
         not(feature = "http"),
         expect(dead_code, reason = "only for questions to other instances")
     )]
-    pub(crate) progress: Arc<Progress>,
+    progress: Option<Arc<Progress>>,
     /// What clients have to say, other instances among them.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for questions over HTTP"))]
     pub(crate) token: Option<Arc<str>>,
@@ -57,13 +61,20 @@ pub(crate) struct Queries {
 }
 
 impl Queries {
-    pub(crate) fn new(config: &StreamsConfig, topology: &Topology, progress: Arc<Progress>, clock: Clock) -> Self {
+    /// Local queries do no network I/O and need no `progress`, so a simulated instance can serve them.
+    pub(crate) fn new(
+        instance: &Blueprint,
+        progress: Option<Arc<Progress>>,
+        wall_ms: impl Fn() -> i64 + Send + Sync + 'static,
+    ) -> Self {
+        let config = &instance.config;
         Self {
-            topology: topology.clone(),
+            topology: instance.topology.clone(),
             application_id: config.application_id.clone(),
-            views: Arc::default(),
-            places: Arc::default(),
-            clock,
+            views: instance.views.clone(),
+            places: instance.places.clone(),
+            state: instance.state.clone(),
+            wall_ms: Box::new(wall_ms),
             progress,
             token: config.http_token.as_deref().map(Arc::from),
             address: config.application_server.clone(),

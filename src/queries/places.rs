@@ -1,6 +1,7 @@
 //! Which instance has a partition? As the group last said.
-use std::sync::{PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
+use super::assignment::{Assignment, MemberStatus};
 use crate::cluster::QueryEndpoint;
 #[cfg(any(feature = "http", test))]
 use crate::cluster::TopicPartition;
@@ -11,17 +12,41 @@ pub(crate) type Address = (String, u16);
 
 /// Written by whoever hears from the group, read by whoever asks other instances.
 #[derive(Debug, Default)]
-pub(crate) struct Places(RwLock<Vec<QueryEndpoint>>);
+pub(crate) struct Places {
+    endpoints: RwLock<Vec<QueryEndpoint>>,
+    assignment: RwLock<Assignment>,
+}
 
 impl Places {
+    /// Records the current status of every group member of this instance.
+    pub(crate) fn update_members<'a>(&self, members: impl Iterator<Item = MemberStatus<'a>>) {
+        let members: Vec<_> = members.collect();
+        self.assignment
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .update(&members);
+    }
+
+    pub(super) fn assignment(&self) -> RwLockReadGuard<'_, Assignment> {
+        self.assignment.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The highest partition of these topics that any instance is known to process.
+    pub(super) fn last_partition(&self, topics: &[String]) -> Option<i32> {
+        let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
+        let active = endpoints.iter().flat_map(|endpoint| &endpoint.active);
+        let wanted = active.filter(|known| topics.iter().any(|topic| **topic == *known.topic));
+        wanted.map(|known| known.partition).max()
+    }
+
     pub(crate) fn learn(&self, endpoints: Vec<QueryEndpoint>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
+        *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
     }
 
     /// All that the group has said.
     #[cfg(feature = "http")]
     pub(crate) fn all(&self) -> Vec<QueryEndpoint> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.endpoints.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Who runs the task that reads this partition of one of the topics, and, if wanted, who keeps copies of its state; the first
@@ -29,7 +54,7 @@ impl Places {
     #[cfg(any(feature = "http", test))]
     pub(crate) fn of(&self, topics: &[String], partition: i32, copies: bool) -> Vec<Address> {
         let is_it = |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);
-        let endpoints = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let address = |endpoint: &QueryEndpoint| (endpoint.host.clone(), endpoint.port);
         let runs = endpoints.iter().filter(|e| e.active.iter().any(is_it));
         let mut found: Vec<Address> = runs.map(address).collect();

@@ -1,15 +1,17 @@
 //! Questions to whichever instance has the key.
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt, stream};
+
 use super::{
     answer::{Answer, Found, Shaping},
-    hop::{self, Trouble},
+    hop,
     local::{Local, unwritten},
     lookup::Question,
-    source::Home,
+    search::{Search, conclusive, is_unavailable},
+    source::{Home, Source},
 };
 use crate::{
-    cluster::TaskId,
     dsl::{
         serde::SerdeError,
         store::{QueryKey, ValueAndTimestamp, VersionedRecord},
@@ -23,6 +25,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two looks at where a task has gone.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
+/// Limits the requests in flight for one lookup.
+const CONCURRENT_REQUESTS: usize = 16;
 
 /// The rows of a table or store, whichever instance holds them. Made by [`KafkaStreams::remote`](crate::KafkaStreams::remote).
 ///
@@ -70,6 +74,14 @@ impl<K, V> Remote<K, V> {
         self
     }
 
+    /// Works as [`Local::assume_default_partitioner`]: an absent key costs one request instead of one per partition,
+    /// and needs only one instance to be available.
+    #[must_use]
+    pub fn assume_default_partitioner(mut self) -> Self {
+        self.local = self.local.assume_default_partitioner();
+        self
+    }
+
     /// Works as [`Local::in_partition`].
     #[must_use]
     pub fn in_partition(mut self, partition: i32) -> Self {
@@ -88,10 +100,8 @@ impl<K, V> Remote<K, V> {
         let source = &self.local.source;
         let key = key.map_err(|error| unwritten(&source.store, &error))?;
         let deadline = Instant::now() + self.patience;
-        let task = source
-            .task_anywhere(self.local.format.partition_bytes(&key.bytes))
-            .await?;
-        find_anywhere(source, task, &key, question, deadline).await
+        let partition_bytes = self.local.format.partition_bytes(&key.bytes);
+        source.find_anywhere(partition_bytes, &key, question, deadline).await
     }
 
     /// Returns the latest value of a key; in a table of windows that of the key's window.
@@ -144,77 +154,100 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
     }
 }
 
-impl super::source::Source {
-    /// The task that has a key, also where this instance has had no task of its sub-topology.
-    pub(crate) async fn task_anywhere(&self, partition_bytes: &[u8]) -> Result<Option<TaskId>> {
-        if let Home::Tasks {
-            topics: Some(topics), ..
-        } = &self.home
-            && self.partition.is_none()
-            && self.queries.views.partitions(topics).is_none()
+impl Source {
+    /// Looks a key up on all instances. Retries until the deadline, because a moving task is briefly on none of them.
+    pub(crate) async fn find_anywhere(
+        &self,
+        partition_bytes: &[u8],
+        key: &QueryKey,
+        question: Question,
+        deadline: Instant,
+    ) -> Result<Found> {
+        let Home::Tasks { inputs, .. } = &self.home else {
+            return self.find_here(partition_bytes, key, question);
+        };
+        self.count_partitions(inputs).await?;
+        let ask = |partition: i32| async move {
+            (
+                partition,
+                self.ask_hosts(inputs, partition, key, question, deadline).await,
+            )
+        };
+        let mut search = Search::new(&self.store);
+        let (first, result) = ask(self.first_partition(partition_bytes)?).await;
+        search.add(first, result)?;
+        if search.has_found() {
+            return search.finish();
+        }
+        let mut pending = self.other_partitions(first)?;
+        loop {
+            let mut results = stream::iter(pending).map(ask).buffer_unordered(CONCURRENT_REQUESTS);
+            while let Some((partition, result)) = results.next().await {
+                search.add(partition, result)?;
+            }
+            if search.is_decided() || Instant::now() + BETWEEN_LOOKS >= deadline {
+                return search
+                    .finish()
+                    .map_err(|error| error.after("no instance has answered in time"));
+            }
+            tokio::time::sleep(BETWEEN_LOOKS).await;
+            pending = search.take_unavailable();
+        }
+    }
+
+    /// Fetches the partition counts if this instance has had no task of the sub-topology.
+    async fn count_partitions(&self, inputs: &[String]) -> Result<()> {
+        if self.partition.is_none()
+            && !inputs.is_empty()
+            && self.queries.views.partitions(inputs).is_none()
+            && let Some(progress) = self.queries.progress.clone()
         {
-            let (progress, wanted) = (self.queries.progress.clone(), topics.clone());
-            let counts = blocking(move || progress.partition_counts(&wanted)).await?;
+            let topics = inputs.to_vec();
+            let counts = blocking(move || progress.partition_counts(&topics)).await?;
             self.queries.views.learn_counts(&counts);
         }
-        self.task_of(partition_bytes)
+        Ok(())
     }
 
-    fn addresses(&self, task: TaskId) -> Vec<super::places::Address> {
-        let Home::Tasks { topics, in_copies, .. } = &self.home else {
-            return Vec::new();
+    /// Queries one partition: on this instance, then once on each instance that hosts it.
+    async fn ask_hosts(
+        &self,
+        inputs: &[String],
+        partition: i32,
+        key: &QueryKey,
+        question: Question,
+        deadline: Instant,
+    ) -> Result<Found> {
+        let mut last = match conclusive(&self.store, partition, self.ask(partition, key, question)) {
+            Err(error) if error.kind() == ErrorKind::NotHere => no_host(self, partition),
+            Err(error) if is_unavailable(&error) => error,
+            result => return result,
         };
-        let topics = topics.clone().unwrap_or_default();
-        self.queries
-            .places
-            .of(&topics, task.partition, self.copies && *in_copies)
-    }
-}
-
-/// Here first, then wherever the group says; again until the time is up, as a task that moves is at neither place for a moment.
-pub(crate) async fn find_anywhere(
-    source: &super::source::Source,
-    task: Option<TaskId>,
-    key: &QueryKey,
-    question: Question,
-    deadline: Instant,
-) -> Result<Found> {
-    loop {
-        let here = source.ask(task, key, question);
-        let (mut last, task) = match (here, task) {
-            (Err(error), Some(task)) if matches!(error.kind(), ErrorKind::NotHere | ErrorKind::Retry) => (error, task),
-            (answer, _) => return answer,
-        };
-        let addresses = source.addresses(task);
-        if addresses.is_empty() {
-            last = nobody_known(source, task);
-        }
-        for address in addresses {
-            let left = deadline.saturating_duration_since(Instant::now());
+        let addresses = self.queries.places.of(inputs, partition, self.reads_standbys());
+        for (index, address) in addresses.iter().enumerate() {
+            // An unresponsive host must leave time for the standby replicas.
+            let hosts_left = u32::try_from(addresses.len() - index).unwrap_or(u32::MAX);
+            let limit = deadline.saturating_duration_since(Instant::now()) / hosts_left;
             let call = hop::Call {
-                address: &address,
-                store: &source.store,
-                partition: task.partition,
-                copies: source.copies,
-                token: source.queries.token.as_deref(),
+                address,
+                store: &self.store,
+                partition,
+                copies: self.copies,
+                token: self.queries.token.as_deref(),
             };
-            match hop::ask(&call, key, question, left).await {
-                Ok(found) => return Ok(found),
-                Err(Trouble::Passing(error)) => last = error,
-                Err(Trouble::Lasting(error)) => return Err(error),
+            match conclusive(&self.store, partition, hop::ask(&call, key, question, limit).await) {
+                Err(error) if is_unavailable(&error) => last = error,
+                result => return result,
             }
         }
-        if Instant::now() + BETWEEN_LOOKS >= deadline {
-            return Err(last.after("no instance has answered in time"));
-        }
-        tokio::time::sleep(BETWEEN_LOOKS).await;
+        Err(last)
     }
 }
 
-fn nobody_known(source: &super::source::Source, task: TaskId) -> Error {
+fn no_host(source: &Source, partition: i32) -> Error {
     let what = format!(
-        "no instance says that it answers for partition {} of store `{}`",
-        task.partition, source.store
+        "no instance is known to host partition {partition} of store `{}`",
+        source.store
     );
     Error::new(ErrorKind::Retry, what).advised(
         "try again if a task is just moving; otherwise set application_server(host, port) on every instance, and answer there with \

@@ -1,5 +1,8 @@
 //! A walk through many rows.
-use super::local::Local;
+use super::{
+    local::Local,
+    source::{OpenStore, Source},
+};
 use crate::{
     dsl::window::Window,
     error::{Error, ErrorKind, Result},
@@ -19,8 +22,9 @@ impl Default for Range {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Order {
+    #[default]
     Forward,
     Backward,
 }
@@ -29,54 +33,44 @@ pub(super) enum Order {
 pub(crate) type RawRow = (Vec<u8>, Option<Window>, Vec<u8>);
 type RawRows = Box<dyn Iterator<Item = std::result::Result<RawRow, StateError>>>;
 
-/// Rows of a table, read as they are asked for. An error ends it: what has been given is right, and the rest is missing.
+/// The rows of every partition of a table that this instance hosts, read on demand.
+///
+/// A scan that ends without an error has read all of these partitions. An error ends it: earlier rows are valid, and
+/// the rest is missing. It fails with `Retry` during start, restoration and rebalance, and with `NotHere` if the
+/// instance hosts no partition of the table or is closed.
 pub struct Scan<K, V> {
     local: Local<K, V>,
-    range: Range,
-    order: Order,
-    /// Stores that are still to be read, the next one last; none: it has not begun.
-    left: Option<Vec<CommittedStore>>,
-    rows: Option<RawRows>,
+    raw: RawScan,
     failed: bool,
 }
 
 impl<K, V> Scan<K, V> {
     pub(super) fn new(local: Local<K, V>, range: Range, order: Order) -> Self {
-        Self {
-            local,
+        let raw = RawScan {
             range,
             order,
-            left: None,
-            rows: None,
+            ..RawScan::default()
+        };
+        Self {
+            local,
+            raw,
             failed: false,
         }
     }
 
+    /// Returns the partitions that this scan omits because this instance does not host them. If there are none, the
+    /// scan covers the whole application.
+    ///
+    /// # Errors
+    /// As the scan itself; `Topology` if the source topics are found by a pattern.
+    pub fn missing_partitions(&mut self) -> Result<Vec<i32>> {
+        self.raw.missing_partitions(&self.local.source)
+    }
+
     fn advance(&mut self) -> Result<Option<(K, V)>> {
-        loop {
-            if let Some(row) = self.rows.as_mut().and_then(Iterator::next) {
-                let (key, window, value) = row.map_err(|error| self.local.source.failed(error))?;
-                return self.local.read(&key, window, &value).map(Some);
-            }
-            let left = match &mut self.left {
-                Some(left) => left,
-                none => {
-                    let mut stores = self.local.source.open_all()?;
-                    if self.order == Order::Forward {
-                        stores.reverse();
-                    }
-                    none.insert(stores)
-                }
-            };
-            let Some(store) = left.pop() else { return Ok(None) };
-            self.rows = Some(rows(&store, &self.range, self.order).ok_or_else(|| {
-                let what = format!(
-                    "store `{}` can be walked through as a whole only, or not at all",
-                    self.local.source.store
-                );
-                Error::new(ErrorKind::Topology, what).advised("ask for all rows, or for those of one key")
-            })?);
-        }
+        let row = self.raw.next_row(&self.local.source)?;
+        row.map(|(key, window, value)| self.local.read(&key, window, &value))
+            .transpose()
     }
 }
 
@@ -93,22 +87,57 @@ impl<K, V> Iterator for Scan<K, V> {
     }
 }
 
-#[cfg(feature = "http")]
-impl super::source::Source {
-    /// The first rows that are here, as bytes.
-    pub(crate) fn some_rows(&self, limit: usize) -> Vec<Result<RawRow>> {
-        let stores = match self.open_all() {
-            Ok(stores) => stores,
-            Err(error) => return vec![Err(error)],
-        };
-        let rows = stores
-            .iter()
-            .filter_map(|store| rows(store, &Range::default(), Order::Forward));
-        rows.flatten()
-            .take(limit)
-            .map(|row| row.map_err(|error| self.failed(error)))
-            .collect()
+/// A scan that yields serialized rows. By default it reads all of them, forward.
+#[derive(Default)]
+pub(crate) struct RawScan {
+    range: Range,
+    order: Order,
+    /// The partitions in reading order; empty until the scan begins.
+    stores: Vec<OpenStore>,
+    current: usize,
+    rows: Option<RawRows>,
+}
+
+impl RawScan {
+    fn begin(&mut self, source: &Source) -> Result<()> {
+        if self.stores.is_empty() {
+            self.stores = source.open_all()?;
+            if self.order == Order::Backward {
+                self.stores.reverse();
+            }
+        }
+        Ok(())
     }
+
+    pub(crate) fn missing_partitions(&mut self, source: &Source) -> Result<Vec<i32>> {
+        self.begin(source)?;
+        let mut partitions = source.all_partitions()?;
+        partitions.retain(|partition| self.stores.iter().all(|open| open.partition != *partition));
+        Ok(partitions)
+    }
+
+    pub(crate) fn next_row(&mut self, source: &Source) -> Result<Option<RawRow>> {
+        self.begin(source)?;
+        while let Some(open) = self.stores.get(self.current) {
+            let rows = match &mut self.rows {
+                Some(rows) => rows,
+                none => none.insert(rows(&open.store, &self.range, self.order).ok_or_else(|| unsupported(source))?),
+            };
+            if let Some(row) = rows.next() {
+                return row.map(Some).map_err(|error| source.failed(error));
+            }
+            source.check_intact(open)?;
+            self.rows = None;
+            self.current += 1;
+        }
+        Ok(None)
+    }
+}
+
+fn unsupported(source: &Source) -> Error {
+    let what = format!("store `{}` does not support this scan", source.store);
+    Error::new(ErrorKind::Topology, what)
+        .advised("query by key; window and session stores support only full scans, and versioned stores none")
 }
 
 /// None: such a store has no rows of this range.

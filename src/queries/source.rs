@@ -1,11 +1,12 @@
-//! The store that is asked: which task has a key, and what does this process know of it?
-use std::{sync::Arc, time::Duration};
+//! The queried store: which partitions a query needs, and whether this instance can read them completely.
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     Queries,
     answer::{Found, Freshness},
     lookup::{Question, find},
-    views::TaskRows,
+    search::Search,
+    views::Role,
 };
 use crate::{
     cluster::TaskId,
@@ -14,21 +15,34 @@ use crate::{
         topology::{StoreOrigin, TopicRef},
     },
     error::{Error, ErrorKind, Result},
-    state::{CommittedStore, StateError},
+    runtime::State,
+    state::{CommittedStore, CommittedView, StateError},
     task::partition_of,
 };
 
-/// Who holds the rows.
+/// Where the rows are stored.
 #[derive(Clone, Debug)]
 pub(super) enum Home {
+    /// On every instance. Queries treat the store as a single partition.
     Global,
     Tasks {
         subtopology: u32,
-        /// Whose partitions are those of the tasks. None: they are found by a pattern.
+        /// The topics upstream of the store. None: they are found by a pattern.
         topics: Option<Vec<String>>,
-        /// Copies of the tasks' state have it, too.
+        /// All topics that the sub-topology reads by name. The largest determines the number of tasks.
+        inputs: Vec<String>,
+        /// Standby replicas have the store, too.
         in_copies: bool,
     },
+}
+
+/// One partition of a store, open for reading.
+pub(super) struct OpenStore {
+    pub(super) partition: i32,
+    pub(super) store: CommittedStore,
+    freshness: Freshness,
+    view: CommittedView,
+    wipes: u64,
 }
 
 /// A store of the application.
@@ -40,7 +54,9 @@ pub(crate) struct Source {
     /// Copies may answer.
     pub(crate) copies: bool,
     /// Where a partitioner of the user's own has put the key.
-    pub(super) partition: Option<i32>,
+    pub(crate) partition: Option<i32>,
+    /// The caller guarantees that every key is in the partition that murmur2 selects.
+    pub(super) default_partitioner: bool,
 }
 
 impl Source {
@@ -53,8 +69,11 @@ impl Source {
                 let by_name = !topics.iter().any(TopicRef::is_pattern);
                 let subtopologies = topology.subtopologies().iter();
                 let mut stores = subtopologies.flat_map(|s| &s.stores);
+                let own = topology.subtopologies().iter().filter(|s| s.id == subtopology);
+                let inputs = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
                 Home::Tasks {
                     subtopology,
+                    inputs: inputs.map(full_name).collect(),
                     topics: by_name.then(|| topics.iter().map(full_name).collect()),
                     in_copies: stores.any(|known| *known.spec.name == *store && known.changelog.is_some()),
                 }
@@ -67,16 +86,8 @@ impl Source {
             home,
             copies: false,
             partition: None,
+            default_partitioner: false,
         })
-    }
-
-    /// The sub-topology whose tasks hold the rows. None: every instance has them.
-    #[cfg(feature = "http")]
-    pub(crate) fn subtopology(&self) -> Option<u32> {
-        match self.home {
-            Home::Tasks { subtopology, .. } => Some(subtopology),
-            Home::Global => None,
-        }
     }
 
     /// The kind of its rows.
@@ -87,108 +98,218 @@ impl Source {
             .map(|known| &known.spec.kind)
     }
 
-    /// The task that has a key. None: every instance has it.
-    pub(crate) fn task_of(&self, partition_bytes: &[u8]) -> Result<Option<TaskId>> {
-        let Home::Tasks {
-            subtopology, topics, ..
-        } = &self.home
-        else {
-            return Ok(None);
-        };
-        let partition = match (self.partition, topics) {
-            (Some(partition), _) => partition,
-            (None, Some(topics)) => {
-                // Known from the first task of the sub-topology on that this instance has had.
-                let partitions = self.queries.views.partitions(topics).ok_or_else(|| {
-                    Error::new(
-                        ErrorKind::NotHere,
-                        format!("no part of store `{}` is on this instance", self.store),
-                    )
-                })?;
-                partition_of(partition_bytes, partitions)
-            }
-            (None, None) => {
-                let what = format!("the topics behind store `{}` are found by a pattern", self.store);
-                return Err(
-                    Error::new(ErrorKind::Topology, what).advised("say with in_partition which partition has the key")
-                );
-            }
-        };
-        Ok(Some(TaskId {
-            subtopology: *subtopology,
-            partition,
-        }))
-    }
-
-    /// Asks the rows that are here.
-    pub(crate) fn ask(&self, task: Option<TaskId>, key: &QueryKey, question: Question) -> Result<Found> {
-        let (store, freshness) = self.open(task)?;
-        let rows = find(&store, key, question).ok_or_else(|| self.unsuitable(question))?;
-        Ok((rows.map_err(|error| self.failed(error))?, freshness))
-    }
-
-    fn open(&self, task: Option<TaskId>) -> Result<(CommittedStore, Freshness)> {
-        let Some(task) = task else {
-            let view = self.queries.views.globals().ok_or_else(|| {
-                Error::new(
-                    ErrorKind::Retry,
-                    format!("the global store `{}` is being filled", self.store),
-                )
-            })?;
-            let store = view
-                .store(&self.store)
-                .ok_or_else(|| no_store(&self.queries, &self.store))?;
-            return Ok((store, Freshness::Current));
-        };
-        let rows = self.queries.views.of(task).filter(|rows| self.may_ask(rows));
-        let rows = rows.ok_or_else(|| {
-            let what = format!(
-                "partition {} of store `{}` is not on this instance",
-                task.partition, self.store
-            );
-            Error::new(ErrorKind::NotHere, what)
-        })?;
-        self.open_rows(&rows)
-    }
-
-    fn may_ask(&self, rows: &TaskRows) -> bool {
-        let kept = matches!(self.home, Home::Tasks { in_copies: true, .. });
-        !rows.is_copy() || self.copies && kept
-    }
-
-    fn open_rows(&self, rows: &TaskRows) -> Result<(CommittedStore, Freshness)> {
-        let freshness = match rows.is_copy() {
-            false => Freshness::Current,
-            true => Freshness::Copy(rows.whole_at_ms().map(|at| {
-                let behind = self.queries.clock.now().wall_ms.saturating_sub(at);
-                Duration::from_millis(u64::try_from(behind).unwrap_or(0))
-            })),
-        };
-        let store = rows
-            .view
-            .store(&self.store)
-            .ok_or_else(|| no_store(&self.queries, &self.store))?;
-        Ok((store, freshness))
-    }
-
-    /// The store in every task that can be read here, in the order of partitions.
-    pub(super) fn open_all(&self) -> Result<Vec<CommittedStore>> {
-        match &self.home {
-            Home::Global => Ok(vec![self.open(None)?.0]),
-            Home::Tasks { subtopology, .. } => {
-                let all = self.queries.views.of_subtopology(*subtopology).into_iter();
-                let wanted = all.filter(|(task, rows)| {
-                    self.partition.is_none_or(|partition| task.partition == partition) && self.may_ask(rows)
-                });
-                wanted.map(|(_, rows)| Ok(self.open_rows(&rows)?.0)).collect()
+    /// The partition in which a key is looked up first.
+    pub(super) fn first_partition(&self, partition_bytes: &[u8]) -> Result<i32> {
+        match (&self.home, self.partition) {
+            (Home::Global, _) => Ok(0),
+            (_, Some(partition)) => Ok(partition),
+            (Home::Tasks { topics, .. }, None) => {
+                let topics = topics.as_ref().ok_or_else(|| self.read_by_pattern())?;
+                let count = self.queries.views.partitions(topics);
+                Ok(partition_of(partition_bytes, count.ok_or_else(|| self.nothing_here())?))
             }
         }
+    }
+
+    /// The partitions that may hold a key that is not in the first one.
+    pub(super) fn other_partitions(&self, first: i32) -> Result<Vec<i32>> {
+        if self.default_partitioner {
+            return Ok(Vec::new());
+        }
+        let mut partitions = self.all_partitions()?;
+        partitions.retain(|partition| *partition != first);
+        Ok(partitions)
+    }
+
+    /// Every partition that the query covers, on any instance.
+    pub(super) fn all_partitions(&self) -> Result<Vec<i32>> {
+        match (&self.home, self.partition) {
+            (Home::Global, _) => Ok(vec![0]),
+            (_, Some(partition)) => Ok(vec![partition]),
+            (Home::Tasks { topics: None, .. }, None) => Err(self.read_by_pattern()),
+            (
+                Home::Tasks {
+                    subtopology, inputs, ..
+                },
+                None,
+            ) => {
+                let Queries { views, places, .. } = &*self.queries;
+                let count = views.partitions(inputs).ok_or_else(|| self.nothing_here())?;
+                // The group may know of new partitions before the next metadata refresh.
+                let assigned = places.assignment().partitions(*subtopology, true).max();
+                let last = assigned.max(places.last_partition(inputs)).unwrap_or(0);
+                Ok((0..=last.max(count - 1)).collect())
+            }
+        }
+    }
+
+    /// Looks a key up on this instance.
+    pub(super) fn find_here(&self, partition_bytes: &[u8], key: &QueryKey, question: Question) -> Result<Found> {
+        let first = self.first_partition(partition_bytes)?;
+        let mut search = Search::new(&self.store);
+        search.add(first, self.ask(first, key, question))?;
+        if !search.has_found() {
+            for partition in self.other_partitions(first)? {
+                search.add(partition, self.ask(partition, key, question))?;
+            }
+        }
+        search.finish()
+    }
+
+    /// Looks a key up in one partition on this instance.
+    pub(crate) fn ask(&self, partition: i32, key: &QueryKey, question: Question) -> Result<Found> {
+        let open = self.open(partition)?;
+        let rows = find(&open.store, key, question).ok_or_else(|| self.unsuitable(question))?;
+        let rows = rows.map_err(|error| self.failed(error))?;
+        self.check_intact(&open)?;
+        Ok((rows, open.freshness))
+    }
+
+    /// Call after a read: a store that was closed or emptied meanwhile can appear to have no more rows.
+    pub(super) fn check_intact(&self, open: &OpenStore) -> Result<()> {
+        match open.view.is_open() && open.view.wipes() == open.wipes {
+            true => Ok(()),
+            false => Err(self.failed(StateError::Closed)),
+        }
+    }
+
+    fn open(&self, partition: i32) -> Result<OpenStore> {
+        let (view, wipes, freshness) = match self.home {
+            Home::Global => {
+                let restoring = || self.retry(format!("the global store `{}` is being restored", self.store));
+                let view = self.queries.views.globals().ok_or_else(restoring)?;
+                (view.clone(), view.wipes(), Freshness::Current)
+            }
+            Home::Tasks { subtopology, .. } => {
+                let task = TaskId { subtopology, partition };
+                let rows = self.queries.views.of(task).ok_or_else(|| self.unreadable(task))?;
+                let freshness = self.freshness(task, rows.role).ok_or_else(|| self.unreadable(task))?;
+                (rows.view, rows.wipes, freshness)
+            }
+        };
+        let store = view
+            .store(&self.store)
+            .ok_or_else(|| no_store(&self.queries, &self.store))?;
+        Ok(OpenStore {
+            partition,
+            store,
+            freshness,
+            view,
+            wipes,
+        })
+    }
+
+    /// None: this query must not read these rows.
+    fn freshness(&self, task: TaskId, role: Role) -> Option<Freshness> {
+        match role {
+            // A busy stream thread learns late that it has lost a task.
+            Role::Active(member) => {
+                let assignment = self.queries.places.assignment();
+                assignment.is_active_on(task, member).then_some(Freshness::Current)
+            }
+            Role::Standby(caught_up_ms) => self.reads_standbys().then(|| {
+                let behind = caught_up_ms.map(|at| (self.queries.wall_ms)().saturating_sub(at));
+                Freshness::Copy(behind.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))))
+            }),
+        }
+    }
+
+    pub(super) fn reads_standbys(&self) -> bool {
+        self.copies && matches!(self.home, Home::Tasks { in_copies: true, .. })
+    }
+
+    /// Opens the partitions of a scan, in order: all of the store, or else all that a stable assignment puts here.
+    pub(super) fn open_all(&self) -> Result<Vec<OpenStore>> {
+        let complete = |partition| match self.open(partition)? {
+            open if open.freshness == Freshness::Copy(None) => Err(not_caught_up(&self.store, partition)),
+            open => self.check_intact(&open).map(|()| open),
+        };
+        let all: Result<Vec<_>> = self
+            .all_partitions()
+            .and_then(|all| all.into_iter().map(complete).collect());
+        if all.is_ok() || self.partition.is_some() {
+            return all;
+        }
+        match self.assigned_partitions()? {
+            assigned if assigned.is_empty() => Err(self.nothing_here()),
+            assigned => assigned.into_iter().map(complete).collect(),
+        }
+    }
+
+    /// The partitions that this instance hosts. Fails while that is changing.
+    fn assigned_partitions(&self) -> Result<BTreeSet<i32>> {
+        let Home::Tasks { subtopology, .. } = self.home else {
+            return Ok(BTreeSet::from([0]));
+        };
+        // Also covers stream threads that have not joined the group yet.
+        let running = self.queries.state.state() == State::Running;
+        let assignment = self.queries.places.assignment();
+        if running && assignment.is_stable() {
+            return Ok(assignment.partitions(subtopology, self.reads_standbys()).collect());
+        }
+        drop(assignment);
+        let store = &self.store;
+        Err(self.retry(format!(
+            "store `{store}` is incomplete while this instance rebalances or restores state"
+        )))
+    }
+
+    fn unreadable(&self, task: TaskId) -> Error {
+        let (store, partition) = (&self.store, task.partition);
+        let assignment = self.queries.places.assignment();
+        let assigned = assignment
+            .partitions(task.subtopology, self.reads_standbys())
+            .any(|own| own == partition);
+        drop(assignment);
+        match assigned {
+            true => self.retry(format!("partition {partition} of store `{store}` is being restored")),
+            false => self.not_here(format!(
+                "partition {partition} of store `{store}` is not on this instance"
+            )),
+        }
+    }
+
+    fn nothing_here(&self) -> Error {
+        self.not_here(format!("no partition of store `{}` is on this instance", self.store))
+    }
+
+    fn not_here(&self, what: String) -> Error {
+        self.closed().unwrap_or_else(|| {
+            Error::new(ErrorKind::NotHere, what).advised(
+                "query the instance that hosts it, for example with remote(); in_partition and \
+                 assume_default_partitioner limit a lookup to one partition",
+            )
+        })
+    }
+
+    fn retry(&self, what: String) -> Error {
+        self.closed().unwrap_or_else(|| Error::new(ErrorKind::Retry, what))
+    }
+
+    /// The error that replaces all temporary ones once the instance shuts down.
+    fn closed(&self) -> Option<Error> {
+        let open = matches!(
+            self.queries.state.state(),
+            State::Created | State::Rebalancing | State::Running
+        );
+        (!open).then(|| {
+            let what = format!(
+                "store `{}` is closed: this instance is stopping or has stopped",
+                self.store
+            );
+            Error::new(ErrorKind::NotHere, what).advised("query a running instance")
+        })
+    }
+
+    fn read_by_pattern(&self) -> Error {
+        let what = format!("the source topics of store `{}` are found by a pattern", self.store);
+        Error::new(ErrorKind::Topology, what).advised("select a partition with in_partition")
     }
 
     pub(super) fn failed(&self, error: StateError) -> Error {
         let store = self.store.clone();
         match error {
-            StateError::Closed => moving(&store),
+            StateError::Closed => self.retry(format!("a partition of store `{store}` is moving or being restored")),
             error => Error::new(ErrorKind::State, format!("store `{store}` cannot be read: {error}")).caused_by(error),
         }
     }
@@ -204,9 +325,8 @@ impl Source {
     }
 }
 
-/// The task has just left.
-pub(super) fn moving(store: &str) -> Error {
-    let what = format!("the task with this part of store `{store}` is moving to another instance");
+pub(super) fn not_caught_up(store: &str, partition: i32) -> Error {
+    let what = format!("the standby replica of partition {partition} of store `{store}` has not caught up yet");
     Error::new(ErrorKind::Retry, what)
 }
 

@@ -1,10 +1,7 @@
 //! Whose committed rows can be read in this process? Those of the tasks that run here, and of those it keeps copies for.
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, OnceLock, PoisonError, RwLock,
-        atomic::{AtomicI64, Ordering::Relaxed},
-    },
+    sync::{OnceLock, PoisonError, RwLock},
 };
 
 use crate::{
@@ -12,30 +9,25 @@ use crate::{
     state::{CommittedView, StoreSize},
 };
 
-/// In the place of a time.
-const NEVER: i64 = i64::MIN;
+/// The reason why this instance has the rows of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The task runs on the stream thread of this group member.
+    Active(u64),
+    /// A standby replica, with the time when it last had the whole changelog, in milliseconds since the epoch.
+    Standby(Option<i64>),
+}
 
 /// The rows of one task.
 #[derive(Clone, Debug)]
-pub(crate) struct TaskRows {
-    pub(crate) view: CommittedView,
-    /// Of a copy: when nothing was missing in it, in milliseconds since the epoch.
-    copy: Option<Arc<AtomicI64>>,
+pub(super) struct TaskRows {
+    pub(super) view: CommittedView,
+    pub(super) role: Role,
+    /// The value of [`CommittedView::wipes`] for which `role` holds.
+    pub(super) wipes: u64,
 }
 
-impl TaskRows {
-    pub(crate) fn is_copy(&self) -> bool {
-        self.copy.is_some()
-    }
-
-    /// When nothing was missing in the copy. None: that was never known.
-    pub(crate) fn whole_at_ms(&self) -> Option<i64> {
-        let at = self.copy.as_ref()?.load(Relaxed);
-        (at != NEVER).then_some(at)
-    }
-}
-
-/// Written by the state updater, read by whoever asks.
+/// Written by stream threads and the state updater, read by queries.
 #[derive(Debug, Default)]
 pub(crate) struct Views {
     tasks: RwLock<BTreeMap<TaskId, TaskRows>>,
@@ -45,18 +37,27 @@ pub(crate) struct Views {
 }
 
 impl Views {
-    /// The task runs here from now on.
-    pub(crate) fn show(&self, task: TaskId, view: CommittedView) {
-        self.put(task, TaskRows { view, copy: None });
+    /// The task is restored and runs on the stream thread of this group member.
+    pub(crate) fn show(&self, task: TaskId, member: u64, view: CommittedView) {
+        self.put(task, Role::Active(member), view);
     }
 
-    /// A copy of its state is kept here.
+    /// The member no longer runs the task. Its database may stay open for a while, but falls behind.
+    pub(crate) fn hide(&self, task: TaskId, member: u64) {
+        let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
+        if tasks.get(&task).is_some_and(|rows| rows.role == Role::Active(member)) {
+            tasks.remove(&task);
+        }
+    }
+
+    /// A standby replica of the task is kept here.
     pub(crate) fn show_copy(&self, task: TaskId, view: CommittedView) {
-        let copy = Some(Arc::new(AtomicI64::new(NEVER)));
-        self.put(task, TaskRows { view, copy });
+        self.put(task, Role::Standby(None), view);
     }
 
-    fn put(&self, task: TaskId, rows: TaskRows) {
+    fn put(&self, task: TaskId, role: Role, view: CommittedView) {
+        let wipes = view.wipes();
+        let rows = TaskRows { view, role, wipes };
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         // Those of tasks that have left meanwhile.
         tasks.retain(|_, rows| rows.view.is_open());
@@ -64,9 +65,13 @@ impl Views {
     }
 
     pub(crate) fn copy_is_whole(&self, task: TaskId, at_ms: i64) {
-        let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(copy) = tasks.get(&task).and_then(|rows| rows.copy.as_ref()) {
-            copy.store(at_ms, Relaxed);
+        let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(rows) = tasks
+            .get_mut(&task)
+            .filter(|rows| matches!(rows.role, Role::Standby(_)))
+        {
+            rows.role = Role::Standby(Some(at_ms));
+            rows.wipes = rows.view.wipes();
         }
     }
 
@@ -78,19 +83,9 @@ impl Views {
         self.globals.get()
     }
 
-    pub(crate) fn of(&self, task: TaskId) -> Option<TaskRows> {
+    pub(super) fn of(&self, task: TaskId) -> Option<TaskRows> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
         tasks.get(&task).filter(|rows| rows.view.is_open()).cloned()
-    }
-
-    /// The tasks of a sub-topology that can be read here, in order.
-    pub(crate) fn of_subtopology(&self, subtopology: u32) -> Vec<(TaskId, TaskRows)> {
-        let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
-        let of_it = tasks.iter().filter(|(task, _)| task.subtopology == subtopology);
-        of_it
-            .filter(|(_, rows)| rows.view.is_open())
-            .map(|(task, rows)| (*task, rows.clone()))
-            .collect()
     }
 
     /// How much the stores of each task hold here.
@@ -105,6 +100,12 @@ impl Views {
     pub(crate) fn learn_counts(&self, counts: &[(String, i32)]) {
         let mut known = self.counts.write().unwrap_or_else(PoisonError::into_inner);
         known.extend(counts.iter().cloned());
+    }
+
+    /// The topics whose partition counts queries depend on.
+    pub(crate) fn counted_topics(&self) -> Vec<String> {
+        let known = self.counts.read().unwrap_or_else(PoisonError::into_inner);
+        known.keys().cloned().collect()
     }
 
     /// The partitions of the largest of these topics, if all of them are known.

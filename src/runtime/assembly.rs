@@ -435,6 +435,7 @@ impl ThreadMaker {
             stop: b.stop.clone(),
             pace: b.pace.clone(),
             updater: self.updater.clone(),
+            views: b.views.clone(),
             globals: self.globals.reader().cloned(),
             waker,
             on_error: b.on_error.clone(),

@@ -230,6 +230,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<RestoringTas
         ));
     };
     let tables = parts.source_tables(subtopology, task, &committed)?;
+    parts.count_inputs(subtopology)?;
     let changelogs = parts.changelogs(subtopology, task, None, &tables)?;
     let name = task_name(task);
     let mut database = parts.open_database(subtopology, &name)?;

@@ -315,9 +315,6 @@ impl StateUpdater {
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
         }
-        if let Some(view) = database.view() {
-            self.parts.views.show(request.task, view);
-        }
         let (inputs, tables) = (prepared.inputs, prepared.tables);
         answer(
             request,
@@ -510,6 +507,15 @@ impl UpdaterParts {
         let admin = self.admin.as_mut();
         self.deletions_kept
             .refuse_outdated(name, database, changelogs, admin, now_ms)
+    }
+
+    /// Tells queries how many partitions the inputs of a sub-topology have.
+    pub(super) fn count_inputs(&mut self, subtopology: &Subtopology) -> Result<()> {
+        let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
+        let names: Vec<String> = named.map(|topic| topic.full_name(&self.application_id)).collect();
+        let counts = self.admin.partition_counts(&names, REQUEST_LIMIT).map_err(soft)?;
+        self.views.learn_counts(&counts);
+        Ok(())
     }
 
     pub(super) fn open_database(&self, subtopology: &Subtopology, name: &str) -> Result<TaskDatabase> {

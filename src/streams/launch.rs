@@ -109,11 +109,8 @@ impl KafkaStreamsBuilder {
             clock.now().wall_ms,
         )?);
         drop(admin);
-        let queries = Arc::new(Queries::new(&config, &topology, progress.clone(), clock));
         let state = StateMachine::new(&config.application_id, stream_threads(&topology, &config));
         let metrics = Arc::new(Metrics::default());
-        // One instance has one.
-        let _ = metrics.board.views.set(queries.views.clone());
         let commit_interval = config.effective_commit_interval();
         let blueprint = Blueprint {
             config,
@@ -127,11 +124,13 @@ impl KafkaStreamsBuilder {
             metrics: metrics.clone(),
             stop: Arc::new(StopFlags::default()),
             pace: Arc::new(Ticks::new(clock)),
-            views: queries.views.clone(),
-            places: queries.places.clone(),
+            views: metrics.board.views.get_or_init(Arc::default).clone(),
+            places: Arc::default(),
             sources: Arc::new(SourceCounts::new(check.into_counts())),
             counts,
         };
+        let wall_ms = move || clock.now().wall_ms;
+        let queries = Arc::new(Queries::new(&blueprint, Some(progress.clone()), wall_ms));
         let instance = Instance::start(blueprint, clock)?;
         self.handle.set(Running {
             state: state.clone(),

@@ -25,18 +25,24 @@ use tokio::{
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Status and body.
-async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
+/// The whole response.
+pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
+/// Status and body.
+pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
+    let answer = request(port, path, headers).await;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().port()
 }

@@ -16,6 +16,7 @@ mod more_partitions;
 mod offset_reset;
 mod old_state;
 mod queries;
+mod query_completeness;
 mod refused_records;
 mod slow_functions;
 mod source_patterns;

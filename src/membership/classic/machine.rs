@@ -255,6 +255,11 @@ impl ClassicMembership {
         })
     }
 
+    /// The tasks that the group has assigned to this member, whether or not it owns them yet.
+    pub(crate) fn target(&self) -> &TaskLists {
+        &self.target
+    }
+
     /// Everything that was assigned is owned, and the group waits for nothing of this member.
     pub(crate) fn is_settled(&self) -> bool {
         self.phase == Phase::Stable

@@ -30,7 +30,10 @@ use crate::{
         GroupStatus, StatusCode,
         classic::{Answer, Assigned, ClassicAction, ClassicConfig, ClassicMembership},
     },
-    queries::places::Places,
+    queries::{
+        assignment::{Heartbeats, MemberStatus},
+        places::Places,
+    },
     runtime::{
         Next,
         link::{Joining, ToControl, ToThread},
@@ -112,6 +115,7 @@ struct Member {
     /// Consecutive assignments that were rejected.
     rejections: u32,
     complaints: Complaints,
+    heartbeats: Heartbeats,
     /// The application is to stop: this member leaves when all have heard it, or then.
     farewell: Option<Duration>,
     finished: bool,
@@ -155,6 +159,14 @@ impl ClassicControl {
             }
         }
         self.members.retain(|m| !m.finished);
+        self.parts
+            .places
+            .update_members(self.members.iter().map(|m| MemberStatus {
+                member: m.joining.member,
+                tasks: m.membership.target(),
+                settled: m.membership.is_settled(),
+                heartbeats: m.heartbeats,
+            }));
         let leads = self.members.iter().any(|m| m.membership.is_leader());
         if self.leading && !leads {
             self.leader.send(ToLeader::Rest);
@@ -230,6 +242,7 @@ impl ClassicControl {
             verdict: None,
             rejections: 0,
             complaints: Complaints::default(),
+            heartbeats: Heartbeats::default(),
             farewell: None,
             finished: false,
         });
@@ -319,7 +332,10 @@ impl ClassicControl {
                     }
                     member.client.send(ClassicRequest::Sync(request));
                 }
-                ClassicAction::Beat(identity) => member.client.send(ClassicRequest::Beat(identity)),
+                ClassicAction::Beat(identity) => {
+                    member.heartbeats.on_request();
+                    member.client.send(ClassicRequest::Beat(identity));
+                }
                 ClassicAction::Leave(identity) => member.leave(identity),
                 ClassicAction::Plan(group) => leader.send(ToLeader::Plan {
                     member: member.joining.member,
@@ -421,6 +437,7 @@ impl Member {
         leader: &LeaderHandle,
         now: Now,
     ) -> Option<Answer> {
+        self.heartbeats.on_success();
         Some(match answer {
             ClassicResponse::Joined(group) => {
                 self.last_join = None;

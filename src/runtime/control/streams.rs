@@ -20,7 +20,10 @@ use crate::{
         RequestId, TopologyDescription,
     },
     membership::{Action, Membership},
-    queries::places::Places,
+    queries::{
+        assignment::{Heartbeats, MemberStatus},
+        places::Places,
+    },
     runtime::{
         Next,
         deployment::{is_other_topology, refused_join},
@@ -37,6 +40,7 @@ struct Member {
     /// It is the question.
     describing: bool,
     complaints: Complaints,
+    heartbeats: Heartbeats,
     /// What it has joined with, of the [`Topologies`] of the process.
     arrangement: usize,
     /// How many the group has refused in a row.
@@ -124,6 +128,12 @@ impl StreamsControl {
             wake_ms = wake_ms.min(member.membership.next_wake_ms());
         }
         self.members.retain(|m| !m.finished);
+        self.places.update_members(self.members.iter().map(|m| MemberStatus {
+            member: m.joining.member,
+            tasks: m.membership.target(),
+            settled: m.membership.is_settled(),
+            heartbeats: m.heartbeats,
+        }));
         wait_until(wake_ms, now)
     }
 
@@ -136,6 +146,7 @@ impl StreamsControl {
                     in_flight: None,
                     describing: false,
                     complaints: Complaints::default(),
+                    heartbeats: Heartbeats::default(),
                     arrangement: self.taken,
                     refused: 0,
                     finished: false,
@@ -227,6 +238,7 @@ impl Member {
             self.step(group, now, None)
         } else {
             if answer.is_ok() {
+                self.heartbeats.on_success();
                 self.refused = 0;
             }
             self.step(group, now, Some(heartbeat(answer)))
@@ -251,7 +263,10 @@ impl Member {
         }
         for action in actions {
             match action {
-                Action::Send(request) => self.in_flight = Some(group.send(GroupRequest::Heartbeat(request))),
+                Action::Send(request) => {
+                    self.heartbeats.on_request();
+                    self.in_flight = Some(group.send(GroupRequest::Heartbeat(request)));
+                }
                 Action::Describe => {
                     let member_id = self.joining.config.member_id.clone();
                     self.in_flight = Some(group.send(GroupRequest::DescribeMember { member_id }));

@@ -145,6 +145,7 @@ impl StreamThread {
 
     /// A running task goes back to where it was at the last commit.
     pub(super) fn revive(&mut self, id: TaskId) {
+        self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.become_(Slot::Created);
             self.let_go(before, false);
@@ -153,6 +154,7 @@ impl StreamThread {
 
     /// The slot is gone afterwards; uncommitted writes are dropped.
     pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
+        self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.remove(&id) {
             self.let_go(slot, clean);
         }
@@ -258,8 +260,12 @@ impl StreamThread {
     fn task_opened(&mut self, opened: Opened, now: Now) -> Result<()> {
         let wanted = matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
         match opened.result {
-            Ok(task) if wanted => {
+            Ok(mut task) if wanted => {
+                let view = task.database.view();
                 let task = self.build(opened.task, task, now)?;
+                if let Some(view) = view {
+                    self.cx.views.show(opened.task, self.link.member, view);
+                }
                 if let Some(slot) = self.slots.get_mut(&opened.task) {
                     slot.become_(Slot::Running(Box::new(task)));
                 }

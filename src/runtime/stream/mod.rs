@@ -50,6 +50,7 @@ use crate::{
         counters::{self, Metrics},
         thread::Notes,
     },
+    queries::views::Views,
     state::{GlobalReader, StateError},
     task::Output,
 };
@@ -74,6 +75,7 @@ pub(crate) struct ThreadContext {
     pub(crate) stop: Arc<StopFlags>,
     pub(crate) pace: Arc<dyn Pace>,
     pub(crate) updater: UpdaterHandle,
+    pub(crate) views: Arc<Views>,
     pub(crate) globals: Option<GlobalReader>,
     pub(crate) waker: Arc<dyn Waker>,
     pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,

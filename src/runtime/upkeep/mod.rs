@@ -53,7 +53,7 @@ impl Upkeep {
     pub(super) fn new(b: &Blueprint, processed: Arc<Processed>) -> Self {
         Self {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
-            partitions: Partitions::new(b.counts.clone(), b.config.metadata_max_age),
+            partitions: Partitions::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: Replicas::new(&b.topology, &b.config.application_id),
         }
     }

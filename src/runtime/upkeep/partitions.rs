@@ -1,20 +1,22 @@
-//! Have the topics the application writes to got more partitions?
+//! Refreshes the partition counts that sinks and interactive queries depend on.
 
 use std::{sync::Arc, time::Duration};
 
 use super::{super::Next, Every, REQUEST_LIMIT};
-use crate::{cluster::Admin, task::KnownCounts};
+use crate::{cluster::Admin, queries::views::Views, task::KnownCounts};
 
-/// Asks for the partition counts of all topics that are written to.
+/// Asks for the partition counts of all topics that are written to or read.
 pub(super) struct Partitions {
     known: Arc<KnownCounts>,
+    views: Arc<Views>,
     every: Every,
 }
 
 impl Partitions {
-    pub(super) fn new(known: Arc<KnownCounts>, interval: Duration) -> Self {
+    pub(super) fn new(known: Arc<KnownCounts>, views: Arc<Views>, interval: Duration) -> Self {
         Self {
             known,
+            views,
             every: Every::new(interval),
         }
     }
@@ -23,13 +25,19 @@ impl Partitions {
         if !self.every.is_due(now) {
             return self.every.next();
         }
-        let topics = self.known.topics();
-        if !topics.is_empty() {
-            match admin.partition_counts(&topics, REQUEST_LIMIT) {
-                Ok(counts) => self.known.compare(&counts),
-                Err(error) => tracing::debug!(%error, "partition counts are asked for again later"),
-            }
-        }
+        self.known.compare(&counts(admin, &self.known.topics()));
+        self.views.learn_counts(&counts(admin, &self.views.counted_topics()));
         self.every.next()
     }
+}
+
+/// Returns no counts if the request fails.
+fn counts(admin: &mut dyn Admin, topics: &[String]) -> Vec<(String, i32)> {
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    admin.partition_counts(topics, REQUEST_LIMIT).unwrap_or_else(|error| {
+        tracing::debug!(%error, "partition counts are asked for again later");
+        Vec::new()
+    })
 }

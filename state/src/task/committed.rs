@@ -321,7 +321,7 @@ impl TaskDatabase {
         // Rows that somebody could be reading cannot be emptied.
         let showing = self.showing.take();
         if let Some(showing) = &showing {
-            showing.set(None);
+            showing.begin_wipe();
         }
         let wiped = self.of_mut(store).wipe(store.0 as usize);
         if let Some(showing) = &showing {

@@ -20,14 +20,23 @@ pub(crate) type Readers = [Box<dyn Database + Sync>; 2];
 
 /// Where readers find the databases; nothing once the task has closed.
 #[derive(Default)]
-struct Shown(RwLock<Option<Readers>>);
+struct Shown {
+    readers: RwLock<Option<Readers>>,
+    wipes: AtomicU64,
+}
 
 /// The end of whoever owns the databases. Its drop waits for the look-up or page that somebody may just be reading.
 pub(crate) struct Showing(Arc<Shown>);
 
 impl Showing {
+    /// Locks readers out before a store is emptied.
+    pub(crate) fn begin_wipe(&self) {
+        self.0.wipes.fetch_add(1, Ordering::SeqCst);
+        self.set(None);
+    }
+
     pub(crate) fn set(&self, readers: Option<Readers>) {
-        *self.0.0.write().unwrap_or_else(PoisonError::into_inner) = readers;
+        *self.0.readers.write().unwrap_or_else(PoisonError::into_inner) = readers;
     }
 }
 
@@ -97,7 +106,12 @@ pub enum CommittedStore {
 impl CommittedView {
     /// Whether the task has not closed yet.
     pub fn is_open(&self) -> bool {
-        self.shown.0.read().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.shown.readers.read().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Counts how often a store of the task has been emptied. A read during which this changes may have missed rows.
+    pub fn wipes(&self) -> u64 {
+        self.shown.wipes.load(Ordering::SeqCst)
     }
 
     /// Opens a store. `None`: there is none of this name, or it belongs to one operator alone, as the buffer of a join does.
@@ -168,7 +182,7 @@ pub struct StoreSize {
 
 impl Shown {
     fn with<T>(&self, which: usize, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
-        let readers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let readers = self.readers.read().unwrap_or_else(PoisonError::into_inner);
         let database = readers.as_ref().and_then(|readers| readers.get(which));
         database.map_or(Err(StateError::Closed), |database| read(&**database))
     }

@@ -1,0 +1,100 @@
+//! The tasks assigned to this instance, and whether a rebalance may still add to them.
+//!
+//! Each stream thread is a group member of its own. A task that moves between two of them is briefly assigned to
+//! neither, and the receiver learns of it only from its next heartbeat. After a change, the assignment is therefore
+//! stable only when every member has settled and a heartbeat sent after that has brought nothing new.
+use std::collections::BTreeMap;
+
+use crate::cluster::{TaskId, TaskLists};
+
+/// Counts the heartbeats of one member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Heartbeats {
+    sent: u64,
+    answered: u64,
+}
+
+impl Heartbeats {
+    pub(crate) fn on_request(&mut self) {
+        self.sent += 1;
+    }
+
+    pub(crate) fn on_success(&mut self) {
+        self.answered = self.sent;
+    }
+}
+
+/// A group member as the control thread sees it.
+pub(crate) struct MemberStatus<'a> {
+    pub(crate) member: u64,
+    pub(crate) tasks: &'a TaskLists,
+    pub(crate) settled: bool,
+    pub(crate) heartbeats: Heartbeats,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Changing,
+    /// The number of heartbeats that each member had sent when all had settled.
+    Confirming(Vec<u64>),
+    /// Lasts until the next change, so that an unreachable coordinator does not fail scans.
+    Stable,
+}
+
+/// The assignment of all members of this instance.
+#[derive(Debug, Default)]
+pub(crate) struct Assignment {
+    members: BTreeMap<u64, TaskLists>,
+    phase: Phase,
+    /// The current change involves more than one member.
+    several_members: bool,
+}
+
+impl Assignment {
+    pub(super) fn update(&mut self, members: &[MemberStatus<'_>]) {
+        let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
+        if members.len() != self.members.len() || !members.iter().all(unchanged) {
+            self.several_members |= members.len().max(self.members.len()) > 1;
+            self.members = members.iter().map(|m| (m.member, m.tasks.clone())).collect();
+            self.phase = Phase::Changing;
+        }
+        let pending = |(m, sent): (&MemberStatus<'_>, &u64)| m.heartbeats.answered <= *sent;
+        self.phase = match &self.phase {
+            Phase::Stable => return,
+            _ if members.is_empty() || members.iter().any(|m| !m.settled) => Phase::Changing,
+            Phase::Changing if self.several_members => {
+                Phase::Confirming(members.iter().map(|m| m.heartbeats.sent).collect())
+            }
+            Phase::Confirming(sent) if members.iter().zip(sent).any(pending) => return,
+            Phase::Changing | Phase::Confirming(_) => {
+                self.several_members = false;
+                Phase::Stable
+            }
+        };
+    }
+
+    pub(super) fn is_stable(&self) -> bool {
+        self.phase == Phase::Stable
+    }
+
+    pub(super) fn is_active_on(&self, task: TaskId, member: u64) -> bool {
+        self.members
+            .get(&member)
+            .is_some_and(|tasks| tasks.active.contains(&task))
+    }
+
+    /// The partitions of a sub-topology with an active task here or, if requested, a standby task.
+    pub(super) fn partitions(&self, subtopology: u32, standbys: bool) -> impl Iterator<Item = i32> {
+        self.members
+            .values()
+            .flat_map(move |tasks| {
+                tasks
+                    .active
+                    .iter()
+                    .chain(tasks.standby.iter().filter(move |_| standbys))
+            })
+            .filter(move |task| task.subtopology == subtopology)
+            .map(|task| task.partition)
+    }
+}

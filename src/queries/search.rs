@@ -1,0 +1,98 @@
+//! Combines the results of one key lookup in several partitions.
+//!
+//! Producers choose partitions, and processors choose store keys, so any partition may hold a key. A row in the
+//! partition that murmur2 selects ends the search. A key is absent only if every partition says so.
+use super::{
+    answer::{Found, Freshness},
+    source::not_caught_up,
+};
+use crate::error::{Error, ErrorKind, Result};
+
+/// The results for one key so far.
+pub(super) struct Search<'a> {
+    store: &'a str,
+    found: Option<(i32, Found)>,
+    /// The stalest of the results without a row.
+    freshness: Freshness,
+    /// Partitions that gave no result, with the reason.
+    unavailable: Vec<(i32, Error)>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(store: &'a str) -> Self {
+        Self {
+            store,
+            found: None,
+            freshness: Freshness::Current,
+            unavailable: Vec::new(),
+        }
+    }
+
+    /// Adds the result of a partition. Fails if neither another partition nor a retry can help.
+    pub(super) fn add(&mut self, partition: i32, result: Result<Found>) -> Result<()> {
+        match conclusive(self.store, partition, result) {
+            Err(error) if is_unavailable(&error) => self.unavailable.push((partition, error)),
+            Err(error) => return Err(error),
+            Ok((rows, freshness)) if rows.is_empty() => self.freshness = staler(self.freshness, freshness),
+            Ok(found) => match &self.found {
+                Some((other, (rows, _))) if *rows != found.0 => return Err(self.ambiguous(*other, partition)),
+                Some(_) => {}
+                None => self.found = Some((partition, found)),
+            },
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_found(&self) -> bool {
+        self.found.is_some()
+    }
+
+    /// Whether [`Self::finish`] would succeed.
+    #[cfg(feature = "http")]
+    pub(super) fn is_decided(&self) -> bool {
+        self.has_found() || self.unavailable.is_empty()
+    }
+
+    /// Removes the partitions that gave no result. The caller must add each of them again.
+    #[cfg(feature = "http")]
+    pub(super) fn take_unavailable(&mut self) -> Vec<i32> {
+        self.unavailable.drain(..).map(|(partition, _)| partition).collect()
+    }
+
+    pub(super) fn finish(self) -> Result<Found> {
+        match (self.found, self.unavailable.into_iter().next()) {
+            (Some((_, found)), _) => Ok(found),
+            (None, Some((_, error))) => Err(error.after("a partition that may hold the key cannot be read")),
+            (None, None) => Ok((Vec::new(), self.freshness)),
+        }
+    }
+
+    fn ambiguous(&self, a: i32, b: i32) -> Error {
+        let (store, a, b) = (self.store, a.min(b), a.max(b));
+        let what = format!("partitions {a} and {b} of store `{store}` have different rows for the key");
+        Error::new(ErrorKind::Processing, what).advised(
+            "select one with in_partition (HTTP: ?partition=N); to keep one row per key, give all producers the same \
+             partitioner or call repartition() upstream of the store",
+        )
+    }
+}
+
+/// Rejects an empty result from a standby replica that has never caught up.
+pub(super) fn conclusive(store: &str, partition: i32, result: Result<Found>) -> Result<Found> {
+    match result {
+        Ok((rows, Freshness::Copy(None))) if rows.is_empty() => Err(not_caught_up(store, partition)),
+        result => result,
+    }
+}
+
+/// Whether another instance, or a retry, may have a result.
+pub(super) fn is_unavailable(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotHere | ErrorKind::Retry)
+}
+
+fn staler(a: Freshness, b: Freshness) -> Freshness {
+    match (a, b) {
+        (Freshness::Copy(a), Freshness::Copy(b)) => Freshness::Copy(a.max(b)),
+        (Freshness::Current, other) | (other, Freshness::Current) => other,
+    }
+}
