@@ -5,6 +5,7 @@
     clippy::panic,
     reason = "a scenario fails by panicking"
 )]
+mod faults;
 mod groups;
 mod records;
 mod support;
