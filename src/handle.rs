@@ -94,7 +94,8 @@ impl StreamsHandle {
     }
 
     /// Whether there is a reason not to start it anew: it has not stopped, does not stop because of an error, and does not
-    /// [stand still](crate::KafkaStreams::standstill). For a supervisor's liveness probe.
+    /// [stand still](crate::KafkaStreams::standstill) with uncommitted work. For a supervisor's liveness probe. A partition
+    /// that cannot be read does not count, because a restart would not repair it.
     pub fn is_live(&self) -> bool {
         self.what_is_wrong().is_none()
     }
@@ -106,7 +107,10 @@ impl StreamsHandle {
         match running.state.error() {
             Some(error) => Some(error.to_string()),
             None if state.is_final() => Some("the application has been closed".into()),
-            None => self.standstill().map(|still| still.to_string()),
+            None => self
+                .standstill()
+                .filter(Standstill::blocks_commits)
+                .map(|still| still.to_string()),
         }
     }
 
@@ -127,9 +131,10 @@ impl StreamsHandle {
     /// See [`KafkaStreams::standstill`](crate::KafkaStreams::standstill).
     pub fn standstill(&self) -> Option<Standstill> {
         let running = self.0.get()?;
-        running
+        let commits = running
             .state
-            .standstill(running.clock.now().elapsed, running.commit_interval)
+            .standstill(running.clock.now().elapsed, running.commit_interval);
+        Standstill::of(commits, running.metrics.unreadable()).filter(|_| !self.state().is_final())
     }
 
     /// Its counters.

@@ -194,7 +194,7 @@ impl Cluster for KafkaCluster {
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         match &self.records {
             #[cfg(feature = "rdkafka")]
-            Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, waker),
+            Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, &self.wire, waker),
             Records::Native { consumers, reading, .. } => Ok(Box::new(NativeConsumer::new(
                 consumers.clone(),
                 config,

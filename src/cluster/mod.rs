@@ -10,6 +10,7 @@ mod endpoints;
 mod group_admin;
 pub mod kafka;
 pub(crate) mod layout;
+mod leader_epochs;
 pub mod memory;
 mod native;
 #[cfg(feature = "rdkafka")]
@@ -20,6 +21,7 @@ pub mod rdkafka {
     #[doc(no_inline)]
     pub use super::kafka::KafkaCluster;
 }
+mod read_failures;
 mod refused;
 mod reserved;
 #[cfg(test)]
@@ -34,6 +36,9 @@ pub use endpoints::QueryEndpoint;
 pub use group_admin::{GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers};
 use millstream_dsl::engine::RawRecord;
 pub use millstream_state::Headers;
+#[doc(hidden)]
+pub use read_failures::ReadFailures;
+pub use read_failures::UnreadablePartition;
 pub use refused::{RecordPrint, RefusedRecord};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -233,6 +238,11 @@ pub trait Consumer: Send {
         let _ = partition;
         Ok(None)
     }
+    /// Tells the consumer where to report partitions that it cannot read while it retries. `serve` keeps the reports current.
+    #[doc(hidden)]
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        let _ = failures;
+    }
     /// Returns the ID of the topic that an assigned partition is read from. Sends no request. Where brokers have IDs, it is
     /// known by the time `fetch` returns records, an end or a `Corrupted` error.
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
@@ -244,6 +254,17 @@ pub trait Consumer: Send {
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
         let _ = partition;
         None
+    }
+    /// Returns the leader epoch of the batch just below `position`, if it was read or validated since the partition was
+    /// assigned or moved.
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        let _ = (partition, position);
+        None
+    }
+    /// States the leader epoch of the record below the position (KIP-320). Call it right after `assign` or `seek`. If the log
+    /// has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        let _ = (partition, leader_epoch);
     }
 }
 

@@ -1,7 +1,9 @@
 //! How does a report come out of the notes?
 
+use std::time::Instant;
+
 use super::{
-    MetricsHandle, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport,
+    MetricsHandle, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport, UnreadablePartition,
     thread::{InputNote, TaskNote, ThreadNote},
 };
 use crate::{
@@ -39,7 +41,12 @@ impl Metrics {
             stores: self.stores(),
             memory,
             broker_connections: open_connections(),
+            unreadable: self.unreadable(),
         }
+    }
+
+    pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
+        self.board.read_failures.unreadable(Instant::now())
     }
 }
 

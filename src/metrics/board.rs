@@ -10,13 +10,14 @@ use super::{
     stores::StoreNotes,
     thread::{ThreadCell, ThreadNote},
 };
-use crate::{dsl::engine::DroppedRecords, queries::views::Views};
+use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, queries::views::Views};
 
 /// What is known beyond the counters.
 #[derive(Debug, Default)]
 pub(crate) struct Board {
     threads: Mutex<BTreeMap<usize, ThreadCell>>,
     pub(crate) stores: StoreNotes,
+    pub(crate) read_failures: ReadFailures,
     /// By whoever fills the global stores.
     globals_dropped: Mutex<DroppedRecords>,
     pub(crate) limits: OnceLock<MemoryReport>,

@@ -17,6 +17,7 @@ pub(crate) mod stores;
 pub(crate) mod summary;
 pub(crate) mod thread;
 
+pub use crate::cluster::UnreadablePartition;
 pub use crate::dsl::engine::{DropReason, DroppedRecords};
 pub use counters::{MetricsHandle, MetricsSnapshot};
 pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{DroppedRecords, Histogram, MemoryReport, MetricsSnapshot};
+use super::{DroppedRecords, Histogram, MemoryReport, MetricsSnapshot, UnreadablePartition};
 
 /// How an instance is doing. What threads tell of themselves is up to 100 ms old; a thread that stands still has told nothing since.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,8 @@ pub struct MetricsReport {
     pub memory: MemoryReport,
     /// Open connections of this process to brokers; those of librdkafka are not counted.
     pub broker_connections: usize,
+    /// Source, changelog and global partitions that could not be read for ten seconds or more.
+    pub unreadable: Vec<UnreadablePartition>,
 }
 
 /// A stream thread.

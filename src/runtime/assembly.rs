@@ -35,7 +35,7 @@ use super::{
 use crate::{
     assignor::Settings,
     clock::Now,
-    cluster::{Cluster, ConsumerConfig, Isolation, ProducerConfig, TopologyDescription, Waker},
+    cluster::{Cluster, Consumer, ConsumerConfig, Isolation, ProducerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
@@ -75,6 +75,15 @@ pub(crate) struct Blueprint {
     pub(crate) sources: Arc<SourceCounts>,
     /// Of the topics that are written to.
     pub(crate) counts: Arc<KnownCounts>,
+}
+
+impl Blueprint {
+    /// Creates a consumer whose unreadable partitions show in the metrics and in `standstill()`.
+    pub(super) fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
+        consumer.report_failures_to(self.metrics.board.read_failures.clone());
+        Ok(consumer)
+    }
 }
 
 /// Who wakes whom: each is called by whoever steps the machine.
@@ -280,11 +289,7 @@ fn make_updater(
             waker.clone(),
         ),
         engine: b.engine.clone(),
-        consumer: b.cluster.consumer_of(
-            &b.config.application_id,
-            &restore_consumer_config(b, client_id),
-            waker.clone(),
-        )?,
+        consumer: b.consumer(&restore_consumer_config(b, client_id), waker.clone())?,
         admin: b.cluster.admin(&format!("{client_id}-admin"))?,
         commands,
         metrics: b.metrics.clone(),
@@ -414,9 +419,7 @@ impl ThreadMaker {
         let b = &self.b;
         let waker: Arc<dyn Waker> = self.waker.clone();
         let config = consumer_config(b, format!("{}-consumer", self.name));
-        let consumer = b
-            .cluster
-            .consumer_of(&b.config.application_id, &config, waker.clone())?;
+        let consumer = b.consumer(&config, waker.clone())?;
         let group = b.cluster.group(
             &format!("{}-offsets", self.name),
             &b.config.application_id,

@@ -155,11 +155,7 @@ impl GlobalRunner {
         match &mut self.stage {
             Stage::Making => {
                 let clients = Clients {
-                    consumer: b.cluster.consumer_of(
-                        &b.config.application_id,
-                        &self.maker.consumer,
-                        self.maker.waker.clone(),
-                    )?,
+                    consumer: b.consumer(&self.maker.consumer, self.maker.waker.clone())?,
                     admin: b.cluster.admin(&format!("{}-admin", self.maker.client_id))?,
                 };
                 self.stage = Stage::Opening(clients, now.elapsed);

@@ -225,7 +225,8 @@ fn tell_of_standstill(b: &Blueprint, now: Duration, look_at: &mut Duration) {
         return;
     }
     *look_at = now + Duration::from_secs(1);
-    if let Some(still) = b.state.standstill(now, b.config.effective_commit_interval())
+    let commits = b.state.standstill(now, b.config.effective_commit_interval());
+    if let Some(still) = super::Standstill::of(commits, b.metrics.unreadable())
         && repeated::left_out(&still.to_string()).is_some()
     {
         tracing::warn!("{still}");

@@ -10,27 +10,69 @@ use std::{
     time::Duration,
 };
 
-/// How much longer than a commit interval work may stay uncommitted before that is a standstill.
+use crate::cluster::UnreadablePartition;
+
+/// How much longer than a commit interval work may stay uncommitted before that is a standstill, and for how long a partition
+/// may be unreadable.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// An instance that does not get on, although its state may still be `Running`: it has done work that it cannot commit.
+/// An instance that does not get on, although its state may still be `Running`: it has done work that it cannot commit, or it
+/// cannot read a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standstill {
-    /// Nothing has been committed for so long.
+    /// Nothing has been committed, or read from the partition, for so long.
     pub lasting: Duration,
     /// What it waits for, as a part of a sentence.
     pub waits_for: &'static str,
+    /// The partitions that cannot be read, the longest failure first.
+    pub unreadable: Vec<UnreadablePartition>,
+}
+
+const PARTITION: &str = "a partition to become readable";
+
+impl Standstill {
+    /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
+    pub(crate) fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
+        unreadable.retain(|partition| partition.lasting > PATIENCE);
+        unreadable.sort_by_key(|partition| std::cmp::Reverse(partition.lasting));
+        let (lasting, waits_for) = match commits {
+            Some(commits) => (commits.lasting, commits.waits_for),
+            None => (unreadable.first()?.lasting, PARTITION),
+        };
+        Some(Self {
+            lasting,
+            waits_for,
+            unreadable,
+        })
+    }
+
+    /// Only stalled commits fail the liveness probe. A restart does not repair a partition, and would interrupt all others.
+    pub(crate) fn blocks_commits(&self) -> bool {
+        self.waits_for != PARTITION
+    }
 }
 
 impl fmt::Display for Standstill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.lasting.as_secs();
-        write!(
-            f,
-            "nothing has been committed for {seconds} s, waiting for {}",
-            self.waits_for
-        )
+        if self.blocks_commits() {
+            let (seconds, what) = (self.lasting.as_secs(), self.waits_for);
+            let separator = if self.unreadable.is_empty() { "" } else { "; " };
+            write!(
+                f,
+                "nothing has been committed for {seconds} s, waiting for {what}{separator}"
+            )?;
+        }
+        let Some(longest) = self.unreadable.first() else {
+            return Ok(());
+        };
+        let (topic, partition) = (&longest.partition.topic, longest.partition.partition);
+        let seconds = longest.lasting.as_secs();
+        write!(f, "partition {topic}-{partition} could not be read for {seconds} s")?;
+        if self.unreadable.len() > 1 {
+            write!(f, " ({} partitions are unreadable)", self.unreadable.len())?;
+        }
+        write!(f, ": {}", longest.last_error)
     }
 }
 
@@ -69,6 +111,7 @@ impl Pulse {
         (lasting > commit_interval + PATIENCE).then(|| Standstill {
             lasting,
             waits_for: *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
+            unreadable: Vec::new(),
         })
     }
 }
@@ -80,6 +123,26 @@ fn millis(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unreadable_partitions_are_a_standstill_that_does_not_block_commits() {
+        let unreadable = |partition, seconds| UnreadablePartition {
+            partition: crate::cluster::TopicPartition {
+                topic: "orders".into(),
+                partition,
+            },
+            lasting: Duration::from_secs(seconds),
+            last_error: "no leader".into(),
+        };
+        assert_eq!(Standstill::of(None, vec![unreadable(0, 20)]), None);
+        let still = Standstill::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
+        let expected = "partition orders-2 could not be read for 50 s (2 partitions are unreadable): no leader";
+        assert_eq!((&*still.to_string(), still.blocks_commits()), (expected, false));
+        let pulse = Pulse::default();
+        pulse.got_on(Duration::ZERO);
+        let both = Standstill::of(pulse.standstill(PATIENCE * 2, Duration::ZERO), still.unreadable).unwrap();
+        assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{WORK}; {expected}")));
+    }
 
     #[test]
     fn work_that_stays_uncommitted_is_a_standstill_with_its_reason() {

@@ -111,6 +111,8 @@ impl KafkaStreams {
     /// Whether it has done work that it cannot commit, for longer than a commit interval and half a minute: because brokers do not
     /// answer, a partition has no leader, or a function of the topology does not return. Its [state](Self::state) does not tell:
     /// ask this, too, where a supervisor asks whether the instance is well.
+    ///
+    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error.
     pub fn standstill(&self) -> Option<Standstill> {
         self.handle.standstill()
     }

@@ -1,13 +1,17 @@
 //! Reads partitions through librdkafka: each has a queue of its own, so holding one back holds back no other.
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Instant};
 
 use rustc_hash::FxHashMap;
 
 use super::{
-    errors::{Call, DAMAGED, cluster_error},
+    errors::{Call, DAMAGED, cluster_error, truncation_offset},
     ffi::{ConsumerHandle, Message, PartitionList, PartitionQueue, RawError},
+    log_checks::LogChecks,
 };
-use crate::cluster::{Consumer, ErrorClass, Fetched, Result, StartOffset, TopicPartition, Waker};
+use crate::cluster::{
+    Consumer, ConsumerConfig, ErrorClass, Fetched, ReadFailures, Result, StartOffset, TopicId, TopicPartition, Waker,
+    leader_epochs::LeaderEpochs, native::consumer::errors::truncated, wire::WireClient,
+};
 
 const PARTITION_EOF: i32 = -191;
 const EARLIEST: i64 = -2;
@@ -20,6 +24,9 @@ struct Assigned {
     queue: PartitionQueue,
     /// What has arrived and was not asked for yet.
     later: VecDeque<Piece>,
+    /// The generation of [`LogChecks`] by which `later` and `end` had arrived.
+    arrived: u64,
+    epochs: LeaderEpochs,
     /// The end behind all that has arrived, until it is told. librdkafka tells of each end once.
     end: Option<i64>,
     /// The offset behind the last record that has arrived; at the beginning, where reading begins.
@@ -40,10 +47,11 @@ enum Piece {
 
 impl Assigned {
     /// What has arrived, cut at its errors. `spare` is empty before and after. An end with records behind it is none any
-    /// more: while nobody asks, every fetch that catches up brings one.
-    fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<(), RawError> {
+    /// more: while nobody asks, every fetch that catches up brings one. Returns whether anything has arrived.
+    fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<bool, RawError> {
         self.queue.take(max, spare)?;
-        if !spare.is_empty() && spare.iter().all(|message| message.code() == 0) {
+        let any = !spare.is_empty();
+        if any && spare.iter().all(|message| message.code() == 0) {
             self.end = None;
             self.next = spare.last().map_or(self.next, |last| last.offset() + 1);
             self.later.push_back(Piece::Records(std::mem::take(spare)));
@@ -70,7 +78,21 @@ impl Assigned {
                 _ => self.later.push_back(Piece::Failed(message.error())),
             }
         }
-        Ok(())
+        Ok(any)
+    }
+
+    /// Epochs only grow, so the last record usually speaks for all.
+    fn record_epochs(&mut self, records: &[Message]) {
+        let is_unchanged = records.last().map(Message::leader_epoch) == self.epochs.last();
+        let skipped = if is_unchanged {
+            records.len().saturating_sub(1)
+        } else {
+            0
+        };
+        for record in records.iter().skip(skipped) {
+            self.epochs
+                .record(record.offset()..record.offset() + 1, record.leader_epoch());
+        }
     }
 }
 
@@ -79,17 +101,25 @@ pub(super) struct RdConsumer {
     // Queues before the client they were made from.
     partitions: FxHashMap<TopicPartition, Assigned>,
     handle: ConsumerHandle,
+    checks: LogChecks,
     /// Room for the next batch, so that an idle poll allocates nothing.
     spare: Vec<Message>,
 }
 
 impl RdConsumer {
-    pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
+    pub(super) fn new(
+        settings: &[(String, String)],
+        config: &ConsumerConfig,
+        wire: &WireClient,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Self> {
+        let checks = LogChecks::new(wire, config, &waker);
         let handle =
             ConsumerHandle::new(settings, waker).map_err(|e| cluster_error(Call::Setup, e, "consumer", None))?;
         Ok(Self {
             partitions: FxHashMap::default(),
             handle,
+            checks,
             spare: Vec::new(),
         })
     }
@@ -101,6 +131,8 @@ impl RdConsumer {
         Ok(Assigned {
             queue,
             later: VecDeque::new(),
+            arrived: 0,
+            epochs: LeaderEpochs::default(),
             end: None,
             next: offset,
             damaged: None,
@@ -119,11 +151,64 @@ impl RdConsumer {
             return Err(error);
         }
         tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "it is read again");
-        self.assign(partition, StartOffset::At(offset))?;
+        self.restart(partition, offset)?;
         if let Some(assigned) = self.partitions.get_mut(partition) {
             assigned.damaged = Some((offset, times));
         }
         Ok(Fetched::Nothing)
+    }
+
+    fn restart(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        self.stop(partition);
+        let assigned = self
+            .start(partition, offset)
+            .map_err(|error| cluster_error(Call::Setup, error, "assigning a partition", Some(partition.clone())))?;
+        self.partitions.insert(partition.clone(), assigned);
+        Ok(())
+    }
+
+    fn take(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
+        let Some(assigned) = self.partitions.get_mut(partition) else {
+            return Ok(Fetched::Nothing);
+        };
+        let failed = |error| cluster_error(Call::Fetch, error, "reading a partition", Some(partition.clone()));
+        loop {
+            if assigned.later.is_empty() && assigned.refill(max_records, &mut self.spare).map_err(failed)? {
+                assigned.arrived = self.checks.generation(self.handle.metadata_responses());
+            }
+            self.checks.poll(self.handle.metadata_responses());
+            let Some(log) = self.checks.logs.get_mut(partition) else {
+                return Ok(Fetched::Nothing);
+            };
+            if !log.admits(partition, assigned.arrived)? {
+                return Ok(Fetched::Nothing);
+            }
+            match assigned.later.pop_front() {
+                None => {
+                    let end = assigned.end.take().inspect(|end| log.delivered(*end));
+                    return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
+                }
+                Some(Piece::Records(records)) => {
+                    log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
+                    assigned.record_epochs(&records);
+                    return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
+                }
+                Some(Piece::Damaged(offset, error)) => return self.read_again(partition, offset, error),
+                Some(Piece::Failed(error)) => {
+                    log.truncated_at = truncation_offset(&error);
+                    if let Some(end) = log.truncated_at {
+                        return Err(truncated(partition, log.position, end));
+                    }
+                    let error = failed(error);
+                    if error.class != ErrorClass::Retry {
+                        return Err(error);
+                    }
+                    // librdkafka tries again by itself; the caller would do nothing else.
+                    tracing::warn!(%error, topic = %partition.topic, partition = partition.partition);
+                    log.last_error = Some(error.message);
+                }
+            }
+        }
     }
 
     fn stop(&mut self, partition: &TopicPartition) {
@@ -144,16 +229,14 @@ impl Consumer for RdConsumer {
             StartOffset::Earliest => EARLIEST,
             StartOffset::Latest => LATEST,
         };
-        self.stop(partition);
-        let assigned = self
-            .start(partition, offset)
-            .map_err(|error| cluster_error(Call::Setup, error, "assigning a partition", Some(partition.clone())))?;
-        self.partitions.insert(partition.clone(), assigned);
+        self.restart(partition, offset)?;
+        self.checks.assign(partition, offset, self.handle.metadata_responses());
         Ok(())
     }
 
     fn unassign(&mut self, partition: &TopicPartition) {
         self.stop(partition);
+        self.checks.unassign(partition);
     }
 
     fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
@@ -162,32 +245,32 @@ impl Consumer for RdConsumer {
     }
 
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
-        let Some(assigned) = self.partitions.get_mut(partition) else {
-            return Ok(Fetched::Nothing);
-        };
-        let failed = |error| cluster_error(Call::Fetch, error, "reading a partition", Some(partition.clone()));
-        loop {
-            if assigned.later.is_empty() {
-                assigned.refill(max_records, &mut self.spare).map_err(failed)?;
-            }
-            match assigned.later.pop_front() {
-                None => {
-                    let end = assigned.end.take();
-                    return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
-                }
-                Some(Piece::Records(records)) => {
-                    return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
-                }
-                Some(Piece::Damaged(offset, error)) => return self.read_again(partition, offset, error),
-                Some(Piece::Failed(error)) => {
-                    let error = failed(error);
-                    if error.class != ErrorClass::Retry {
-                        return Err(error);
-                    }
-                    // librdkafka tries again by itself; the caller would do nothing else.
-                    tracing::warn!(%error, topic = %partition.topic, partition = partition.partition);
-                }
-            }
+        self.take(partition, max_records).inspect_err(|error| {
+            let now = Instant::now();
+            self.checks.failures.failed(partition, &error.message, now, now);
+        })
+    }
+
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        self.checks.failures = failures;
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.checks.logs.get(partition)?.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.checks.logs.get(partition)?.truncated_at
+    }
+
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        self.partitions.get(partition)?.epochs.below(position)
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(assigned) = self.partitions.get_mut(partition).filter(|assigned| assigned.next > 0) {
+            assigned.epochs.record(assigned.next - 1..assigned.next, leader_epoch);
+            self.checks.validate(partition, leader_epoch);
         }
     }
 
@@ -202,6 +285,8 @@ impl Consumer for RdConsumer {
     }
 
     fn serve(&mut self) -> Result<()> {
+        self.checks.poll(self.handle.metadata_responses());
+        self.checks.monitor(Instant::now());
         match self.handle.serve() {
             None => Ok(()),
             Some(error) => Err(cluster_error(Call::Client, error, "consumer", None)),

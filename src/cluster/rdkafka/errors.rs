@@ -104,6 +104,14 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
     }
 }
 
+/// Returns the offset at which the log was truncated, if that is the error. librdkafka gives a truncation the same code as an
+/// offset out of range, and the offset only in the text.
+pub(super) fn truncation_offset(error: &RawError) -> Option<i64> {
+    let (_, rest) = error.message.split_once("log truncation detected at ")?;
+    let (_, rest) = rest.split_once("broker end offset is ")?;
+    rest.split(' ').next()?.parse().ok()
+}
+
 /// The right that is missing, where the broker's answer is about one.
 fn missing_right(call: Call, code: i32) -> Option<&'static str> {
     match (code, call) {
@@ -130,7 +138,10 @@ pub(super) fn cluster_error(
     };
     ClusterError {
         class,
-        code: error.code,
+        code: match class {
+            ErrorClass::Corrupted => ClusterError::OFFSET_OUT_OF_RANGE,
+            _ => error.code,
+        },
         message: format!("{what}: {} (error {})", error.message, error.code),
         partition,
     }

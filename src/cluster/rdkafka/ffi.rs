@@ -11,7 +11,11 @@ use std::{
     cell::UnsafeCell,
     ffi::{CStr, CString, c_char, c_int, c_void},
     ptr::{self, NonNull},
-    sync::{Arc, Mutex, PoisonError, mpsc},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::SeqCst},
+        mpsc,
+    },
     time::Duration,
 };
 
@@ -66,6 +70,8 @@ pub(super) fn describe(code: i32) -> String {
 
 type Result<T> = std::result::Result<T, RawError>;
 
+/// API key.
+const METADATA: i16 = 3;
 const INVALID_ARG: i32 = -186;
 const NO_ERROR: sys::rd_kafka_resp_err_t = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR;
 /// What librdkafka knows our request callbacks as.
@@ -113,6 +119,7 @@ struct Shared {
     waker: Arc<dyn Waker>,
     client_error: Mutex<Option<RawError>>,
     unanswered: Unanswered,
+    metadata_responses: AtomicU64,
     deliveries: UnsafeCell<Deliveries>,
 }
 
@@ -129,8 +136,8 @@ pub(super) struct Handle {
     shared: NonNull<Shared>,
 }
 
-// SAFETY: librdkafka's client handle is made for use from several threads. Of `Shared`, `waker`, `client_error` and
-// `unanswered` are `Sync`, and `deliveries` follows the rule "Callbacks".
+// SAFETY: librdkafka's client handle is made for use from several threads. Of `Shared`, `waker`, `client_error`,
+// `metadata_responses` and `unanswered` are `Sync`, and `deliveries` follows the rule "Callbacks".
 unsafe impl Send for Handle {}
 // SAFETY: as above.
 unsafe impl Sync for Handle {}
@@ -152,6 +159,7 @@ impl Handle {
             waker,
             client_error: Mutex::new(None),
             unanswered: Unanswered::default(),
+            metadata_responses: AtomicU64::new(0),
             deliveries: UnsafeCell::new(Deliveries::default()),
         });
         // SAFETY: a box is never null. From here on only shared references to it are made, until it is freed.
@@ -168,8 +176,8 @@ impl Handle {
             sys::rd_kafka_conf_set_error_cb(conf, Some(on_error));
             if kind == sys::rd_kafka_type_t::RD_KAFKA_PRODUCER {
                 sys::rd_kafka_conf_set_dr_msg_cb(conf, Some(on_delivery));
-                sys::rd_kafka_conf_interceptor_add_on_new(conf, NAME.as_ptr(), Some(on_new), shared.as_ptr().cast());
             }
+            sys::rd_kafka_conf_interceptor_add_on_new(conf, NAME.as_ptr(), Some(on_new), shared.as_ptr().cast());
             sys::rd_kafka_new(kind, conf, error.as_mut_ptr(), error.len())
         };
         let Some(rk) = NonNull::new(rk) else {
@@ -381,7 +389,11 @@ extern "C" fn on_response_received(
 ) -> sys::rd_kafka_resp_err_t {
     if size > 0 {
         // SAFETY: as in `on_error`; only `Sync` state is touched.
-        unsafe { &*opaque.cast::<Shared>() }.unanswered.answered(api_key);
+        let shared = unsafe { &*opaque.cast::<Shared>() };
+        shared.unanswered.answered(api_key);
+        if api_key == METADATA {
+            shared.metadata_responses.fetch_add(1, SeqCst);
+        }
     }
     NO_ERROR
 }
@@ -470,6 +482,11 @@ impl ConsumerHandle {
     pub(super) fn unassign(&self, list: &PartitionList) -> Result<()> {
         // SAFETY: as above.
         check(unsafe { sys::rd_kafka_incremental_unassign(self.0.raw(), self_ptr(list)) })
+    }
+
+    /// Counts Metadata responses, each before librdkafka acts on it.
+    pub(super) fn metadata_responses(&self) -> u64 {
+        self.0.shared().metadata_responses.load(SeqCst)
     }
 
     /// First offset and end, asked of the leader.
@@ -579,6 +596,12 @@ impl Message {
     pub(super) fn offset(&self) -> i64 {
         // SAFETY: the message is live until dropped.
         unsafe { (*self.0.as_ptr()).offset }
+    }
+
+    /// Negative if unknown.
+    pub(super) fn leader_epoch(&self) -> i32 {
+        // SAFETY: the message is live until dropped, and so is its client (rule "Owner").
+        unsafe { sys::rd_kafka_message_leader_epoch(self.0.as_ptr()) }
     }
 
     pub(super) fn error(&self) -> RawError {

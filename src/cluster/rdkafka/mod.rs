@@ -8,6 +8,7 @@ mod errors;
 #[allow(unsafe_code, reason = "the bindings to librdkafka; every block says why it is sound")]
 mod ffi;
 mod log;
+mod log_checks;
 mod offsets;
 mod producer;
 mod settings;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 use settings::Properties;
 
-use super::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Waker};
+use super::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Waker, wire::WireClient};
 
 /// Makes consumers and producers of one cluster. Cheap to clone; clients it made live on without it.
 #[derive(Clone)]
@@ -39,10 +40,11 @@ impl Librdkafka {
         &self,
         group: &str,
         config: &ConsumerConfig,
+        wire: &WireClient,
         waker: Arc<dyn Waker>,
     ) -> Result<Box<dyn Consumer>> {
         let settings = settings::consumer(&self.bootstrap, group, config, &self.properties);
-        Ok(Box::new(consumer::RdConsumer::new(&settings, waker)?))
+        Ok(Box::new(consumer::RdConsumer::new(&settings, config, wire, waker)?))
     }
 
     pub(super) fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {

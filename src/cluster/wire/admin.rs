@@ -21,10 +21,10 @@ use tokio::sync::Mutex;
 use super::{
     errors::{Call, broker_error, with_partition},
     pool::{Address, Pool, topic_name},
-    topic_configs,
+    topic_configs, topic_ids,
 };
 use crate::cluster::{
-    Admin, ErrorClass, Isolation, Result, TopicInfo, TopicPartition,
+    Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition,
     connection::{
         Shared,
         codes::{UNKNOWN_SERVER_ERROR, warn_of_retry},
@@ -99,7 +99,12 @@ pub(super) async fn ask_any<R: Request>(pool: &mut Pool, request: &R, versions: 
     ask(pool, &address, request, versions).await
 }
 
-async fn ask<R: Request>(pool: &mut Pool, at: &Address, request: &R, versions: (i16, i16)) -> Result<R::Response> {
+pub(super) async fn ask<R: Request>(
+    pool: &mut Pool,
+    at: &Address,
+    request: &R,
+    versions: (i16, i16),
+) -> Result<R::Response> {
     let answer = pool.at(at).await?.request(request, versions).await;
     answer.inspect_err(|_| pool.forget(at))
 }
@@ -177,7 +182,10 @@ fn millis(limit: Duration) -> i32 {
 type Partitions = BTreeMap<Arc<str>, Vec<i32>>;
 
 /// Partitions by the broker that leads them.
-fn by_leader(metadata: &MetadataResponse, partitions: &[TopicPartition]) -> Result<BTreeMap<i32, Partitions>> {
+pub(super) fn by_leader(
+    metadata: &MetadataResponse,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<i32, Partitions>> {
     let mut leaders: BTreeMap<i32, Partitions> = BTreeMap::new();
     for wanted in partitions {
         let topic = metadata
@@ -307,6 +315,14 @@ impl Admin for WireAdmin {
                 Ok(metadata.cluster_id.map(|id| id.to_string()))
             }
             .boxed()
+        })
+    }
+
+    fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        let topics: Arc<[String]> = topics.into();
+        self.run(timeout, move |pool| {
+            let topics = topics.clone();
+            async move { topic_ids::all(pool, &topics).await }.boxed()
         })
     }
 

@@ -8,10 +8,13 @@ mod coordinator;
 pub(super) mod errors;
 mod group;
 mod group_admin;
+#[cfg(feature = "rdkafka")]
+pub(super) mod lookup;
 mod pool;
 #[cfg(test)]
 mod tests;
 mod topic_configs;
+mod topic_ids;
 
 use std::sync::Arc;
 

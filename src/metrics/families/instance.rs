@@ -91,6 +91,20 @@ pub(super) fn memory(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     families.push(open.of(&connections));
 }
 
+pub(super) fn unreadable(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
+    let partitions = report.unreadable.iter().map(|one| {
+        let (topic, partition) = (one.partition.topic.clone(), one.partition.partition.to_string());
+        (
+            vec![("topic", topic), ("partition", partition.into())],
+            one.lasting.as_secs_f64(),
+        )
+    });
+    let partitions: Vec<(Labels, f64)> = partitions.collect();
+    let help = "For how long a partition could not be read.";
+    let lasting = gauge("partition_unreadable", "seconds", help, |s| Some(MetricValue::Real(*s)));
+    families.push(lasting.of(&partitions));
+}
+
 pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let metrics: [Metric<ThreadReport>; 3] = [
         counter(

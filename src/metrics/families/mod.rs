@@ -69,6 +69,7 @@ impl MetricsReport {
         let mut families = Vec::new();
         instance::counters(&mut families, self);
         instance::memory(&mut families, self);
+        instance::unreadable(&mut families, self);
         instance::threads(&mut families, self);
         tasks::tasks(&mut families, self);
         tasks::partitions(&mut families, self);

@@ -10,7 +10,7 @@ use super::{
     decode::{NULL, RecordHeaders, SHORTEST_RECORD, Slot, record},
     header::{CHECKED_FROM, HEADER_BYTES, Header},
 };
-use crate::cluster::RecordBatch;
+use crate::cluster::{RecordBatch, leader_epochs::LeaderEpochs};
 
 /// What a batch may hold when it is decompressed. Kafka limits only the compressed size, usually to 1 MiB.
 const MAX_BATCH_BYTES: usize = 256 << 20;
@@ -45,9 +45,8 @@ impl Transactions {
 
     /// A transaction of this producer ends here, whether the next one counts or not.
     fn ended(&mut self, producer_id: i64) {
-        if let Some(at) = self.ignored.iter().position(|ignored| *ignored == producer_id) {
-            self.ignored.swap_remove(at);
-        }
+        // Every entry: a response may list the same transaction twice.
+        self.ignored.retain(|ignored| *ignored != producer_id);
     }
 
     fn ignores(&self, header: &Header) -> bool {
@@ -107,6 +106,14 @@ pub(in super::super) fn extent(mut bytes: &[u8]) -> Extent {
                 return extent;
             }
         }
+    }
+}
+
+/// Adds the leader epoch of each whole batch.
+pub(in super::super) fn record_epochs(mut bytes: &[u8], epochs: &mut LeaderEpochs) {
+    while let Ok(Some(header)) = Header::read(bytes) {
+        epochs.record(header.base_offset..header.next_offset(), header.leader_epoch);
+        bytes = bytes.get(header.bytes..).unwrap_or_default();
     }
 }
 

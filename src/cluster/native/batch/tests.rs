@@ -247,6 +247,8 @@ fn aborted_transactions_and_markers_are_left_out() {
         marker(7, 1),
     ];
     let (seen, pieces) = read(chunk(&batches, 0, &[(1, 0)]), 100);
+    let listed_twice = read(chunk(&batches, 0, &[(1, 0), (1, 0)]), 100).0;
+    assert_eq!(listed_twice, seen, "the producer's next transaction is committed");
     assert_eq!(
         (seen, pieces),
         (

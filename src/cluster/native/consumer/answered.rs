@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use super::{
     NativeConsumer, Question,
     answer::Answer,
-    errors::{self, Remedy, refused, remedy},
+    errors::describe,
     partition::{Assigned, Next},
     requests::Asked,
 };
@@ -40,7 +40,11 @@ impl NativeConsumer {
         // What the answer did not speak of is asked for again.
         for asked in &asked {
             if let Some(assigned) = current(&mut self.partitions, asked).filter(|assigned| assigned.is_asked) {
-                assigned.pause(now);
+                let reason = outcome
+                    .as_ref()
+                    .err()
+                    .map_or("the response omits the partition", |error| &error.message);
+                assigned.retry(format!("broker {node}: {reason}"), now);
             }
         }
         if let Err(error) = outcome {
@@ -51,7 +55,7 @@ impl NativeConsumer {
 
     fn take_records(&mut self, asked: &[Asked], answer: Answer, now: Instant) -> Result<()> {
         if answer.error != 0 {
-            let message = format!("Fetch: {} ({})", errors::name(answer.error), answer.error);
+            let message = describe("Fetch", answer.error);
             return Err(retry(i32::from(answer.error), message));
         }
         let (mut look_again, mut next) = (false, 0);
@@ -98,19 +102,10 @@ impl NativeConsumer {
                 let Some(assigned) = current(&mut self.partitions, asked) else {
                     continue;
                 };
-                match partition.error_code {
-                    0 => assigned.found(partition.offset, partition.leader_epoch),
-                    code => {
-                        assigned.pause(now);
-                        match remedy(code) {
-                            Remedy::GiveUp => {
-                                assigned.fail(refused(&asked.partition, code));
-                                self.has_others = true;
-                            }
-                            _ => self.brokers.refresh(now),
-                        }
-                    }
+                if assigned.listed(&asked.partition, partition, now) {
+                    self.brokers.refresh(now);
                 }
+                self.has_others |= assigned.has_something();
             }
         }
     }

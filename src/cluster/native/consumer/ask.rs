@@ -1,21 +1,22 @@
 //! What is asked of which broker, and when.
 use std::time::{Duration, Instant};
 
-use kafka_protocol::{messages::FetchRequest, protocol::Request};
+use kafka_protocol::{
+    messages::FetchRequest,
+    protocol::{Request, StrBytes},
+};
 
 use super::{
     NativeConsumer, Question,
-    errors::{Remedy, UNKNOWN_TOPIC, made_anew, refused, remedy},
-    partition::{Assigned, Next},
-    requests::{self, Asked, COMPARES_LOGS, FETCH, LIST_OFFSETS},
+    errors::{UNKNOWN_TOPIC, describe},
+    partition::{Assigned, Next, UNREACHABLE_AFTER},
+    requests::{self, Asked, COMPARES_LOGS, LIST_OFFSETS},
 };
 use crate::cluster::{
     ClusterError, TopicPartition,
     native::brokers::{Brokers, Purpose},
 };
 
-/// For how long a new topic may be unknown to brokers that have not heard of it.
-const PROPAGATION: Duration = Duration::from_secs(3);
 /// Connections to one broker. Partitions at their end make a request wait; others must not wait with them.
 const LANES: u8 = 3;
 const LAST_LANE: u8 = LANES - 1;
@@ -70,21 +71,26 @@ impl NativeConsumer {
         let mut look_again = false;
         for (key, assigned) in &mut self.partitions {
             if !assigned.is_wanted(room) {
+                assigned.unsent_since = None;
+                assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.is_asked);
                 continue;
             }
+            assigned.waiting_since.get_or_insert(now);
             if let Some(at) = assigned.not_before.filter(|at| now < *at) {
                 self.brokers.wake_at(at, now);
                 continue;
             }
             match find(&self.brokers, key, assigned, now) {
                 Found::Leader(node, asked) => {
+                    look_again |= assigned.check_unreachable(node, now);
+                    self.brokers.wake_at(now + UNREACHABLE_AFTER, now);
                     let finds_ends = matches!(assigned.next, Next::Find(_));
                     let node = assigned.replica(now).filter(|_| !finds_ends).unwrap_or(node);
                     wanted.push((node, finds_ends, assigned.served, asked));
                 }
                 Found::Soon => {}
                 Found::LookAgain => {
-                    assigned.pause(now);
+                    assigned.retry(describe("Metadata", UNKNOWN_TOPIC), now);
                     look_again = true;
                 }
                 Found::Never(error) => {
@@ -95,6 +101,8 @@ impl NativeConsumer {
         }
         if look_again {
             self.brokers.refresh(now);
+            // The request for metadata leaves with the next poll.
+            self.brokers.wake_at(now + SOON, now);
         }
         wanted
     }
@@ -105,6 +113,7 @@ impl NativeConsumer {
             partitions().any(Assigned::is_new),
             partitions().all(Assigned::is_at_end),
         );
+        let avoids_followers = partitions().any(|assigned| assigned.avoids_followers(now));
         let Some(lane) = self.free_lane(node, all_at_end, now) else {
             return false;
         };
@@ -114,14 +123,18 @@ impl NativeConsumer {
             self.patience(node, lane, now)
         };
         let mut request = requests::fetch(&asked, self.isolation, &self.settings, self.partition_bytes(), wait);
+        if avoids_followers {
+            request.rack_id = StrBytes::default();
+        }
+        let versions = requests::fetch_versions(&asked);
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {
             return false;
         };
-        if channel.abilities().version(FetchRequest::KEY, FETCH) < Some(COMPARES_LOGS) {
+        if channel.abilities().version(FetchRequest::KEY, versions) < Some(COMPARES_LOGS) {
             requests::leave_out_epochs(&mut request);
         }
         let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
-        if let Err(error) = channel.request(&request, FETCH, Question::Records(asked), now) {
+        if let Err(error) = channel.request(&request, versions, Question::Records(asked), now) {
             self.brokers.trouble(error);
             return false;
         }
@@ -185,6 +198,7 @@ impl NativeConsumer {
         for key in keys {
             if let Some(assigned) = self.partitions.get_mut(key) {
                 assigned.is_asked = true;
+                assigned.unsent_since = None;
             }
         }
     }
@@ -204,34 +218,25 @@ fn find(brokers: &Brokers<Question>, key: &TopicPartition, assigned: &mut Assign
     let Some(topic) = brokers.topic(&key.topic) else {
         return Found::Soon;
     };
+    match assigned.described(key, topic, now) {
+        Ok(true) => {}
+        Ok(false) if topic.error == 0 => return Found::LookAgain,
+        Ok(false) => return Found::Soon,
+        Err(error) => return Found::Never(error),
+    }
     let leader = brokers.leader(&key.topic, key.partition);
-    if topic.error != 0 && remedy(topic.error) == Remedy::GiveUp {
-        return Found::Never(refused(key, topic.error));
-    }
-    let offset = match assigned.next {
-        Next::At(offset) | Next::Find(offset) => offset,
+    let Some((node, leader_epoch)) = leader.and_then(|leader| Some((leader.node?, leader.epoch))) else {
+        assigned.last_error = Some("the partition has no leader (LEADER_NOT_AVAILABLE)".into());
+        return Found::Soon;
     };
-    let missing = topic.unknown_since.is_some() || leader.is_none();
-    match (leader, missing) {
-        (Some(leader), false) => {
-            assigned.missing_since = None;
-            if *assigned.topic_id.get_or_insert(topic.id) != topic.id {
-                return Found::Never(made_anew(key, offset));
-            }
-            let asked = Asked {
-                partition: key.clone(),
-                topic_id: topic.id,
-                number: assigned.number,
-                offset,
-                last_epoch: assigned.last_epoch,
-                leader_epoch: leader.epoch,
-            };
-            leader.node.map_or(Found::Soon, |node| Found::Leader(node, asked))
-        }
-        _ if now >= *assigned.missing_since.get_or_insert(now) + PROPAGATION => {
-            Found::Never(refused(key, UNKNOWN_TOPIC))
-        }
-        _ if topic.error == 0 => Found::LookAgain,
-        _ => Found::Soon,
-    }
+    let (Next::At(offset) | Next::Find(offset)) = assigned.next;
+    let asked = Asked {
+        partition: key.clone(),
+        topic_id: topic.id,
+        number: assigned.number,
+        offset,
+        last_epoch: assigned.last_epoch,
+        leader_epoch,
+    };
+    Found::Leader(node, asked)
 }

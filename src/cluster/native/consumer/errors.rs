@@ -8,8 +8,6 @@ use crate::cluster::{ClusterError, ErrorClass, TopicPartition};
 pub(super) const UNKNOWN_TOPIC: i16 = 3;
 const OUT_OF_RANGE: i16 = 1;
 const CORRUPT_MESSAGE: i32 = 2;
-/// librdkafka's `_LOG_TRUNCATION`.
-const TRUNCATED: i32 = -139;
 
 /// What an error code of a partition asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +18,7 @@ pub(super) enum Remedy {
     NoSuchOffset,
     /// A person has to act.
     GiveUp,
-    /// It passes.
+    /// Retry; refresh the metadata as well if the partition fails again.
     Wait,
 }
 
@@ -30,14 +28,21 @@ pub(super) fn remedy(code: i16) -> Remedy {
         // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
         // UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A topic is unknown to a broker that has just lost or not yet got it.
         UNKNOWN_TOPIC | 5 | 6 | 9 | 74 | 75 | 100 | 103 => Remedy::LookAgain,
+        // KAFKA_STORAGE_ERROR, OFFSET_NOT_AVAILABLE: a broker with a failed disk keeps its connections, but not its partitions.
+        56 | 78 => Remedy::LookAgain,
         // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
         29 | 31 | 17 | 35 | 42 => Remedy::GiveUp,
         _ => Remedy::Wait,
     }
 }
 
-pub(super) fn name(code: i16) -> String {
+fn name(code: i16) -> String {
     ResponseError::try_from_code(code).map_or_else(|| "unknown error".into(), |error| format!("{error:?}"))
+}
+
+/// Describes an error code in a response.
+pub(super) fn describe(api: &str, code: i16) -> String {
+    format!("{api}: {} ({code})", name(code))
 }
 
 fn error(class: ErrorClass, code: i32, message: String, partition: &TopicPartition) -> ClusterError {
@@ -68,20 +73,20 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
     error(ErrorClass::Corrupted, i32::from(OUT_OF_RANGE), message, partition)
 }
 
-pub(super) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {
+pub(in crate::cluster) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {
     let message = format!(
         "reading {}: records up to offset {offset} were read, but the log was cut at {end} when its leader changed",
         place(partition)
     );
-    error(ErrorClass::Corrupted, TRUNCATED, message, partition)
+    error(ErrorClass::Corrupted, ClusterError::LOG_TRUNCATED, message, partition)
 }
 
-pub(super) fn made_anew(partition: &TopicPartition, offset: i64) -> ClusterError {
+pub(in crate::cluster) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError {
     let message = format!(
-        "reading {}: the topic was deleted and made anew, so that offset {offset} means another record",
+        "reading {}: the topic was deleted and recreated, so offset {offset} means another record",
         place(partition)
     );
-    error(ErrorClass::Corrupted, i32::from(OUT_OF_RANGE), message, partition)
+    error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)
 }
 
 pub(super) fn damaged(partition: &TopicPartition, damage: &Damage) -> ClusterError {
@@ -101,9 +106,9 @@ mod tests {
     fn each_code_has_its_remedy() {
         let table: [(&[i16], Remedy); 4] = [
             (&[1], Remedy::NoSuchOffset),
-            (&[3, 5, 6, 9, 74, 75, 100, 103], Remedy::LookAgain),
+            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], Remedy::LookAgain),
             (&[17, 29, 31, 35, 42], Remedy::GiveUp),
-            (&[-1, 2, 7, 13, 56, 78], Remedy::Wait),
+            (&[-1, 2, 7, 13], Remedy::Wait),
         ];
         for (codes, expected) in table {
             for code in codes {

@@ -5,14 +5,19 @@
 mod answer;
 mod answered;
 mod ask;
-mod errors;
+#[cfg(test)]
+mod error_code_tests;
+pub(in crate::cluster) mod errors;
 mod partition;
 mod requests;
 mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use rustc_hash::FxHashMap;
 
@@ -23,9 +28,11 @@ use self::{
 };
 use super::{batch::compression::Decompressor, brokers::Brokers};
 use crate::cluster::{
-    ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, Result, StartOffset, TopicPartition, Waker,
-    connection::Shared,
+    Admin, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, ReadFailures, Result, StartOffset,
+    TopicId, TopicPartition, Waker, connection::Shared, read_failures::REPORT_INTERVAL, wire::WireClient,
 };
+
+const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// What was asked, to know the answer by.
 enum Question {
@@ -50,6 +57,10 @@ pub(in crate::cluster) struct NativeConsumer {
     has_others: bool,
     /// When each lane was used last.
     lanes: FxHashMap<(i32, u8), Instant>,
+    /// For `bounds`, which blocks. It connects when it is first used.
+    admin: Box<dyn Admin>,
+    failures: ReadFailures,
+    report_at: Instant,
 }
 
 impl NativeConsumer {
@@ -60,6 +71,9 @@ impl NativeConsumer {
         waker: Arc<dyn Waker>,
     ) -> Self {
         Self {
+            admin: Box::new(WireClient::on(shared.clone()).admin(&config.client_id)),
+            failures: ReadFailures::default(),
+            report_at: Instant::now(),
             brokers: Brokers::new(shared, &config.client_id, waker.clone()),
             waker,
             fetching: None,
@@ -111,7 +125,9 @@ impl Consumer for NativeConsumer {
     }
 
     fn unassign(&mut self, partition: &TopicPartition) {
-        self.partitions.remove(partition);
+        if let Some(assigned) = self.partitions.remove(partition) {
+            assigned.report(partition, &self.failures, Instant::now());
+        }
         if !self.partitions.keys().any(|other| other.topic == partition.topic) {
             self.brokers.unfollow(&partition.topic);
         }
@@ -150,12 +166,64 @@ impl Consumer for NativeConsumer {
             self.is_hungry = true;
             self.turn(Some(number));
         }
-        taken
+        taken.inspect_err(|error| {
+            let now = Instant::now();
+            self.failures.failed(partition, &error.message, now, now);
+        })
     }
 
     fn serve(&mut self) -> Result<()> {
         self.turn(None);
-        self.brokers.take_trouble().map_or(Ok(()), Err)
+        let now = Instant::now();
+        if now >= self.report_at {
+            self.report_at = now + REPORT_INTERVAL;
+            for (partition, assigned) in &self.partitions {
+                assigned.report(partition, &self.failures, now);
+            }
+        }
+        let Some(error) = self.brokers.take_trouble() else {
+            return Ok(());
+        };
+        let waiting = self
+            .partitions
+            .values_mut()
+            .filter(|assigned| assigned.waiting_since.is_some());
+        waiting.for_each(|assigned| assigned.last_error = Some(error.message.clone()));
+        Err(error)
+    }
+
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        self.failures = failures;
+    }
+
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        // Offsets above the last stable one exist too.
+        let partitions = std::slice::from_ref(partition);
+        Ok(self
+            .admin
+            .offsets(partitions, Isolation::ReadUncommitted, BOUNDS_TIMEOUT)?
+            .pop())
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.partitions.get(partition)?.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.partitions.get(partition)?.truncated_at
+    }
+
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        self.partitions.get(partition)?.epochs.below(position)
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(assigned) = self.partitions.get_mut(partition) {
+            self.last_number += 1;
+            assigned.validate(self.last_number, leader_epoch);
+            self.is_hungry = true;
+            self.turn(None);
+        }
     }
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {

@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use uuid::Uuid;
+use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 
 use super::{
     super::{
@@ -12,13 +12,20 @@ use super::{
         batch::{
             Damage,
             compression::Decompressor,
-            fetched::{Chunk, Records, extent},
+            fetched::{Chunk, Records, extent, record_epochs},
         },
+        metadata::Topic,
     },
     answer,
-    errors::{Remedy, damaged, name, out_of_range, refused, remedy, truncated},
+    errors::{Remedy, UNKNOWN_TOPIC, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
 };
-use crate::cluster::{ClusterError, Fetched, Isolation, Result, StartOffset, TopicPartition};
+use crate::{
+    cluster::{
+        ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition,
+        leader_epochs::LeaderEpochs,
+    },
+    repeated,
+};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -26,6 +33,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 3;
 /// For how long a nearer replica is read from before the leader is asked again for the best one.
 const REPLICA_FOR: Duration = Duration::from_secs(300);
+/// For how long the leader is read after a follower has failed. It recommends that follower for as long as it is in sync.
+const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
+/// For how long a new topic may be unknown to brokers that have not heard of it.
+const PROPAGATION: Duration = Duration::from_secs(3);
+/// How long a partition waits for a connection before its broker counts as unreachable.
+pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// Longer than any `fetch.wait.max.ms`.
+const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
 
 /// Where the next request begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +65,9 @@ pub(super) struct Assigned {
     /// Answers to requests from before the last assignment or seek carry another number.
     pub(super) number: u64,
     /// Of the topic it was first found in.
-    pub(super) topic_id: Option<Uuid>,
+    pub(super) topic_id: Option<TopicId>,
+    pub(super) truncated_at: Option<i64>,
+    pub(super) epochs: LeaderEpochs,
     pub(super) next: Next,
     /// Of the last batch that was asked for; -1: none.
     pub(super) last_epoch: i32,
@@ -60,7 +77,14 @@ pub(super) struct Assigned {
     pub(super) served: u64,
     pub(super) not_before: Option<Instant>,
     /// Since when the brokers know no such partition.
-    pub(super) missing_since: Option<Instant>,
+    missing_since: Option<Instant>,
+    /// Since when it is wanted and has had no good response.
+    pub(super) waiting_since: Option<Instant>,
+    /// Since when its request waits for a connection.
+    pub(super) unsent_since: Option<Instant>,
+    /// Since the last good response.
+    pub(super) last_error: Option<String>,
+    leader_only_until: Option<Instant>,
     replica: Option<(i32, Instant)>,
     backoff: Backoff,
     /// Behind the last record that was taken.
@@ -82,12 +106,18 @@ impl Assigned {
         Self {
             number,
             topic_id: None,
+            truncated_at: None,
+            epochs: LeaderEpochs::default(),
             next,
             last_epoch: -1,
             is_asked: false,
             served: 0,
             not_before: None,
             missing_since: None,
+            waiting_since: None,
+            unsent_since: None,
+            last_error: None,
+            leader_only_until: None,
             replica: None,
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
             position: match next {
@@ -142,19 +172,104 @@ impl Assigned {
         self.failure = Some(error);
     }
 
-    /// Asked again after a pause.
-    pub(super) fn pause(&mut self, now: Instant) {
+    /// Retries with the leader after a backoff.
+    pub(super) fn retry(&mut self, error: String, now: Instant) {
         self.is_asked = false;
-        self.replica = None;
         self.not_before = Some(now + self.backoff.failed());
+        self.return_to_leader(error, now);
     }
 
-    /// The end of the log that was to be found.
-    pub(super) fn found(&mut self, offset: i64, leader_epoch: i32) {
+    fn return_to_leader(&mut self, error: String, now: Instant) {
+        self.last_error = Some(error);
+        if self.replica.take().is_some() {
+            self.leader_only_until = Some(now + LEADER_ONLY_FOR);
+        }
+    }
+
+    /// Whether a follower has failed recently, so that the leader should not recommend one.
+    pub(super) fn avoids_followers(&self, now: Instant) -> bool {
+        self.leader_only_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns true, and gives up a follower, if no request could be sent for a while. Without a connection no request fails,
+    /// so nothing else would notice.
+    pub(super) fn check_unreachable(&mut self, leader: i32, now: Instant) -> bool {
+        if now < *self.unsent_since.get_or_insert(now) + UNREACHABLE_AFTER {
+            return false;
+        }
+        self.unsent_since = Some(now);
+        let node = self.replica(now).unwrap_or(leader);
+        self.return_to_leader(format!("no connection to broker {node} is available"), now);
+        true
+    }
+
+    /// Checks the metadata of its topic. Returns whether the partition is in it.
+    pub(super) fn described(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
+        if remedy(topic.error) == Remedy::GiveUp {
+            return Err(refused(key, topic.error));
+        }
+        let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
+        if topic.unknown_since.is_some() || !is_listed {
+            // Other errors do not say whether the partition exists.
+            let is_missing = matches!(topic.error, 0 | UNKNOWN_TOPIC);
+            if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
+                return Err(refused(key, UNKNOWN_TOPIC));
+            }
+            self.last_error = Some(describe(
+                "Metadata",
+                if is_missing { UNKNOWN_TOPIC } else { topic.error },
+            ));
+            return Ok(false);
+        }
+        self.missing_since = None;
+        // During a rolling upgrade some brokers know the ID and others do not.
+        match (self.topic_id, TopicId::new(topic.id.as_u128()), self.next) {
+            (Some(known), Some(id), Next::At(offset)) if known != id => return Err(recreated(key, offset)),
+            (known, id, _) => self.topic_id = id.or(known),
+        }
+        Ok(true)
+    }
+
+    /// Applies a ListOffsets response. Returns true if the metadata should be refreshed.
+    pub(super) fn listed(&mut self, key: &TopicPartition, answer: &ListOffsetsPartitionResponse, now: Instant) -> bool {
         self.is_asked = false;
-        self.next = Next::At(offset);
-        self.position = offset;
-        self.last_epoch = leader_epoch;
+        match answer.error_code {
+            0 if answer.offset >= 0 => {
+                self.next = Next::At(answer.offset);
+                self.position = answer.offset;
+                self.last_epoch = answer.leader_epoch;
+                return false;
+            }
+            0 => self.retry("ListOffsets: the broker returned no offset".into(), now),
+            code => {
+                self.retry(describe("ListOffsets", code), now);
+                if remedy(code) == Remedy::GiveUp {
+                    self.fail(refused(key, code));
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Starts over under a new number, so that every response that counts has been checked against this epoch.
+    pub(super) fn validate(&mut self, number: u64, leader_epoch: i32) {
+        if let (Next::At(_), position @ 1..) = (self.next, self.position) {
+            *self = Self::new(number, Next::At(position));
+            self.last_epoch = leader_epoch;
+            self.epochs.record(position - 1..position, leader_epoch);
+        }
+    }
+
+    pub(super) fn report(&self, key: &TopicPartition, failures: &ReadFailures, now: Instant) {
+        match (self.waiting_since, &self.last_error) {
+            (Some(since), Some(error)) => failures.failed(key, error, since, now),
+            (Some(since), None) if now >= since + RESPONSE_OVERDUE => {
+                failures.failed(key, "no response from the brokers", since, now);
+            }
+            (_, None) if !self.is_new() => failures.recovered(key),
+            _ => {}
+        }
     }
 
     /// Takes an answer over. True: somebody else should be asked.
@@ -170,18 +285,25 @@ impl Assigned {
         if answer.error != 0 {
             return self.failed(key, offset, &answer, now);
         }
-        self.backoff.succeeded();
         self.not_before = None;
         if let Some(end) = answer.diverges_at {
-            self.fail(truncated(key, offset, end));
+            self.diverged(key, offset, end, now);
             return false;
         }
         if let Some(node) = answer.replica {
             self.replica = Some((node, now + REPLICA_FOR));
             return false;
         }
+        self.backoff.succeeded();
+        self.waiting_since = None;
+        self.last_error = None;
         let extent = extent(&answer.records);
         let next = extent.next.unwrap_or(offset).max(offset);
+        if self.epochs.last() == Some(extent.leader_epoch) {
+            self.epochs.record(offset..next, extent.leader_epoch);
+        } else {
+            record_epochs(&answer.records, &mut self.epochs);
+        }
         if extent.next.is_some() || extent.is_damaged {
             self.served += 1;
             self.chunks
@@ -201,12 +323,35 @@ impl Assigned {
         false
     }
 
+    /// The broker's log does not have the last fetched epoch at `offset`; the two agree up to `end`.
+    fn diverged(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
+        if self.replica.is_some() {
+            // A follower that is merely behind responds in the same way.
+            self.retry(format!("the log of the follower diverges at offset {end}"), now);
+        } else if (0..offset).contains(&end) {
+            self.truncated_at = Some(end);
+            self.fail(truncated(key, offset, end));
+        } else {
+            // Nothing is lost: ListOffsets named an epoch in which no record was written.
+            self.last_epoch = -1;
+        }
+    }
+
     fn failed(&mut self, key: &TopicPartition, offset: i64, answer: &answer::Partition, now: Instant) -> bool {
         let from_replica = self.replica.is_some();
-        self.pause(now);
+        let is_repeated = self.last_error.is_some();
+        let error = describe("Fetch", answer.error);
+        self.retry(error.clone(), now);
         match remedy(answer.error) {
             // A follower may be behind, or know less of the beginning.
             Remedy::NoSuchOffset if from_replica => false,
+            // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
+            Remedy::NoSuchOffset if self.last_epoch >= 0 => {
+                if is_repeated {
+                    self.last_epoch = -1;
+                }
+                true
+            }
             Remedy::NoSuchOffset => {
                 self.fail(out_of_range(key, offset, answer.log_start, answer.high_watermark));
                 false
@@ -217,9 +362,11 @@ impl Assigned {
             }
             Remedy::LookAgain => true,
             Remedy::Wait => {
-                let (topic, partition, error) = (&*key.topic, key.partition, name(answer.error));
-                tracing::warn!(topic, partition, error, "reading again soon");
-                false
+                let (topic, partition) = (&*key.topic, key.partition);
+                if let Some(left_out) = repeated::left_out(&format!("{topic} {error}")) {
+                    tracing::warn!(topic, partition, error, left_out, "could not fetch; retrying");
+                }
+                is_repeated
             }
         }
     }

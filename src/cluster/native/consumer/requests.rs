@@ -14,11 +14,11 @@ use kafka_protocol::{
 };
 use uuid::Uuid;
 
-use super::Settings;
+use super::{Settings, answer::WITH_IDS};
 use crate::cluster::{Isolation, TopicPartition};
 
 /// From 13 on topics have ids.
-pub(super) const FETCH: (i16, i16) = (11, 17);
+const FETCH: (i16, i16) = (11, 17);
 /// From this version on a broker notices by itself that its log differs from what was read.
 pub(super) const COMPARES_LOGS: i16 = 12;
 pub(super) const LIST_OFFSETS: (i16, i16) = (4, 9);
@@ -42,6 +42,16 @@ fn topic_name(partition: &TopicPartition) -> TopicName {
 /// Partitions in their order, those of one topic next to each other put together.
 fn by_topic(asked: &[Asked]) -> impl Iterator<Item = &[Asked]> {
     asked.chunk_by(|a, b| a.partition.topic == b.partition.topic)
+}
+
+/// Returns the versions of Fetch that can name these topics. Brokers offer Fetch by ID even while their
+/// `inter.broker.protocol.version` is too old for topics to have one.
+pub(super) fn fetch_versions(asked: &[Asked]) -> (i16, i16) {
+    if asked.iter().any(|asked| asked.topic_id.is_nil()) {
+        (FETCH.0, WITH_IDS - 1)
+    } else {
+        FETCH
+    }
 }
 
 pub(super) fn fetch(

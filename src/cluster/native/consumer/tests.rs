@@ -17,14 +17,15 @@ use super::{
         tests::{Batch, batch},
     },
     answer::{Answer, Partition},
+    error_code_tests::topic,
     partition::{Assigned, Next},
 };
 use crate::{
-    cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicPartition},
+    cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicId, TopicPartition},
     replay::decode_everything,
 };
 
-fn key() -> TopicPartition {
+pub(super) fn key() -> TopicPartition {
     TopicPartition {
         topic: "orders".into(),
         partition: 3,
@@ -46,7 +47,7 @@ fn answer(batches: &[Batch], end: i64) -> Partition {
     }
 }
 
-fn refusal(error: i16) -> Partition {
+pub(super) fn refusal(error: i16) -> Partition {
     Partition {
         error,
         ..answer(&[], 50)
@@ -268,4 +269,83 @@ fn the_decoder_of_fetch_answers_survives_everything() {
             assert!(partitions <= bytes.len());
         }
     });
+}
+
+#[test]
+fn a_diverging_epoch_is_a_truncation_only_if_it_ends_below_the_position() {
+    for (end, code) in [(9, Some(ClusterError::LOG_TRUNCATED)), (10, None), (11, None)] {
+        let mut reader = Reader::at(10);
+        reader.assigned.last_epoch = 4;
+        reader.answered(Partition {
+            diverges_at: Some(end),
+            ..answer(&[], 20)
+        });
+        assert_eq!(reader.take(10).err().map(|error| error.code), code, "end {end}");
+        assert_eq!(reader.assigned.last_epoch == -1, code.is_none());
+    }
+}
+
+#[test]
+fn a_follower_that_is_behind_is_no_truncation() {
+    let mut reader = Reader::at(10);
+    reader.answered(Partition {
+        replica: Some(2),
+        ..answer(&[], 20)
+    });
+    reader.answered(Partition {
+        diverges_at: Some(8),
+        ..answer(&[], 8)
+    });
+    assert_eq!(
+        (reader.take(10).unwrap(), reader.assigned.replica(reader.now)),
+        (None, None)
+    );
+}
+
+#[test]
+fn only_two_different_topic_ids_mean_a_recreated_topic() {
+    let Reader { mut assigned, now } = Reader::at(7);
+    for (id, known) in [(0, 0), (9, 9), (0, 9), (9, 9)] {
+        assert!(assigned.described(&key(), &topic(id, 0), now).unwrap());
+        assert_eq!(assigned.topic_id, TopicId::new(known));
+    }
+    let error = assigned.described(&key(), &topic(8, 0), now).unwrap_err();
+    assert_eq!(
+        (error.class, error.code),
+        (ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED)
+    );
+}
+
+#[test]
+fn a_follower_without_a_connection_is_avoided_for_a_while() {
+    let mut reader = Reader::at(7);
+    reader.answered(Partition {
+        replica: Some(2),
+        ..answer(&[], 50)
+    });
+    let Reader { mut assigned, now } = reader;
+    let at = |seconds| now + Duration::from_secs(seconds);
+    assert_eq!(
+        [0, 2, 3].map(|seconds| assigned.check_unreachable(1, at(seconds))),
+        [false, false, true]
+    );
+    assert_eq!(assigned.replica(at(3)), None);
+    assert!(assigned.avoids_followers(at(4)) && !assigned.avoids_followers(at(60)));
+}
+
+#[test]
+fn an_epoch_that_the_leader_cannot_look_up_does_not_put_the_offset_out_of_range() {
+    let mut reader = Reader::at(7);
+    reader.assigned.validate(2, 4);
+    for epoch_of_the_retry in [4, -1] {
+        reader.answered(refusal(1));
+        assert_eq!(
+            (reader.take(10).unwrap(), reader.assigned.last_epoch),
+            (None, epoch_of_the_retry)
+        );
+    }
+    reader.answered(answer(&[batch(7, &["a"])], 9));
+    reader.answered(answer(&[batch(8, &["b"])], 9));
+    let epochs = [6, 7, 8, 9, 10].map(|position| reader.assigned.epochs.below(position));
+    assert_eq!(epochs, [None, Some(4), Some(5), Some(5), None]);
 }
