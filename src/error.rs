@@ -45,7 +45,7 @@ pub enum ErrorKind {
     /// instances of the other version; give stores the names they had (`Materialized::named`, `Grouped::named`); or accept what is
     /// lost with [`topology_changes`](crate::StreamsConfig::topology_changes).
     TopologyChanged,
-    /// There is state, but the group of the application has no committed offset any more. Give it its offsets back
+    /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Set the offsets
     /// (`kafka-streams-groups --reset-offsets --from-file`), or start over: delete the application's changelog and repartition topics.
     OffsetsLost,
     /// A record cannot be processed: correct the topology or the record, or install a handler that skips it.

@@ -8,15 +8,16 @@ use std::{
 use super::{LOOK, PATIENCE, silent};
 use crate::{
     clock::before,
-    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, TopicPartition},
+    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
     dsl::{prelude::OffsetReset, topology::Topology},
     error::Result,
     runtime::{
+        identity::TopicIds,
         patterns::Patterns,
         topology::repartition_topics,
         wake::{Park, ThreadWaker},
     },
-    task::KnownCounts,
+    task::{KnownCounts, Lineage, LogId},
 };
 
 /// Asks the cluster about the application's input topics, the repartition topics among them.
@@ -195,6 +196,19 @@ impl Clients {
         Ok(bounds.into_iter().map(|(_, end)| end).collect())
     }
 
+    /// Returns the committed positions. Nothing has been processed of a topic that was recreated since the commit.
+    fn positions(&mut self, offsets: Vec<OffsetToCommit>) -> Result<BTreeMap<TopicPartition, i64>> {
+        let topics = offsets.iter().map(|o| o.partition.topic.to_string());
+        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), PATIENCE)?;
+        let position = |o: OffsetToCommit| {
+            let topic = &o.partition.topic;
+            let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
+            let is_recreated = LogId::differ(id, ids.of(topic));
+            (o.partition, if is_recreated { 0 } else { o.offset })
+        };
+        Ok(offsets.into_iter().map(position).collect())
+    }
+
     fn committed(&mut self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
         let request = self.group.send(GroupRequest::FetchOffsets {
             identity: None,
@@ -206,9 +220,7 @@ impl Clients {
             match self.group.poll() {
                 Some((id, answer)) if id == request => {
                     return match answer? {
-                        GroupResponse::FetchOffsets(offsets) => {
-                            Ok(offsets.into_iter().map(|o| (o.partition, o.offset)).collect())
-                        }
+                        GroupResponse::FetchOffsets(offsets) => self.positions(offsets),
                         _ => Ok(BTreeMap::new()),
                     };
                 }

@@ -269,6 +269,16 @@ impl RestoringTask {
             // Retention has overtaken us, or the topic was created again meanwhile: its ends are asked for again, and tell.
             Err(e) if e.class == ErrorClass::Corrupted => {
                 tracing::warn!(task = &*self.task, topic = &*store.partition.topic, error = %e, "restoring begins again");
+                // The log may grow past the checkpoint again, with other records.
+                let stored = self.database.offset(store.store);
+                if consumer
+                    .truncated_at(&store.partition)
+                    .is_some_and(|end| Some(end) < stored)
+                {
+                    self.database
+                        .wipe(store.store)
+                        .map_err(|e| state_error(&self.task, e))?;
+                }
                 let again = Error::new(ErrorKind::Retry, "the changelog has changed while it was read");
                 return Err(again.task(self.task.clone()).caused_by(e));
             }

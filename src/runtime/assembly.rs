@@ -296,6 +296,7 @@ fn make_updater(
         state: b.state.clone(),
         batch_records: b.config.restore_batch_records,
         upkeep: Upkeep::new(b, processed.clone()),
+        cluster_hash: None,
         deletions_kept: DeletionsKept::default(),
         positions,
         patterns: b.patterns.clone(),

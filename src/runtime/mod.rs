@@ -11,6 +11,7 @@ pub(crate) mod assembly;
 pub(crate) mod control;
 pub(crate) mod deployment;
 pub(crate) mod globals;
+pub(crate) mod identity;
 mod leftovers;
 pub(crate) mod link;
 mod outdated;

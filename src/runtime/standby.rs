@@ -235,6 +235,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<RestoringTas
     let name = task_name(task);
     let mut database = parts.open_database(subtopology, &name)?;
     parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
+    parts.identify_standby(&mut database, &changelogs, now.wall_ms)?;
     parts.refuse_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
     RestoringTask::begin(
         name.into(),

@@ -15,6 +15,7 @@ use std::{
 use super::{
     Next,
     globals::Globals,
+    identity::{Identified, Survey},
     leftovers::Leftovers,
     outdated::DeletionsKept,
     patterns::Patterns,
@@ -36,7 +37,7 @@ use crate::{
     queries::views::Views,
     restore::{Changelog, ChangelogBounds, Progress, Purpose, RestoringTask},
     state::{StateEngine, StateError, StoreIndex, StoreSpec, TaskDatabase},
-    task::{CommittedInput, LoggedStores, task_name},
+    task::{CommittedInput, Lineage, LoggedStores, task_name},
 };
 
 /// A task to be opened and restored.
@@ -47,6 +48,8 @@ pub(crate) struct OpenRequest {
     pub(crate) committed: Vec<OffsetToCommit>,
     /// What the task reads, if the group says that.
     pub(crate) inputs: Vec<TopicPartition>,
+    /// The source partitions of the application that have had a committed offset.
+    pub(crate) coverage: Lineage,
     pub(crate) reply: Sender<Opened>,
     pub(crate) waker: Arc<dyn Waker>,
 }
@@ -63,6 +66,7 @@ pub(crate) struct OpenedTask {
     pub(crate) database: TaskDatabase,
     pub(crate) inputs: Vec<CommittedInput>,
     pub(crate) tables: Vec<SourceTable>,
+    pub(crate) identified: Box<Identified>,
 }
 
 pub(crate) enum Command {
@@ -132,6 +136,8 @@ pub(crate) struct UpdaterParts {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) batch_records: usize,
     pub(crate) upkeep: Upkeep,
+    /// The hash of the cluster ID, once it is known.
+    pub(crate) cluster_hash: Option<u32>,
     pub(crate) deletions_kept: DeletionsKept,
     /// Where somebody wants to know how far the state here has come.
     pub(crate) positions: Option<Arc<Positions>>,
@@ -147,6 +153,7 @@ enum Stage {
 /// What is known of a task before its state is up to date.
 struct Prepared {
     tables: Vec<SourceTable>,
+    identified: Box<Identified>,
     inputs: Vec<CommittedInput>,
     /// There was a copy of its state here, and its stores stood at these offsets of their changelogs.
     copy: Option<Vec<(StoreIndex, i64)>>,
@@ -315,13 +322,19 @@ impl StateUpdater {
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
         }
-        let (inputs, tables) = (prepared.inputs, prepared.tables);
+        let Prepared {
+            inputs,
+            tables,
+            identified,
+            ..
+        } = prepared;
         answer(
             request,
             Ok(OpenedTask {
                 database,
                 inputs,
                 tables,
+                identified,
             }),
         );
     }
@@ -346,12 +359,13 @@ impl StateUpdater {
                 "the group assigned a task this topology does not have",
             ));
         };
-        let inputs = self.inputs(subtopology, request, wall_ms)?;
-        let tables = self.parts.source_tables(subtopology, task, &request.committed)?;
-        let changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
+        let mut inputs = self.inputs(subtopology, request, wall_ms)?;
+        let mut tables = self.parts.source_tables(subtopology, task, &request.committed)?;
+        let mut changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
+        let survey = Survey::take(&mut self.parts, request, subtopology, &inputs, &changelogs)?;
         let name = task_name(task);
         let mut copy = None;
-        let database = match self.standbys.take(task, &mut self.parts) {
+        let mut database = match self.standbys.take(task, &mut self.parts) {
             Some(mut kept) => {
                 self.parts
                     .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
@@ -372,6 +386,12 @@ impl StateUpdater {
                 opened
             }
         };
+        let identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+        for table in &mut tables {
+            // Nothing has been processed of a topic that was recreated.
+            let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
+            table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
+        }
         let restoring = RestoringTask::begin(
             name.into(),
             database,
@@ -383,7 +403,8 @@ impl StateUpdater {
         let prepared = Prepared {
             tables,
             inputs,
-            copy,
+            copy: copy.filter(|_| !identified.is_wiped),
+            identified,
             since_ms: wall_ms,
             span: tracing::info_span!("restore", task = task_name(task)),
         };

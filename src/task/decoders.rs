@@ -3,11 +3,12 @@
 use crate::replay::decode_everything;
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::metadata::CommittedMetadata;
+use super::{CommittedMetadata, Lineage};
 
 #[test]
 fn the_decoder_of_offset_metadata_takes_any_bytes() {
     decode_everything("offset-metadata", |bytes| {
+        assert!(Lineage::from_bytes(bytes).is_none_or(|lineage| lineage.to_bytes() == bytes));
         // As text of a broker, and as the bytes behind such a text.
         let texts = [String::from_utf8_lossy(bytes).into_owned(), STANDARD.encode(bytes)];
         for text in texts {

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::CommittedMetadata;
+use super::{CommittedMetadata, Origin, SourceLog};
 use crate::{
     cluster::{RecordBatch, TopicPartition},
     dsl::engine::{OffsetReset, RawRecord, SourceIndex, TaskGraph, Upcoming},
@@ -63,6 +63,9 @@ pub(super) struct Input {
     /// How far it was processed when that offset turned out to be gone.
     came_to: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
+    pub(super) log: SourceLog,
+    /// The offset is to be committed even if it has not moved.
+    pub(super) recommit: bool,
     /// What a commit under way says, to become `committed`.
     pub(super) attempted: Option<(i64, String)>,
     /// The consumer has seen the end, and nothing has come since.
@@ -99,6 +102,8 @@ impl Input {
             position: committed.as_ref().map(|(offset, _)| *offset),
             came_to: None,
             committed,
+            log: SourceLog::default(),
+            recommit: false,
             attempted: None,
             end: None,
             idle_until: None,
@@ -136,6 +141,7 @@ impl Input {
 
     pub(super) fn add(&mut self, records: Box<dyn RecordBatch>) {
         self.absence = None;
+        self.log.origin = Origin::Processing;
         let count = records.len();
         if count > 0 {
             self.end = None;
@@ -151,6 +157,7 @@ impl Input {
 
     pub(super) fn reached_end(&mut self, position: i64) {
         self.absence = None;
+        self.log.origin = Origin::Processing;
         self.end = Some(position);
         self.settle_at_end();
     }
@@ -216,6 +223,12 @@ impl Input {
     /// committed in the name of a member that the group has long replaced.
     pub(super) fn processed_to(&self) -> Option<i64> {
         self.position.or(self.came_to)
+    }
+
+    /// Returns whether the offset has moved, or is due again. Brokers reject offsets of a topic that does not exist.
+    pub(super) fn needs_commit(&self) -> bool {
+        let has_moved = self.position != self.committed.as_ref().map(|(offset, _)| *offset);
+        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none()))
     }
 
     /// There is no record at the position any more, and no other one is known. Gives whether there was one.

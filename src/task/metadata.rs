@@ -16,6 +16,8 @@ const SHORTENED: char = '#';
 pub(super) const OURS: &str = "millstream-";
 /// Name under which a commit is signed, among the processors' values.
 pub(super) const SIGNATURE: &str = "millstream-commit";
+/// Begins the name that holds a [`Lineage`](super::Lineage).
+pub(super) const LINEAGE: &str = "millstream-logs/";
 
 /// What a committed offset remembers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +43,23 @@ impl CommittedMetadata {
         if whole.len() <= LIMIT {
             return whole;
         }
-        let shorter = |name: &String| match name.starts_with(OURS) {
+        let shorter = |name: &String| match name.starts_with(OURS) || name.starts_with(SHORTENED) {
             true => name.clone(),
             false => shortened(name),
         };
         let mut processors: Vec<(String, i64)> = self.processors.iter().map(|(n, v)| (shorter(n), *v)).collect();
         processors.sort();
+        let short = write(self.partition_time, &processors);
+        if short.len() <= LIMIT {
+            return short;
+        }
+        // Results depend on the values of processors, so the lineage gives way.
+        if crate::repeated::left_out(LINEAGE).is_some() {
+            tracing::warn!(
+                "the offset metadata has no room for topic IDs; a topic recreated between two runs may go unnoticed"
+            );
+        }
+        processors.retain(|(name, _)| !name.starts_with(LINEAGE));
         write(self.partition_time, &processors)
     }
 
@@ -124,7 +137,7 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
     })
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, tail) = rest.split_first_chunk::<N>()?;
     *rest = tail;
     Some(*head)

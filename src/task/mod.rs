@@ -4,12 +4,14 @@
 //! which wraps the thread's producer; time is an argument.
 
 mod collector;
+mod continuity;
 mod counts;
 #[cfg(test)]
 mod decoders;
 mod heads;
 mod input;
 mod lifecycle;
+mod lineage;
 mod logged;
 mod metadata;
 mod output;
@@ -21,9 +23,11 @@ mod table_marker;
 mod task_impl;
 
 pub(crate) use collector::TaskCollector;
+pub(crate) use continuity::{Origin, Resume, SET_AN_OFFSET, SourceKind, SourceLog, TaskLogs};
 pub(crate) use counts::KnownCounts;
 pub(crate) use input::InputProgress;
 pub(crate) use lifecycle::Phase;
+pub(crate) use lineage::{Lineage, LogId, LogPosition};
 pub(crate) use logged::{LoggedStore, LoggedStores};
 pub(crate) use metadata::CommittedMetadata;
 pub(crate) use output::{Output, ProducerFactory};

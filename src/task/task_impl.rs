@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    CommittedMetadata,
+    CommittedMetadata, Lineage, TaskLogs,
     heads::Heads,
     input::{Absence, Input, InputProgress},
     logged::{self, LoggedStore, is_mark},
@@ -53,11 +53,12 @@ pub(crate) struct Task {
     id: TaskId,
     name: Arc<str>,
     graph: TaskGraph,
-    inputs: Vec<Input>,
+    pub(super) inputs: Vec<Input>,
+    pub(crate) logs: TaskLogs,
     heads: Heads,
     tables: TableMarkers,
     source_changelogs: Vec<(StoreIndex, Arc<str>)>,
-    logged: Vec<LoggedStore>,
+    pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
     /// Something happened since the last commit.
     dirty: bool,
@@ -102,6 +103,7 @@ impl Task {
             name: task_name(parts.id).into(),
             graph: parts.graph,
             inputs,
+            logs: TaskLogs::default(),
             heads: Heads::default(),
             tables: TableMarkers::default(),
             source_changelogs: parts.source_changelogs,
@@ -358,11 +360,7 @@ impl Task {
 
     /// Whether a commit would change anything.
     pub(crate) fn needs_commit(&self) -> bool {
-        self.dirty
-            || self
-                .inputs
-                .iter()
-                .any(|i| i.position.is_some() && i.position != i.committed.as_ref().map(|c| c.0))
+        self.dirty || self.inputs.iter().any(Input::needs_commit)
     }
 
     /// Offsets that differ from what is committed. `signed`: if something happened but no offset moved, one offset is given all the
@@ -380,7 +378,8 @@ impl Task {
                 processors: self.tables.added_to(&input.partition, &processors),
             };
             let wanted = (offset, metadata.encode());
-            if input.committed.as_ref() != Some(&wanted) {
+            let has_news = input.committed.as_ref() != Some(&wanted) && input.absence.is_none();
+            if has_news || input.needs_commit() {
                 moved = true;
                 input.attempted = Some(wanted);
             }
@@ -397,12 +396,15 @@ impl Task {
             };
             input.attempted = Some((offset, metadata.encode()));
         }
+        let mut lineage = None;
         for input in &self.inputs {
             if let Some((offset, metadata)) = &input.attempted {
                 offsets.push(OffsetToCommit {
                     partition: input.partition.clone(),
                     offset: *offset,
-                    metadata: metadata.clone(),
+                    metadata: lineage
+                        .get_or_insert_with(|| self.lineage())
+                        .added_to(metadata, &input.partition.topic),
                 });
             }
         }
@@ -412,9 +414,14 @@ impl Task {
     /// Kafka has said yes: the overlay becomes part of the database, together with the changelog positions it stands for.
     pub(crate) fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
         self.advance_changelogs(&positions)?;
+        if self.logs.has_stores && (self.dirty || self.inputs.iter().any(|i| i.attempted.is_some())) {
+            self.graph.state().note(Lineage::NOTE, &self.lineage().to_bytes());
+            self.dirty = true;
+        }
         for input in &mut self.inputs {
             if let Some(attempted) = input.attempted.take() {
                 input.committed = Some(attempted);
+                input.recommit = false;
             }
         }
         for (store, topic) in &self.source_changelogs {

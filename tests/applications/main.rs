@@ -8,6 +8,7 @@ mod global_tables;
 mod http;
 mod internal_topics;
 mod json_errors;
+mod log_identity;
 mod memory_cluster;
 mod metrics;
 mod missing_topics;

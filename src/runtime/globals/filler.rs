@@ -5,21 +5,25 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use super::{super::updater::soft, Clients, passes};
 use crate::{
     clock::Now,
-    cluster::{ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
+    cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
     dsl::engine::{
         Collector, CollectorError, DroppedRecords, OutgoingRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph,
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::is_too_old,
-    runtime::{assembly::Blueprint, outdated::DeletionsKept},
+    runtime::{assembly::Blueprint, identity::TopicIds, outdated::DeletionsKept},
     state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
-    task::at_record,
+    task::{LogId, at_record},
 };
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// What errors name as their task; also the directory.
 const TASK: &str = "global";
+/// The ID of a topic is stored as the position of this partition, so that it is committed and deleted with the other positions.
+const ID_SLOT: i32 = -1;
+/// Replaces the ID when the rows no longer match the topic.
+const DIVERGED: i64 = -1;
 
 /// A partition of a global topic.
 struct Input {
@@ -33,6 +37,61 @@ struct Input {
     partition_time: i64,
     /// Nothing has come since its end was reached.
     at_end: bool,
+}
+
+impl Input {
+    fn stored_id(&self, state: &GlobalState) -> Result<Option<i64>> {
+        state
+            .position(self.store, &self.partition.topic, ID_SLOT)
+            .map_err(|e| unusable(e, "read"))
+    }
+
+    fn store_id(&self, state: &GlobalState, id: i64) -> Result<()> {
+        let stored = state.set_position(self.store, &self.partition.topic, ID_SLOT, id);
+        stored.and_then(|()| state.commit()).map_err(|e| unusable(e, "written"))
+    }
+
+    /// Fails if a fetch has reached another topic than the rows are from. Rows without an ID adopt the current one.
+    fn check_id(&self, state: &GlobalState, consumer: &dyn Consumer) -> Result<()> {
+        match (
+            self.stored_id(state)?,
+            consumer.topic_id(&self.partition).map(LogId::of),
+        ) {
+            (None, Some(id)) => self.store_id(state, id.bits().into()),
+            (stored, id) if is_foreign(stored, id) => self.diverged(state, "the topic was recreated"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Retries a position that is not known to be outside the log, and fails otherwise.
+    fn rejected(&self, state: &GlobalState, consumer: &mut dyn Consumer, error: ClusterError) -> Result<()> {
+        let is_inside = |(first, end)| (first..=end).contains(&self.position);
+        if error.code == ClusterError::OFFSET_OUT_OF_RANGE
+            && consumer
+                .bounds(&self.partition)
+                .ok()
+                .is_none_or(|bounds| bounds.is_some_and(is_inside))
+        {
+            consumer.unassign(&self.partition);
+            return Ok(consumer.assign(&self.partition, StartOffset::At(self.position))?);
+        }
+        self.diverged(state, &error.message).map_err(|e| e.caused_by(error))
+    }
+
+    /// Fails, and makes the next start refill the store. It cannot be emptied while tasks read it.
+    fn diverged(&self, state: &GlobalState, reason: &str) -> Result<()> {
+        self.store_id(state, DIVERGED)?;
+        let message = format!("the next record of a global topic does not exist any more ({reason})");
+        Err(Error::new(ErrorKind::Retry, message)
+            .advised("start the application again, which refills the global store")
+            .task(TASK)
+            .at(self.partition.topic.clone(), self.partition.partition)
+            .offset(self.position))
+    }
+}
+
+fn is_foreign(stored: Option<i64>, current: Option<LogId>) -> bool {
+    stored.is_some_and(|stored| stored == DIVERGED || current.is_some_and(|id| stored != i64::from(id.bits())))
 }
 
 pub(super) struct Filler {
@@ -51,6 +110,7 @@ pub(super) struct Filler {
 struct Topic {
     name: Arc<str>,
     store: StoreIndex,
+    id: Option<LogId>,
     bounds: Vec<Bounds>,
 }
 
@@ -232,7 +292,11 @@ impl Filler {
             return Ok(false);
         };
         let before = input.position;
-        match clients.consumer.fetch(&input.partition, max_records) {
+        let fetched = clients.consumer.fetch(&input.partition, max_records);
+        if matches!(fetched, Ok(Fetched::Records(_) | Fetched::End { .. })) {
+            input.check_id(&self.state, clients.consumer.as_ref())?;
+        }
+        match fetched {
             Ok(Fetched::Nothing) => return Ok(false),
             Ok(Fetched::Records(records)) => {
                 input.at_end = false;
@@ -247,19 +311,15 @@ impl Filler {
             }
             Err(e) if passes(e.class) => return Ok(false),
             Err(e) if e.class == ErrorClass::Corrupted => {
-                let message = format!(
-                    "the next record of a global topic does not exist any more ({}); start the application again, its store \
-                     is then filled anew",
-                    e.message
-                );
-                let place = (input.partition.topic.clone(), input.partition.partition);
-                return Err(Error::new(ErrorKind::Retry, message)
-                    .task(self.task.clone())
-                    .at(place.0, place.1)
-                    .offset(before)
-                    .caused_by(e));
+                return input
+                    .rejected(&self.state, clients.consumer.as_mut(), e)
+                    .map(|()| false);
             }
             Err(e) if e.is_unknown_topic() => {
+                // Without an ID, the next start could not tell that the topic was recreated.
+                if input.stored_id(&self.state)?.is_none() {
+                    input.store_id(&self.state, DIVERGED)?;
+                }
                 let place = (input.partition.topic.clone(), input.partition.partition);
                 let missing = Error::new(ErrorKind::MissingSourceTopic, "a global topic is missing");
                 return Err(missing.task(self.task.clone()).at(place.0, place.1).caused_by(e));
@@ -340,6 +400,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
         true => Isolation::ReadCommitted,
         false => Isolation::ReadUncommitted,
     };
+    let ids = TopicIds::fetch(clients.admin.as_mut(), names, REQUEST_LIMIT)?;
     let mut topics = Vec::new();
     for (name, store) in named {
         let Some((_, count)) = counts.iter().find(|(n, _)| **n == *name) else {
@@ -362,6 +423,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
         let bounds = all.into_iter().zip(ours);
         let bounds = bounds.map(|((first, end), (_, target))| Bounds { first, end, target });
         topics.push(Topic {
+            id: ids.of(&name),
             name,
             store,
             bounds: bounds.collect(),
@@ -385,7 +447,8 @@ fn positions(
     let misfit = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
     // The last record of a log is never compacted away.
     let gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
-    let misfits = stored.iter().any(misfit) || (stored.iter().any(gap) && forgets());
+    let is_foreign = is_foreign(state.position(topic.store, &topic.name, ID_SLOT)?, topic.id);
+    let misfits = is_foreign || stored.iter().any(misfit) || (stored.iter().any(gap) && forgets());
     if misfits {
         tracing::warn!(
             topic = &*topic.name,

@@ -83,6 +83,7 @@ impl StreamThread {
         }
         self.passive.standby.extend(lists.standby);
         self.passive.warmup.extend(lists.warmup);
+        self.expiry.probe_soon(now);
         self.resume_at = self.resume_at.min(now.elapsed);
         self.link.acknowledge(self.owned());
     }
@@ -177,13 +178,14 @@ impl StreamThread {
                     None => tracing::error!(task = name, "somebody still holds a store of a closed task"),
                 }
             }
-            Slot::Restoring(ticket) => self.cx.updater.send(Command::Cancel(ticket)),
+            Slot::Restoring(ticket) => self.cancel_opening(ticket),
             Slot::Created => {}
         }
     }
 
     /// Moves every task that is not running one station on.
     pub(super) fn bring_up(&mut self, now: Now) -> Result<()> {
+        self.watch_offsets(now);
         self.offsets_arrived(now)?;
         self.ask_for_offsets(now);
         while let Ok(opened) = self.opened.1.try_recv() {
@@ -193,7 +195,7 @@ impl StreamThread {
     }
 
     fn ask_for_offsets(&mut self, now: Now) {
-        if self.asking.is_some() || now.elapsed < self.resume_at {
+        if self.asking.is_some() || now.elapsed < self.resume_at || !self.expiry.is_informed {
             return;
         }
         let created = self.slots.iter().filter(|(_, s)| matches!(s, Slot::Created));
@@ -249,6 +251,7 @@ impl StreamThread {
                     task,
                     committed: committed.clone(),
                     inputs: self.link.shared.inputs(task),
+                    coverage: self.expiry.coverage(),
                     reply: self.opened.0.clone(),
                     waker: self.cx.waker.clone(),
                 }));
@@ -260,8 +263,18 @@ impl StreamThread {
     fn task_opened(&mut self, opened: Opened, now: Now) -> Result<()> {
         let wanted = matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
         match opened.result {
+            Ok(task) if wanted && !task.identified.starts.is_empty() => {
+                self.starts.waiting.push((opened.ticket, opened.task, task));
+                Ok(())
+            }
+            // Another owner may have committed after the offsets were read. Reading them again rules that out.
+            Err(e) if wanted && e.kind() == ErrorKind::OffsetsLost && self.starts.doubted.insert(opened.task) => {
+                self.revive(opened.task);
+                Ok(())
+            }
             Ok(mut task) if wanted => {
                 let view = task.database.view();
+                self.starts.doubted.remove(&opened.task);
                 let task = self.build(opened.task, task, now)?;
                 if let Some(view) = view {
                     self.cx.views.show(opened.task, self.link.member, view);
@@ -361,6 +374,8 @@ impl StreamThread {
             max_task_idle: self.cx.config.max_task_idle,
             placement: self.cx.sources.placement(subtopology, id.partition),
         });
+        task.adopt(opened.identified.logs, opened.identified.sources);
+        task.logs.coverage = self.expiry.coverage().logs;
         for input in 0..task.inputs() {
             if let Some(partition) = task.partition(input) {
                 self.consumer.assign(partition, task.start_offset(input)?)?;

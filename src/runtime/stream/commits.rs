@@ -109,6 +109,7 @@ impl StreamThread {
                 let limit = now.elapsed + POLL;
                 Ok(Next::WaitUntil(wake_at.map_or(limit, |at| at.min(limit))))
             }
+            CommitStep::Done(outcome) if self.settle_starts(&outcome, now) => Ok(Next::Again),
             CommitStep::Done(outcome) => {
                 let settled = self.settle(outcome, now);
                 self.cx.metrics.committing.fetch_and(!self.bit(), SeqCst);

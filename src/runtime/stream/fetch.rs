@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use super::{ThreadContext, work::Work};
+use super::{BACKOFF, ThreadContext, work::Work};
 use crate::{
-    cluster::{ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition},
+    cluster::{self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition},
     error::{Error, ErrorKind, Result},
     repeated,
-    task::Task,
+    runtime::identity::has_state,
+    task::{LogId, Resume, Task},
 };
 
 /// How often a partition that is missing is asked for.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
+const UNKNOWN_TOPIC_OR_PARTITION: i32 = 3;
 
 /// Takes what has arrived for partitions with room.
 pub(super) fn fetch(
@@ -33,7 +35,13 @@ pub(super) fn fetch(
         let Some(partition) = task.wanting(input, config.buffered_records) else {
             continue;
         };
-        match consumer.fetch(partition, config.buffered_records) {
+        let fetched = consumer.fetch(partition, config.buffered_records);
+        if matches!(fetched, Ok(Fetched::Nothing)) {
+            continue;
+        }
+        let partition = partition.clone();
+        let checked = check(task, consumer, cx, (input, &partition), fetched);
+        match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
                 if let Some(misplaced) = task.add_records(input, records) {
                     let mut all = cx.topology.subtopologies().iter();
@@ -45,14 +53,8 @@ pub(super) fn fetch(
                 work.any = true;
             }
             Ok(Fetched::End { position }) => task.reached_end(input, position),
-            Ok(Fetched::Nothing) => {}
-            Err(e) if e.class == ErrorClass::Corrupted => {
-                let partition = partition.clone();
-                refused(task, consumer, input, &partition, &e)?;
-                work.wake_by(now + ASK_AGAIN);
-            }
+            Ok(Fetched::Nothing) => work.wake_by(now + BACKOFF),
             Err(e) if e.is_unknown_topic() => {
-                let partition = partition.clone();
                 consumer.unassign(&partition);
                 wait_for(task, input, partition, e, config.missing_topic_timeout, now)?;
                 work.wake_by(now + ASK_AGAIN);
@@ -67,35 +69,62 @@ pub(super) fn fetch(
     Ok(())
 }
 
-/// A broker says that there is no such offset. One that has just become the leader, or is none any more, may say so of an offset that
-/// is there: a reset would lose records, or process all of them again. It is believed if the log really ends elsewhere.
+/// Passes the result of a fetch on if it continues the log that the task has read. Otherwise assigns the partition again where the
+/// task continues, and returns `Fetched::Nothing`.
+fn check(
+    task: &mut Task,
+    consumer: &mut dyn Consumer,
+    cx: &ThreadContext,
+    (input, partition): (usize, &TopicPartition),
+    fetched: cluster::Result<Fetched>,
+) -> Result<cluster::Result<Fetched>> {
+    let resume = match &fetched {
+        Err(e) if e.class != ErrorClass::Corrupted => return Ok(fetched),
+        Err(e) if e.code == ClusterError::TOPIC_RECREATED => {
+            task.reported_recreated(input).map(|()| Resume::Reassign)?
+        }
+        _ => task.check_log(input, consumer.topic_id(partition).map(LogId::of))?,
+    };
+    match (resume, fetched) {
+        (Resume::Use, Ok(fetched)) => return Ok(Ok(fetched)),
+        (Resume::Use, Err(e)) => match consumer.truncated_at(partition) {
+            Some(end) => task.truncated(input, end)?,
+            None => refused(task, consumer, cx, (input, partition), &e)?,
+        },
+        (Resume::Reassign, _) => {}
+        (Resume::Wait, _) => {
+            return Ok(Err(ClusterError {
+                class: ErrorClass::Retry,
+                code: UNKNOWN_TOPIC_OR_PARTITION,
+                message: "the broker still serves the topic that was deleted".into(),
+                partition: Some(partition.clone()),
+            }));
+        }
+    }
+    task.fetch_again(input);
+    consumer.unassign(partition);
+    consumer.assign(partition, task.start_offset(input)?)?;
+    Ok(Ok(Fetched::Nothing))
+}
+
+/// Handles OFFSET_OUT_OF_RANGE. During a leader change a broker may reject an offset that exists, so the bounds of the log decide.
 fn refused(
     task: &mut Task,
     consumer: &mut dyn Consumer,
-    input: usize,
-    partition: &TopicPartition,
+    cx: &ThreadContext,
+    (input, partition): (usize, &TopicPartition),
     error: &ClusterError,
 ) -> Result<()> {
-    let is_gone = match (task.start_offset(input)?, consumer.bounds(partition)) {
-        (StartOffset::At(position), Ok(Some((first, end)))) => !(first..=end).contains(&position),
-        (StartOffset::At(_), Err(_)) => false,
-        _ => true,
-    };
-    if is_gone {
-        tracing::warn!(
-            task = &**task.name(), topic = &*partition.topic, partition = partition.partition, %error,
-            "the offset to read from does not exist any more; the source's reset policy decides"
-        );
-        task.forget_position(input);
-    } else {
-        let place = format!("{}-{}", partition.topic, partition.partition);
-        if let Some(left_out) = repeated::left_out(&format!("{place} {error}")) {
-            tracing::warn!(%error, left_out, place, "a broker refuses an offset that is there; it is asked for again");
-        }
-        task.fetch_again(input);
+    if let StartOffset::At(position) = task.start_offset(input)?
+        && let Ok(bounds) = consumer.bounds(partition)
+        && bounds.is_none_or(|(first, end)| !(first..=end).contains(&position))
+    {
+        return task.out_of_range(input, bounds, has_state(&cx.topology));
     }
-    consumer.unassign(partition);
-    consumer.assign(partition, task.start_offset(input)?)?;
+    let place = format!("{}-{}", partition.topic, partition.partition);
+    if let Some(left_out) = repeated::left_out(&format!("{place} {error}")) {
+        tracing::warn!(%error, left_out, place, "a broker rejected an offset that is not known to be outside the log; retrying");
+    }
     Ok(())
 }
 

@@ -3,10 +3,12 @@
 mod assignment;
 mod backfill;
 mod commits;
+mod expiry;
 mod fetch;
 mod offsets;
 mod round;
 mod slot;
+mod starts;
 mod stop;
 mod work;
 
@@ -101,6 +103,8 @@ pub(crate) struct StreamThread {
     /// Standbys and warm-ups: the state updater keeps copies of their state.
     passive: TaskLists,
     asking: Asking,
+    starts: starts::Starts,
+    expiry: expiry::Expiry,
     opened: (Sender<Opened>, Receiver<Opened>),
     commit: CommitMachine,
     purpose: Purpose,
@@ -155,6 +159,8 @@ impl StreamThread {
             news: VecDeque::new(),
             passive: TaskLists::default(),
             asking: None,
+            starts: starts::Starts::default(),
+            expiry: expiry::Expiry::new(&cx, now),
             opened: channel(),
             commit,
             purpose: Purpose::Init,
@@ -231,6 +237,9 @@ impl StreamThread {
             return self.wind_up(now);
         }
         self.bring_up(now)?;
+        if self.secure_positions(now)? {
+            return Ok(Next::Again);
+        }
         let (work, at) = self.work(now)?;
         let now = Now { elapsed: at, ..now };
         self.report(now);

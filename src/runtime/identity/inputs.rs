@@ -1,0 +1,183 @@
+//! Decides where the inputs of a task begin. An input without a committed offset is new, was recreated, or has lost its offset.
+
+use super::{Survey, own};
+use crate::{
+    cluster::{OffsetToCommit, TopicPartition},
+    dsl::engine::{OffsetReset, TopicRef},
+    error::{Error, ErrorKind, Result},
+    restore::Changelog,
+    task::{
+        CommittedInput, CommittedMetadata, Lineage, LogId, LogPosition, Origin, SET_AN_OFFSET, SourceKind, SourceLog,
+    },
+};
+
+/// The reason why an input has no committed offset.
+enum Missing {
+    New,
+    Recreated,
+    /// With the last offset that is known.
+    Lost(Option<i64>),
+}
+
+/// What a task's state says about its past.
+struct History<'a> {
+    local: Option<&'a Lineage>,
+    /// No other instance has written to the changelogs since the local lineage was recorded.
+    local_is_current: bool,
+    /// The stores keep the effect of earlier input, wherever reading begins.
+    holds_input: bool,
+    has_offsets: bool,
+}
+
+impl Survey<'_> {
+    /// Returns the identity of each input, or fails if one cannot be continued.
+    pub(super) fn sources(
+        &self,
+        inputs: &[CommittedInput],
+        changelogs: &[Changelog],
+        local: Option<&Lineage>,
+    ) -> Result<Vec<SourceLog>> {
+        let written = |c: &Changelog| {
+            local
+                .and_then(|l| l.position(&c.partition.topic))
+                .map_or(0, |log| log.offset)
+        };
+        let mut stores = self.subtopology.stores.iter();
+        let has_unlogged = stores.any(|s| s.spec.is_on_disk() && s.changelog.is_none() && s.source_changelog.is_none());
+        let history = History {
+            local,
+            // A transaction marker may follow the last record.
+            local_is_current: local.is_some() && own(changelogs).all(|c| c.bounds.end - 1 <= written(c)),
+            holds_input: own(changelogs).any(|c| c.bounds.end > 0) || (has_unlogged && local.is_some()),
+            has_offsets: inputs.iter().any(|input| input.committed.is_some()),
+        };
+        let (mut sources, mut lost) = (Vec::new(), Vec::new());
+        for input in inputs {
+            let mut log = self.source(input, changelogs);
+            let TopicPartition { topic, partition } = &input.partition;
+            let missing = self.bounds.get(&input.partition);
+            match missing.map(|bounds| self.explain(&input.partition, &log, *bounds, &history)) {
+                None if !LogId::differ(log.id, log.opened_id) => {}
+                None | Some(Missing::Recreated) => {
+                    log.accept_recreation(&input.partition)?;
+                    (log.id, log.origin) = (log.opened_id, Origin::Recreated);
+                }
+                Some(Missing::New) => log.id = log.opened_id,
+                Some(Missing::Lost(None)) => lost.push(format!("{topic}-{partition}")),
+                Some(Missing::Lost(Some(at))) => lost.push(format!("{topic}-{partition} (last known offset {at})")),
+            }
+            sources.push(log);
+        }
+        if lost.is_empty() {
+            return Ok(sources);
+        }
+        let message = format!(
+            "there is no committed offset for {}, but the application has processed input before: the offset has expired or was deleted, \
+             or the topic was replaced. The reset policy could apply records twice or skip them",
+            lost.join(", ")
+        );
+        Err(Error::new(ErrorKind::OffsetsLost, message).advised(SET_AN_OFFSET))
+    }
+
+    fn source(&self, input: &CommittedInput, changelogs: &[Changelog]) -> SourceLog {
+        let (topic, index) = (&input.partition.topic, input.source.0 as usize);
+        let committed = self.committed.get(&input.partition);
+        SourceLog {
+            id: committed.and_then(|lineage| lineage.position(topic)?.id),
+            opened_id: self.ids.of(topic),
+            former_id: None,
+            kind: match self.subtopology.sources.get(index) {
+                Some(TopicRef::Internal(_)) => SourceKind::Repartition,
+                _ if changelogs.iter().any(|c| c.partition == input.partition) => SourceKind::Table,
+                _ => SourceKind::Plain,
+            },
+            origin: match &input.committed {
+                Some((_, metadata)) if CommittedMetadata::decode(metadata).partition_time >= 0 => Origin::Processing,
+                _ => Origin::Chosen,
+            },
+            policy: self.subtopology.resets.get(index).copied().flatten(),
+        }
+    }
+
+    fn explain(
+        &self,
+        partition: &TopicPartition,
+        log: &SourceLog,
+        (first, end): (i64, i64),
+        history: &History<'_>,
+    ) -> Missing {
+        let topic = &partition.topic;
+        let is_same = |known: &LogPosition| !LogId::differ(known.id, log.opened_id);
+        let local = history
+            .local
+            .filter(|_| history.holds_input)
+            .and_then(|lineage| lineage.position(topic));
+        // An outdated directory cannot tell whether another instance has processed the new topic.
+        let local = local.filter(|known| history.local_is_current || is_same(known));
+        let known: Vec<LogPosition> = self.committed_positions(topic).chain(local).collect();
+        let last = known.iter().copied().filter(is_same).map(|known| known.offset).max();
+        let covered = self
+            .request
+            .coverage
+            .coverage(topic)
+            .filter(|c| i64::from(partition.partition) < c.offset);
+        let had_offset = last.is_some() || covered.as_ref().is_some_and(is_same);
+        if !had_offset && !known.is_empty() {
+            return Missing::Recreated;
+        }
+        let is_suspect = match log.kind {
+            // Only committed records are purged.
+            SourceKind::Repartition => first > 0,
+            // Start positions are committed before the first write, so state without any offset is not the result of a crash.
+            _ => history.holds_input && !history.has_offsets && !history.local_is_current,
+        };
+        let has_nothing_at_stake = first == end && last.is_none_or(|last| last >= first);
+        if self.has_state && (had_offset || is_suspect) && !has_nothing_at_stake {
+            Missing::Lost(last)
+        } else if !had_offset && covered.is_some() {
+            Missing::Recreated
+        } else {
+            Missing::New
+        }
+    }
+
+    /// Applies the reset policy to new inputs, and returns the offsets to commit. `lineage` has the changelogs.
+    pub(super) fn starts(
+        &self,
+        inputs: &mut [CommittedInput],
+        sources: &[SourceLog],
+        mut lineage: Lineage,
+    ) -> Vec<OffsetToCommit> {
+        let mut starts = Vec::new();
+        for (input, log) in inputs
+            .iter_mut()
+            .zip(sources)
+            .filter(|(_, log)| log.origin != Origin::Recreated)
+        {
+            let start = self
+                .bounds
+                .get(&input.partition)
+                .and_then(|&(first, end)| match input.reset {
+                    OffsetReset::Earliest => self.has_state.then_some(first),
+                    OffsetReset::Latest => Some(end),
+                    OffsetReset::ByDuration(_) => Some(input.since.unwrap_or(end)),
+                    OffsetReset::None => None,
+                });
+            if let Some(offset) = start {
+                input.committed = Some((offset, String::new()));
+                starts.push((input.partition.clone(), offset));
+            }
+            if let Some((offset, _)) = input.committed {
+                lineage
+                    .logs
+                    .push(LogPosition::new(&input.partition.topic, log.id, offset));
+            }
+        }
+        let commit = |(partition, offset): (TopicPartition, i64)| OffsetToCommit {
+            metadata: lineage.added_to("", &partition.topic),
+            partition,
+            offset,
+        };
+        starts.into_iter().map(commit).collect()
+    }
+}

@@ -1,0 +1,194 @@
+//! Checks, when a task is opened, that its committed offsets and its local state belong to the logs that the brokers have now.
+
+mod inputs;
+mod stores;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::updater::{OpenRequest, UpdaterParts, soft};
+use crate::{
+    cluster::{Admin, Isolation, OffsetToCommit, TopicPartition},
+    dsl::engine::{Subtopology, Topology},
+    error::{Error, ErrorKind, Result},
+    restore::Changelog,
+    state::{StateError, TaskDatabase},
+    task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs},
+};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+
+/// Returns whether any task has a store. A task without one may feed it through a topic.
+pub(super) fn has_state(topology: &Topology) -> bool {
+    topology.subtopologies().iter().any(|s| !s.stores.is_empty())
+}
+
+/// The current IDs of some topics.
+pub(crate) struct TopicIds(BTreeMap<String, Option<LogId>>);
+
+impl TopicIds {
+    pub(crate) fn fetch(admin: &mut dyn Admin, mut topics: Vec<String>, timeout: Duration) -> Result<Self> {
+        topics.sort();
+        topics.dedup();
+        let ids = match topics.is_empty() {
+            true => Vec::new(),
+            false => admin.topic_ids(&topics, timeout).map_err(soft)?,
+        };
+        Ok(Self(
+            topics
+                .into_iter()
+                .zip(ids.into_iter().map(|id| id.map(LogId::of)))
+                .collect(),
+        ))
+    }
+
+    pub(crate) fn of(&self, topic: &str) -> Option<LogId> {
+        self.0.get(topic).copied().flatten()
+    }
+}
+
+/// The result of the checks.
+pub(crate) struct Identified {
+    pub(super) logs: TaskLogs,
+    pub(super) sources: Vec<SourceLog>,
+    /// Start positions that have to be committed before the task runs.
+    pub(super) starts: Vec<OffsetToCommit>,
+    /// Local state was discarded.
+    pub(super) is_wiped: bool,
+}
+
+/// What the brokers say about the logs of a task.
+pub(super) struct Survey<'a> {
+    request: &'a OpenRequest,
+    subtopology: &'a Subtopology,
+    has_state: bool,
+    cluster: u32,
+    ids: TopicIds,
+    /// The lineage of each input whose committed offset has one.
+    committed: BTreeMap<TopicPartition, Lineage>,
+    /// The first and the end offset of each input without a committed offset.
+    bounds: BTreeMap<TopicPartition, (i64, i64)>,
+}
+
+impl<'a> Survey<'a> {
+    /// Sends all requests, so that none can fail while the database is open.
+    pub(super) fn take(
+        parts: &mut UpdaterParts,
+        request: &'a OpenRequest,
+        subtopology: &'a Subtopology,
+        inputs: &[CommittedInput],
+        changelogs: &[Changelog],
+    ) -> Result<Self> {
+        let admin = parts.admin.as_mut();
+        let cluster = match parts.cluster_hash {
+            Some(known) => known,
+            None => Lineage::hash(&admin.cluster_id(REQUEST_LIMIT).map_err(soft)?.unwrap_or_default()),
+        };
+        parts.cluster_hash = Some(cluster);
+        let missing = inputs.iter().filter(|i| i.committed.is_none());
+        let missing: Vec<_> = missing.map(|i| i.partition.clone()).collect();
+        let isolation = match parts.config.exactly_once() {
+            true => Isolation::ReadCommitted,
+            false => Isolation::ReadUncommitted,
+        };
+        let bounds = match missing.is_empty() {
+            true => Vec::new(),
+            false => admin.offsets(&missing, isolation, REQUEST_LIMIT).map_err(soft)?,
+        };
+        let partitions = inputs
+            .iter()
+            .map(|i| &i.partition)
+            .chain(changelogs.iter().map(|c| &c.partition));
+        let lineage = |input: &CommittedInput| {
+            let (offset, metadata) = input.committed.as_ref()?;
+            let lineage = Lineage::of_offset(&input.partition.topic, *offset, metadata)?;
+            (lineage.cluster == cluster).then(|| (input.partition.clone(), lineage))
+        };
+        let survey = Self {
+            request,
+            subtopology,
+            has_state: has_state(&parts.topology),
+            cluster,
+            ids: TopicIds::fetch(admin, partitions.map(|p| p.topic.to_string()).collect(), REQUEST_LIMIT)?,
+            committed: inputs.iter().filter_map(lineage).collect(),
+            bounds: missing.into_iter().zip(bounds).collect(),
+        };
+        own(changelogs).try_for_each(|changelog| survey.check_changelog(changelog))?;
+        Ok(survey)
+    }
+
+    /// Discards local state of other logs, and decides where each input begins.
+    pub(super) fn apply(
+        &self,
+        inputs: &mut [CommittedInput],
+        changelogs: &mut [Changelog],
+        database: &mut TaskDatabase,
+        now_ms: i64,
+    ) -> Result<Identified> {
+        let generation = self.committed.values().map(|lineage| lineage.generation).max();
+        let is_wiped =
+            stores::discard_foreign(database, changelogs, &self.ids, generation, now_ms).map_err(unusable)?;
+        let local = stores::lineage(database).map_err(unusable)?;
+        let sources = self.sources(inputs, changelogs, local.as_ref())?;
+        for (input, _) in inputs
+            .iter_mut()
+            .zip(&sources)
+            .filter(|(_, log)| log.origin == Origin::Recreated)
+        {
+            // The metadata stays: it also holds the values of processors.
+            if let Some((offset, _)) = &mut input.committed {
+                *offset = 0;
+            }
+            for table in changelogs.iter_mut().filter(|c| c.partition == input.partition) {
+                table.limit = Some(0);
+            }
+        }
+        let begins = own(changelogs).map(|c| c.bounds.end).max() == Some(0);
+        let log = |c: &Changelog| LogPosition::new(&c.partition.topic, self.ids.of(&c.partition.topic), 0);
+        let opened = Lineage {
+            cluster: self.cluster,
+            generation: generation.unwrap_or(if begins { now_ms } else { 0 }),
+            logs: own(changelogs).map(log).collect(),
+        };
+        Ok(Identified {
+            starts: self.starts(inputs, &sources, opened.clone()),
+            sources,
+            is_wiped,
+            logs: TaskLogs {
+                opened,
+                has_stores: !self.subtopology.stores.is_empty(),
+                ..TaskLogs::default()
+            },
+        })
+    }
+
+    /// Returns what the task's committed offsets say about a topic.
+    fn committed_positions(&self, topic: &str) -> impl Iterator<Item = LogPosition> {
+        self.committed
+            .values()
+            .filter_map(move |lineage| lineage.position(topic))
+    }
+}
+
+impl UpdaterParts {
+    /// Discards the stores of a standby replica that were built from other logs.
+    pub(super) fn identify_standby(
+        &mut self,
+        database: &mut TaskDatabase,
+        changelogs: &[Changelog],
+        now_ms: i64,
+    ) -> Result<()> {
+        let topics = changelogs.iter().map(|c| c.partition.topic.to_string());
+        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), REQUEST_LIMIT)?;
+        stores::discard_foreign(database, changelogs, &ids, None, now_ms).map_err(unusable)?;
+        Ok(())
+    }
+}
+
+/// Returns the changelogs that are not source topics.
+fn own(changelogs: &[Changelog]) -> impl Iterator<Item = &Changelog> {
+    changelogs.iter().filter(|changelog| changelog.limit.is_none())
+}
+
+fn unusable(error: StateError) -> Error {
+    Error::new(ErrorKind::State, "the state cannot be restored").caused_by(error)
+}

@@ -1,0 +1,116 @@
+//! Compares stores and committed offsets with the current changelogs.
+
+use super::{Survey, TopicIds};
+use crate::{
+    error::{Error, ErrorKind},
+    restore::Changelog,
+    state::{StateError, StoreIndex, TaskDatabase},
+    task::{Lineage, LogId},
+};
+
+/// Allows for clock skew between instances, and for the interval at which a database records the time.
+const CLOCK_MARGIN_MS: i64 = 120_000;
+
+impl Survey<'_> {
+    /// Fails if the changelog no longer has the state that the committed offsets stand for.
+    pub(super) fn check_changelog(&self, changelog: &Changelog) -> Result<(), Error> {
+        let (topic, end) = (&changelog.partition.topic, changelog.bounds.end);
+        for known in self.committed_positions(topic) {
+            let is_recreated = LogId::differ(known.id, self.ids.of(topic));
+            // A task stops when its changelog goes back, so it has not written this much itself.
+            if is_recreated && end >= known.offset.max(1) {
+                tracing::warn!(
+                    topic = &**topic,
+                    partition = changelog.partition.partition,
+                    "the changelog was recreated and filled; restoring from it as a copy of the original"
+                );
+                continue;
+            }
+            let reason = if is_recreated {
+                "its topic ID has changed since the last commit: it was deleted and recreated".to_owned()
+            } else if known.offset > end {
+                format!(
+                    "it was committed up to offset {}: it was deleted, or lost records",
+                    known.offset
+                )
+            } else {
+                continue;
+            };
+            let error = Error::new(
+                ErrorKind::ChangelogLost,
+                format!("the changelog ends at offset {end}, but {reason}"),
+            );
+            return Err(error.at(topic.clone(), changelog.partition.partition).advised(
+                "stop all instances, then either rebuild the state with `millstream reset`, or bring the changelog topic back from a copy, \
+                 delete the state directories and confirm the offsets (kafka-streams-groups --reset-offsets --all-input-topics \
+                 --to-current; for a classic group, kafka-consumer-groups with --all-topics)",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the lineage of the last commit that the task made on this database.
+pub(super) fn lineage(database: &TaskDatabase) -> Result<Option<Lineage>, StateError> {
+    Ok(database
+        .note(Lineage::NOTE)?
+        .and_then(|bytes| Lineage::from_bytes(&bytes)))
+}
+
+fn predates(database: &TaskDatabase, generation: i64) -> Result<bool, StateError> {
+    Ok(match lineage(database)? {
+        _ if generation == 0 => false,
+        Some(local) => local.generation != generation,
+        None => database
+            .whole_at_ms()?
+            .is_some_and(|at| at.saturating_add(CLOCK_MARGIN_MS) < generation),
+    })
+}
+
+/// Empties the stores that were built from other logs, and records the current IDs. A store without an ID adopts the current one.
+/// `generation` is that of the committed offsets. Returns whether a store was emptied.
+pub(super) fn discard_foreign(
+    database: &mut TaskDatabase,
+    changelogs: &[Changelog],
+    ids: &TopicIds,
+    generation: Option<i64>,
+    now_ms: i64,
+) -> Result<bool, StateError> {
+    let mut was_reset = predates(database, generation.unwrap_or(0))?;
+    let (mut foreign, mut notes) = (Vec::new(), Vec::new());
+    for changelog in changelogs {
+        let topic = &changelog.partition.topic;
+        let Some(id) = ids.of(topic) else { continue };
+        let (name, id) = (format!("topic-id/{topic}"), id.bits().to_be_bytes());
+        match database.note(&name)? {
+            Some(known) if known == id => continue,
+            Some(_) => {
+                was_reset |= changelog.limit.is_none();
+                foreign.push(changelog.store);
+            }
+            None => {}
+        }
+        notes.push((name, id));
+    }
+    if was_reset {
+        // Stores without a changelog are from before the reset, too.
+        foreign = (0..).map(StoreIndex).take(database.specs().len()).collect();
+    }
+    for store in &foreign {
+        tracing::warn!(
+            store = database.specs().get(store.0 as usize).map(|spec| &*spec.name),
+            partition = changelogs.first().map(|c| c.partition.partition),
+            "discarding local state from before the application was reset or its topic was recreated"
+        );
+        database.wipe(*store)?;
+    }
+    // The notes come last: a crash must not leave old rows under a new ID.
+    if was_reset {
+        database.write_note(Lineage::NOTE, &[])?;
+        database.set_whole_at_ms(now_ms)?;
+    }
+    for (name, id) in notes {
+        database.write_note(&name, &id)?;
+    }
+    Ok(!foreign.is_empty())
+}

@@ -1,0 +1,188 @@
+//! Keeps the offsets of quiet partitions from expiring, and makes it detectable when one expires all the same.
+//!
+//! A task without stores has no memory other than its offset, yet its output may be part of the state downstream. So each thread
+//! probes which source partitions of the application have an offset (the coverage), and every offset carries that in its metadata.
+//!
+//! Offsets are committed again only after a probe has succeeded: an idle application outlasts any outage, and a commit does not.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{BACKOFF, StreamThread, ThreadContext, slot::Slot};
+use crate::{
+    clock::Now,
+    cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TopicPartition},
+    runtime::identity::has_state,
+    task::{Lineage, LogId, LogPosition, Task},
+};
+
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(60);
+/// A probe reads the offsets of this many partitions at the start of each topic, and as many after those that are covered.
+const PROBED_PARTITIONS: i32 = 32;
+
+/// The probes of one thread.
+pub(super) struct Expiry {
+    /// The ID of each source topic, and the number of its leading partitions that have had an offset.
+    covered: BTreeMap<Arc<str>, (Option<LogId>, i32)>,
+    /// The probe in flight, and whether a recommit follows it.
+    probe: Option<(RequestId, bool)>,
+    probe_at: Duration,
+    backoff: Duration,
+    recommit_at: Duration,
+    /// Partitions of running tasks that had no offset before the last recommit.
+    missing: BTreeSet<TopicPartition>,
+    /// The coverage is known, so tasks may be opened.
+    pub(super) is_informed: bool,
+}
+
+impl Expiry {
+    pub(super) fn new(cx: &ThreadContext, now: Now) -> Self {
+        let sources = cx.topology.subtopologies().iter().flat_map(|s| &s.sources);
+        let sources = sources.filter(|topic| !topic.is_pattern() && has_state(&cx.topology));
+        let covered: BTreeMap<_, _> = sources
+            .map(|topic| (topic.full_name(&cx.config.application_id).into(), (None, 0)))
+            .collect();
+        Self {
+            is_informed: covered.is_empty(),
+            covered,
+            probe: None,
+            probe_at: now.elapsed,
+            backoff: BACKOFF,
+            recommit_at: now.elapsed + RECOMMIT_INTERVAL,
+            missing: BTreeSet::new(),
+        }
+    }
+
+    /// Probes now and then at growing intervals, because other members may be committing start positions, too.
+    pub(super) fn probe_soon(&mut self, now: Now) {
+        (self.probe_at, self.backoff) = (now.elapsed, BACKOFF);
+    }
+
+    pub(super) fn coverage(&self) -> Lineage {
+        let logs = self
+            .covered
+            .iter()
+            .map(|(topic, (id, count))| LogPosition::coverage(topic, *id, (*count).into()));
+        Lineage {
+            logs: logs.collect(),
+            ..Lineage::default()
+        }
+    }
+
+    fn partitions(&self) -> BTreeSet<TopicPartition> {
+        let mut all = BTreeSet::new();
+        for (topic, (_, count)) in &self.covered {
+            let numbers = (0..PROBED_PARTITIONS).chain(*count..count.saturating_add(PROBED_PARTITIONS));
+            all.extend(numbers.map(|partition| TopicPartition {
+                topic: topic.clone(),
+                partition,
+            }));
+        }
+        all
+    }
+
+    /// Returns whether the coverage has changed.
+    fn learn(&mut self, offsets: &[OffsetToCommit]) -> bool {
+        let before = self.covered.clone();
+        let lineage =
+            |o: &OffsetToCommit| Lineage::of_offset(&o.partition.topic, o.offset, &o.metadata).unwrap_or_default();
+        let found: BTreeMap<_, _> = offsets.iter().map(|o| (&o.partition, lineage(o))).collect();
+        for (topic, (id, count)) in &mut self.covered {
+            let of_topic = found.iter().filter(|(p, _)| p.topic == *topic);
+            let ids: BTreeMap<i32, _> = of_topic
+                .map(|(p, lineage)| (p.partition, lineage.position(topic).and_then(|log| log.id)))
+                .collect();
+            let reported = || found.values().filter_map(|lineage| lineage.coverage(topic));
+            let current = ids
+                .values()
+                .find_map(|id| *id)
+                .or(*id)
+                .or_else(|| reported().find_map(|log| log.id));
+            if LogId::differ(*id, current) {
+                *count = 0;
+            }
+            *id = current;
+            let counts = reported().filter(|log| !LogId::differ(log.id, current));
+            *count = counts
+                .filter_map(|log| i32::try_from(log.offset).ok())
+                .fold(*count, i32::max);
+            while ids.get(count).is_some_and(|id| !LogId::differ(*id, current)) {
+                *count += 1;
+            }
+        }
+        before != self.covered
+    }
+}
+
+impl StreamThread {
+    /// Sends a probe if one is due, and handles its response.
+    pub(super) fn watch_offsets(&mut self, now: Now) {
+        let expiry = &mut self.expiry;
+        if expiry.probe.is_none() && now.elapsed >= expiry.probe_at && !self.slots.is_empty() {
+            let mut partitions = expiry.partitions();
+            let recommits = now.elapsed >= expiry.recommit_at;
+            if recommits {
+                partitions.extend(
+                    self.slots
+                        .values()
+                        .filter_map(Slot::running)
+                        .flat_map(Task::partitions)
+                        .cloned(),
+                );
+            }
+            expiry.backoff = (expiry.backoff * 2).min(RECOMMIT_INTERVAL);
+            expiry.probe_at =
+                (now.elapsed + expiry.backoff).min(expiry.recommit_at.max(now.elapsed + Duration::from_secs(1)));
+            if !partitions.is_empty() {
+                let request = GroupRequest::FetchOffsets {
+                    identity: None,
+                    partitions: partitions.into_iter().collect(),
+                    require_stable: false,
+                };
+                expiry.probe = Some((self.offsets.send(request), recommits));
+                self.offsets.pump();
+            }
+        }
+        let Some((id, recommits)) = expiry.probe else { return };
+        let Some(response) = self.offsets.answer(id) else {
+            return;
+        };
+        expiry.probe = None;
+        match response {
+            Ok(GroupResponse::FetchOffsets(offsets)) => self.probed(&offsets, recommits, now),
+            Err(error) if error.class != ErrorClass::Fatal => {
+                tracing::debug!(%error, "could not read the group's offsets; retrying");
+                expiry.probe_at = now.elapsed + BACKOFF;
+            }
+            // Opening a task or committing reports a fatal error.
+            _ => self.probed(&[], recommits, now),
+        }
+    }
+
+    fn probed(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
+        let expiry = &mut self.expiry;
+        expiry.is_informed = true;
+        if expiry.learn(offsets) {
+            expiry.probe_soon(now);
+            for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                task.logs.coverage = expiry.coverage().logs;
+                task.recommit(|_| true);
+            }
+        }
+        if recommits {
+            expiry.recommit_at = now.elapsed + RECOMMIT_INTERVAL;
+            let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).collect();
+            let missed = std::mem::take(&mut expiry.missing);
+            for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                // A missing offset waits one interval: its topic may just have been deleted, and brokers would reject the commit.
+                task.recommit(|p| found.contains(p) || missed.contains(p));
+                expiry
+                    .missing
+                    .extend(task.partitions().filter(|p| !found.contains(p)).cloned());
+            }
+        }
+    }
+}

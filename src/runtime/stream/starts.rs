@@ -1,0 +1,94 @@
+//! Commits the start positions of new inputs before their tasks are built, and reopens tasks whose input was replaced.
+//!
+//! Without that commit, a crash would make `OffsetReset::Latest` skip records, and would leave state without offsets, which looks
+//! like expired offsets.
+
+use std::collections::BTreeSet;
+
+use super::{BACKOFF, StreamThread, commits::Purpose, slot::Slot};
+use crate::{
+    clock::Now,
+    cluster::TaskId,
+    commit::{Attempt, Outcome},
+    error::Result,
+    runtime::updater::{Command, Opened, OpenedTask},
+    task::task_name,
+};
+
+/// Restored tasks that wait for the commit of their start positions.
+#[derive(Default)]
+pub(super) struct Starts {
+    /// With the ticket of each.
+    pub(super) waiting: Vec<(u64, TaskId, OpenedTask)>,
+    in_flight: bool,
+    /// Tasks that seemed to have lost an offset at the last attempt to open them.
+    pub(super) doubted: BTreeSet<TaskId>,
+}
+
+impl StreamThread {
+    /// Returns true if a commit was started.
+    pub(super) fn secure_positions(&mut self, now: Now) -> Result<bool> {
+        let mut reopen = Vec::new();
+        for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+            self.commit_requested |= std::mem::take(&mut task.logs.wants_commit);
+            reopen.extend(task.logs.wants_reopening.then(|| task.id()));
+        }
+        let (has_starts, exactly_once) = (!self.starts.waiting.is_empty(), self.cx.config.exactly_once());
+        let is_blocked = has_starts && exactly_once && self.output.in_transaction();
+        if is_blocked || (!reopen.is_empty() && self.anything_to_commit()) {
+            self.begin_commit(Purpose::Regular, now)?;
+            return Ok(true);
+        }
+        for id in reopen {
+            tracing::info!(
+                task = task_name(id),
+                "reopening the task because a source topic may have been recreated"
+            );
+            self.revive(id);
+            self.resume_at = now.elapsed + BACKOFF;
+        }
+        if has_starts {
+            let offsets = self
+                .starts
+                .waiting
+                .iter_mut()
+                .flat_map(|(.., task)| std::mem::take(&mut task.identified.starts));
+            let mut attempt = Attempt::new(offsets.collect());
+            if exactly_once {
+                self.signature = self.signature.wrapping_add(1);
+                attempt = attempt.signed(self.signature);
+            }
+            self.starts.in_flight = true;
+            self.commit.start_commit(attempt);
+        }
+        Ok(has_starts)
+    }
+
+    /// Returns true if the outcome is a successful commit of start positions, in which running tasks had no part.
+    pub(super) fn settle_starts(&mut self, outcome: &Outcome, now: Now) -> bool {
+        if !std::mem::take(&mut self.starts.in_flight) {
+            return false;
+        }
+        let is_committed = matches!(outcome, Outcome::Committed);
+        for (ticket, task, opened) in std::mem::take(&mut self.starts.waiting) {
+            if !is_committed {
+                self.revive(task);
+            }
+            // The task is built like any other, or closed if its ticket is no longer wanted. This thread owns the receiver.
+            let _never = self.opened.0.send(Opened {
+                ticket,
+                task,
+                result: Ok(opened),
+            });
+        }
+        self.expiry.probe_soon(now);
+        is_committed
+    }
+
+    pub(super) fn cancel_opening(&mut self, ticket: u64) {
+        self.cx.updater.send(Command::Cancel(ticket));
+        for (_, id, task) in self.starts.waiting.extract_if(.., |(waiting, ..)| *waiting == ticket) {
+            self.cx.updater.send(Command::Close(task_name(id), task.database));
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Topics that are recreated or truncated and offsets that expire: input is neither applied twice nor skipped.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod offsets;
+mod sources;
+mod stores;
+mod without_ids;
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use millstream::{
+    Error, ErrorKind,
+    cluster::{
+        Cluster, Isolation, OffsetToCommit, TopicPartition,
+        memory::{MemoryClusterConfig, SystemClock},
+    },
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::{self, PATIENCE};
+
+const CHANGELOG: &str = "shop-sums-changelog";
+
+fn setup(partitions: i32) -> (MemoryCluster, TempDir) {
+    support::logging();
+    let config = MemoryClusterConfig {
+        heartbeat_interval_ms: 100,
+        ..MemoryClusterConfig::default()
+    };
+    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
+    cluster.create_topics(&["in", "prices", "out"], partitions).unwrap();
+    (cluster, tempdir().unwrap())
+}
+
+fn app(dir: &TempDir) -> KafkaStreamsBuilder {
+    KafkaStreams::builder("shop")
+        .state_dir(dir.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+}
+
+async fn start(
+    app: KafkaStreamsBuilder,
+    cluster: &(impl Cluster + Clone + 'static),
+    topology: Topology,
+) -> KafkaStreams {
+    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    app.until_running(PATIENCE).await.unwrap();
+    app.until_caught_up(PATIENCE).await.unwrap();
+    app
+}
+
+async fn finish(app: KafkaStreams) {
+    app.until_caught_up(PATIENCE).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+async fn run(dir: &TempDir, cluster: &(impl Cluster + Clone + 'static), topology: Topology) {
+    finish(start(app(dir), cluster, topology).await).await;
+}
+
+async fn error_of(app: KafkaStreams) -> Error {
+    support::ended(&app).await;
+    let error = app.error().unwrap();
+    let _same = app.close(CloseOptions::default()).await;
+    error
+}
+
+async fn failure(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> Error {
+    match app(dir).start_on(cluster.clone(), topology).await {
+        Ok(app) => error_of(app).await,
+        Err(error) => error,
+    }
+}
+
+fn assert_says(error: &Error, kind: ErrorKind, text: &str) {
+    assert!(error.kind() == kind && error.to_string().contains(text), "{error}");
+}
+
+async fn until(mut done: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !done() {
+        assert!(start.elapsed() < PATIENCE, "the condition was not met in time");
+        tokio::time::sleep(millis(20)).await;
+    }
+}
+
+fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = (K, i64)>) {
+    cluster.write(topic, StringSerde, I64Serde, records).unwrap();
+}
+
+/// Writes a 1 for each of `count` keys.
+fn ones(cluster: &MemoryCluster, topic: &str, count: usize) {
+    write(cluster, topic, (0..count).map(|n| (format!("key {n}"), 1)));
+}
+
+fn latest(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
+    cluster
+        .read("out", StringSerde, I64Serde)
+        .unwrap()
+        .into_iter()
+        .collect()
+}
+
+fn total(cluster: &MemoryCluster) -> i64 {
+    latest(cluster).values().sum()
+}
+
+fn partition(topic: &str, partition: i32) -> TopicPartition {
+    TopicPartition {
+        topic: topic.into(),
+        partition,
+    }
+}
+
+fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
+    let mut admin = cluster.admin("operator").unwrap();
+    admin
+        .offsets(&[partition], Isolation::ReadUncommitted, PATIENCE)
+        .unwrap()[0]
+        .1
+}
+
+fn delete(cluster: &MemoryCluster, topic: &str) {
+    cluster
+        .admin("operator")
+        .unwrap()
+        .delete_topics(&[topic.to_owned()], PATIENCE)
+        .unwrap();
+}
+
+fn recreate(cluster: &MemoryCluster, topic: &str, partitions: i32) {
+    delete(cluster, topic);
+    cluster.create_topic(topic, partitions, &[]).unwrap();
+}
+
+/// Commits an offset without metadata, as Kafka's `--reset-offsets` does.
+fn set_offset(cluster: &MemoryCluster, partition: TopicPartition, offset: i64) {
+    let offset = OffsetToCommit {
+        partition,
+        offset,
+        metadata: String::new(),
+    };
+    let mut groups = cluster.group_admin("operator").unwrap().unwrap();
+    groups.commit("shop", &[offset], PATIENCE).unwrap();
+}
+
+/// Does what `millstream reset shop --from latest` does.
+fn reset(cluster: &MemoryCluster) {
+    cluster.delete_group("shop").unwrap();
+    delete(cluster, CHANGELOG);
+    set_offset(cluster, partition("in", 0), end(cluster, partition("in", 0)));
+}
+
+/// Sums the values of each key of a stream into the store `sums` and the topic `out`.
+fn sums_of(source: impl FnOnce(&StreamsBuilder) -> KStream<String, i64>) -> Topology {
+    let builder = StreamsBuilder::new();
+    source(&builder)
+        .group_by_key()
+        .reduce_with(|sum, n| sum + n, "sums")
+        .to_stream()
+        .to("out");
+    builder.build().unwrap()
+}
+
+fn sums() -> Topology {
+    sums_of(|builder| builder.stream("in"))
+}
+
+fn sums_from(reset: OffsetReset) -> Topology {
+    sums_of(|builder| builder.stream(Consumed::topic("in").offset_reset(reset)))
+}

@@ -1,0 +1,117 @@
+//! Partitions without a committed offset: new ones, and those whose offset has expired.
+
+use super::*;
+
+fn sums_of_both() -> Topology {
+    sums_of(|builder| builder.stream::<String, i64>("in").merge(&builder.stream("prices")))
+}
+
+#[tokio::test]
+async fn an_expired_offset_stops_until_it_is_set_again() {
+    let (cluster, dir) = setup(8);
+    ones(&cluster, "in", 100);
+    run(&dir, &cluster, sums()).await;
+    let quiet = || partition("in", 5);
+    let offset = end(&cluster, quiet());
+    cluster.expire_offsets("shop", &[quiet()]);
+    assert_says(
+        &failure(&dir, &cluster, sums()).await,
+        ErrorKind::OffsetsLost,
+        &format!("in-5 (last known offset {offset})"),
+    );
+    assert_says(
+        &failure(&tempdir().unwrap(), &cluster, sums()).await,
+        ErrorKind::OffsetsLost,
+        "in-5",
+    );
+    set_offset(&cluster, quiet(), offset);
+    ones(&cluster, "in", 100);
+    run(&dir, &cluster, sums()).await;
+    assert_eq!(total(&cluster), 200);
+}
+
+#[tokio::test]
+async fn a_new_source_is_told_from_an_expired_one_without_local_state() {
+    let (cluster, dir) = setup(2);
+    ones(&cluster, "in", 20);
+    ones(&cluster, "prices", 20);
+    run(&dir, &cluster, sums()).await;
+    run(&tempdir().unwrap(), &cluster, sums_of_both()).await;
+    assert_eq!(total(&cluster), 40);
+    cluster.expire_offsets("shop", &[partition("prices", 1)]);
+    assert_says(
+        &failure(&tempdir().unwrap(), &cluster, sums_of_both()).await,
+        ErrorKind::OffsetsLost,
+        "prices-1",
+    );
+}
+
+#[tokio::test]
+async fn upstream_of_a_store_new_partitions_are_told_from_expired_ones() {
+    let topology = || sums_of(|builder| builder.stream::<String, i64>("in").repartition());
+    let (cluster, dir) = setup(2);
+    ones(&cluster, "in", 50);
+    run(&dir, &cluster, topology()).await;
+    cluster.add_partitions("in", 4).unwrap();
+    ones(&cluster, "in", 50);
+    run(&dir, &cluster, topology()).await;
+    for expired in [3..4, 0..4] {
+        cluster.expire_offsets("shop", &expired.map(|n| partition("in", n)).collect::<Vec<_>>());
+        assert_says(
+            &failure(&tempdir().unwrap(), &cluster, topology()).await,
+            ErrorKind::OffsetsLost,
+            "for in-",
+        );
+    }
+    assert_eq!(total(&cluster), 100);
+}
+
+#[tokio::test]
+async fn a_store_continues_with_another_source_topic() {
+    let (cluster, dir) = setup(2);
+    ones(&cluster, "in", 20);
+    ones(&cluster, "prices", 20);
+    run(&dir, &cluster, sums()).await;
+    run(&dir, &cluster, sums_of(|builder| builder.stream("prices"))).await;
+    assert_eq!(total(&cluster), 40);
+}
+
+#[tokio::test]
+async fn a_crash_before_the_first_commit_loses_nothing() {
+    for reset in [OffsetReset::Latest, OffsetReset::Earliest] {
+        let (cluster, dir) = setup(4);
+        let crashing = sums_of(|builder| {
+            let source = builder.stream::<String, i64>(Consumed::topic("in").offset_reset(reset));
+            source.peek(|key, _| assert_ne!(key, "crash"))
+        });
+        let first = app(&dir).processing_guarantee(ProcessingGuarantee::AtLeastOnce);
+        let first = first.commit_interval(hours(1)).record_cache_bytes(0);
+        let first = first.start_on(cluster.clone(), crashing).await.unwrap();
+        first.until_running(PATIENCE).await.unwrap();
+        ones(&cluster, "in", 20);
+        until(|| total(&cluster) == 20).await;
+        write(&cluster, "in", [("crash", 1)]);
+        assert_eq!(error_of(first).await.kind(), ErrorKind::Processing);
+        write(&cluster, "in", [("meanwhile", 1)]);
+        run(&tempdir().unwrap(), &cluster, sums_from(reset)).await;
+        assert_eq!(latest(&cluster).get("meanwhile"), Some(&1), "{reset:?}");
+    }
+}
+
+#[tokio::test]
+async fn offsets_copied_to_another_cluster_are_continued() {
+    let copying = || {
+        let builder = StreamsBuilder::new();
+        builder.stream::<String, i64>("in").to("out");
+        builder.build().unwrap()
+    };
+    let ((old, dir), (new, _)) = (setup(1), setup(1));
+    ones(&old, "in", 10);
+    run(&dir, &old, copying()).await;
+    recreate(&new, "in", 1);
+    ones(&new, "in", 13);
+    let mut groups = new.group_admin("mirror").unwrap().unwrap();
+    groups.commit("shop", &old.committed_offsets("shop"), PATIENCE).unwrap();
+    run(&dir, &new, copying()).await;
+    assert_eq!(total(&new), 3);
+}

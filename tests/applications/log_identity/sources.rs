@@ -1,0 +1,133 @@
+//! Source and repartition topics that are recreated, truncated or overtaken by retention.
+
+use super::*;
+
+#[tokio::test]
+async fn a_recreated_topic_is_read_from_its_beginning() {
+    for (gap, reset) in [
+        (0, OffsetReset::Earliest),
+        (300, OffsetReset::Earliest),
+        (0, OffsetReset::Latest),
+    ] {
+        let (cluster, dir) = setup(8);
+        let app = start(app(&dir), &cluster, sums_from(reset)).await;
+        ones(&cluster, "in", 100);
+        app.until_caught_up(PATIENCE).await.unwrap();
+        delete(&cluster, "in");
+        tokio::time::sleep(millis(gap)).await;
+        cluster.create_topics(&["in"], 8).unwrap();
+        ones(&cluster, "in", 250);
+        finish(app).await;
+        assert_eq!(total(&cluster), 350, "{gap} ms, {reset:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
+    // Kafka deletes the offsets of a deleted topic, but a late commit can bring them back.
+    for (records, offsets_are_deleted) in [(25, false), (3, false), (25, true)] {
+        let (cluster, dir) = setup(1);
+        ones(&cluster, "in", 10);
+        run(&dir, &cluster, sums()).await;
+        recreate(&cluster, "in", 1);
+        if offsets_are_deleted {
+            cluster.expire_offsets("shop", &[partition("in", 0)]);
+        }
+        ones(&cluster, "in", records);
+        run(&dir, &cluster, sums()).await;
+        run(&dir, &cluster, sums()).await;
+        assert_eq!(total(&cluster), 10 + records as i64);
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_log_is_continued_where_it_diverges() {
+    for records in [5, 30] {
+        let (cluster, dir) = setup(1);
+        ones(&cluster, "in", 100);
+        let app = start(app(&dir), &cluster, sums()).await;
+        cluster.truncate("in", 0, 90).unwrap();
+        write(&cluster, "in", vec![("new", 1); records]);
+        until(|| cluster.committed_offsets("shop")[0].offset == 90 + records as i64).await;
+        finish(app).await;
+        assert_eq!(total(&cluster), 100 + records as i64);
+    }
+}
+
+#[tokio::test]
+async fn truncation_stops_a_source_that_forbids_resets() {
+    let (cluster, dir) = setup(1);
+    ones(&cluster, "in", 10);
+    set_offset(&cluster, partition("in", 0), 0);
+    let app = start(app(&dir), &cluster, sums_from(OffsetReset::None)).await;
+    cluster.truncate("in", 0, 7).unwrap();
+    assert_says(&error_of(app).await, ErrorKind::Configuration, "truncated at offset 7");
+}
+
+#[tokio::test]
+async fn an_offset_beyond_the_end_stops_until_another_is_set() {
+    let (cluster, dir) = setup(1);
+    ones(&cluster, "in", 10);
+    run(&dir, &cluster, sums()).await;
+    set_offset(&cluster, partition("in", 0), 50);
+    ones(&cluster, "in", 2);
+    assert_says(
+        &failure(&dir, &cluster, sums()).await,
+        ErrorKind::OffsetsLost,
+        "ends at offset 12",
+    );
+    set_offset(&cluster, partition("in", 0), 10);
+    run(&dir, &cluster, sums()).await;
+    assert_eq!(total(&cluster), 12);
+}
+
+#[tokio::test]
+async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
+    for by_policy in [true, false] {
+        let (cluster, dir) = setup(1);
+        ones(&cluster, "in", 10);
+        run(&dir, &cluster, sums()).await;
+        ones(&cluster, "in", 10);
+        let mut admin = cluster.admin("retention").unwrap();
+        admin.delete_records(&[(partition("in", 0), 14)], PATIENCE).unwrap();
+        assert_says(
+            &failure(&dir, &cluster, sums()).await,
+            ErrorKind::OffsetsLost,
+            "offsets 10 to 13",
+        );
+        if by_policy {
+            run(&dir, &cluster, sums_from(OffsetReset::Earliest)).await;
+        } else {
+            // Retention may advance between the command and the start.
+            set_offset(&cluster, partition("in", 0), 12);
+            run(&dir, &cluster, sums()).await;
+        }
+        assert_eq!(total(&cluster), 16);
+    }
+}
+
+#[tokio::test]
+async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
+    let topology = || sums_of(|builder| builder.stream::<String, i64>("in").repartition());
+    let (cluster, dir) = setup(1);
+    ones(&cluster, "in", 10);
+    let app = start(app(&dir), &cluster, topology()).await;
+    let topic = cluster
+        .topics()
+        .into_iter()
+        .find(|t| t.ends_with("-repartition"))
+        .unwrap();
+    delete(&cluster, &topic);
+    // The group coordinator may be first.
+    let _exists = cluster.create_topic(&topic, 1, &[]);
+    assert_says(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
+    assert_says(
+        &failure(&dir, &cluster, topology()).await,
+        ErrorKind::OffsetsLost,
+        "repartition topic",
+    );
+    set_offset(&cluster, partition(&topic, 0), 0);
+    ones(&cluster, "in", 25);
+    run(&dir, &cluster, topology()).await;
+    assert_eq!(total(&cluster), 35);
+}

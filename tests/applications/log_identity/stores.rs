@@ -1,0 +1,151 @@
+//! Stores whose changelog, source topic or global topic is no longer the log that they were built from.
+
+use super::*;
+
+fn global_prices() -> Topology {
+    let builder = StreamsBuilder::new();
+    let prices = builder.global_table::<String, i64>("prices");
+    builder
+        .stream::<String, i64>("in")
+        .join_global(&prices, |key, _| key.clone(), |_, price| *price)
+        .to("out");
+    builder.build().unwrap()
+}
+
+fn optimized_prices() -> Topology {
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations: Optimizations::ALL,
+        ..TopologyConfig::default()
+    });
+    let prices = builder.table_with::<String, i64>("prices", "prices");
+    builder
+        .stream::<String, i64>("in")
+        .join(&prices, |_, price| *price)
+        .to("out");
+    builder.build().unwrap()
+}
+
+const OLD_PRICES: [(&str, i64); 2] = [("tea", 3), ("milk", 1)];
+const NEW_PRICES: [(&str, i64); 3] = [("tea", 4), ("gin", 2), ("rum", 9)];
+
+async fn assert_new_prices(cluster: &MemoryCluster, app: KafkaStreams) {
+    app.until_caught_up(PATIENCE).await.unwrap();
+    write(cluster, "in", [("tea", 0), ("milk", 0)]);
+    finish(app).await;
+    assert_eq!(latest(cluster), [("tea".to_owned(), 4)].into());
+}
+
+#[tokio::test]
+async fn a_table_follows_a_topic_recreated_between_two_runs() {
+    for topology in [global_prices, optimized_prices] {
+        let (cluster, dir) = setup(1);
+        write(&cluster, "prices", OLD_PRICES);
+        run(&dir, &cluster, topology()).await;
+        recreate(&cluster, "prices", 1);
+        write(&cluster, "prices", NEW_PRICES);
+        assert_new_prices(&cluster, start(app(&dir), &cluster, topology()).await).await;
+    }
+}
+
+#[tokio::test]
+async fn an_optimized_table_follows_a_topic_recreated_while_it_runs() {
+    let (cluster, dir) = setup(1);
+    write(&cluster, "prices", OLD_PRICES);
+    let app = start(app(&dir), &cluster, optimized_prices()).await;
+    recreate(&cluster, "prices", 1);
+    write(&cluster, "prices", NEW_PRICES);
+    assert_new_prices(&cluster, app).await;
+}
+
+#[tokio::test]
+async fn a_global_table_whose_log_changes_stops_and_is_refilled() {
+    for is_truncated in [true, false] {
+        let (cluster, dir) = setup(1);
+        write(&cluster, "prices", OLD_PRICES);
+        let first = start(app(&dir), &cluster, global_prices()).await;
+        match is_truncated {
+            true => cluster.truncate("prices", 0, 0).unwrap(),
+            false => recreate(&cluster, "prices", 1),
+        }
+        write(&cluster, "prices", NEW_PRICES);
+        assert_eq!(error_of(first).await.context().topic.as_deref(), Some("prices"));
+        assert_new_prices(&cluster, start(app(&dir), &cluster, global_prices()).await).await;
+    }
+}
+
+/// Leaves `stale` with state from before a reset, and starts another instance that makes the new changelog longer than the old.
+pub(super) async fn reset_without(
+    stale: &TempDir,
+    other: KafkaStreamsBuilder,
+    cluster: &MemoryCluster,
+    via: &(impl Cluster + Clone + 'static),
+) -> KafkaStreams {
+    write(cluster, "in", [("ann", 1_000)]);
+    run(stale, via, sums()).await;
+    reset(cluster);
+    write(cluster, "in", ["ben", "cat", "dan", "eve"].map(|key| (key, 5)));
+    start(other, via, sums()).await
+}
+
+pub(super) async fn assert_state_after_reset(cluster: &MemoryCluster, app: KafkaStreams) {
+    write(cluster, "in", [("ann", 1), ("ben", 1)]);
+    finish(app).await;
+    let sums = latest(cluster);
+    assert_eq!((sums["ann"], sums["ben"]), (1, 6));
+}
+
+#[tokio::test]
+async fn state_from_before_a_reset_is_not_continued() {
+    let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
+    finish(reset_without(&stale, app(&other), &cluster, &cluster).await).await;
+    assert_state_after_reset(&cluster, start(app(&stale), &cluster, sums()).await).await;
+}
+
+#[tokio::test]
+async fn a_standby_from_before_a_reset_is_not_continued() {
+    let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
+    let active = reset_without(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
+    let standby = start(app(&stale).standby_replicas(1), &cluster, sums()).await;
+    until(|| standby.metrics().standby_records == 4).await;
+    finish(active).await;
+    assert_state_after_reset(&cluster, standby).await;
+}
+
+#[tokio::test]
+async fn a_copy_of_a_changelog_must_be_confirmed_if_it_is_shorter() {
+    let (cluster, dir) = setup(1);
+    write(&cluster, "in", [("ann", 5)]);
+    run(&dir, &cluster, sums()).await;
+    recreate(&cluster, CHANGELOG, 1);
+    write(&cluster, CHANGELOG, [("ann", 5); 4]);
+    let app = start(app(&dir), &cluster, sums()).await;
+    assert_eq!(app.metrics().records_restored, 4);
+    finish(app).await;
+
+    recreate(&cluster, CHANGELOG, 1);
+    write(&cluster, CHANGELOG, [("ann", 5)]);
+    assert_says(
+        &failure(&tempdir().unwrap(), &cluster, sums()).await,
+        ErrorKind::ChangelogLost,
+        "recreated",
+    );
+    set_offset(&cluster, partition("in", 0), 1);
+    write(&cluster, "in", [("ann", 1)]);
+    run(&dir, &cluster, sums()).await;
+    assert_eq!(total(&cluster), 6);
+}
+
+#[tokio::test]
+async fn a_truncated_changelog_is_noticed_without_local_state() {
+    let (cluster, dir) = setup(1);
+    for _ in 0..2 {
+        ones(&cluster, "in", 10);
+        run(&dir, &cluster, sums()).await;
+    }
+    cluster.truncate(CHANGELOG, 0, 4).unwrap();
+    assert_says(
+        &failure(&tempdir().unwrap(), &cluster, sums()).await,
+        ErrorKind::ChangelogLost,
+        "ends at offset 4",
+    );
+}

@@ -1,0 +1,145 @@
+//! Brokers without topic IDs, and the upgrade that introduces them.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
+
+use millstream::cluster::{
+    Admin, Consumer, ConsumerConfig, Fetched, GroupClient, Producer, ProducerConfig, Result, StartOffset, TopicId,
+    TopicInfo, Waker,
+};
+
+use super::{
+    stores::{assert_state_after_reset, reset_without},
+    *,
+};
+
+/// A cluster, or a client of it, that hides topic IDs until it is upgraded.
+#[derive(Clone)]
+struct Old<T> {
+    inner: T,
+    upgraded: Arc<AtomicBool>,
+}
+
+impl Old<MemoryCluster> {
+    fn new(cluster: &MemoryCluster) -> Self {
+        Self {
+            inner: cluster.clone(),
+            upgraded: Arc::default(),
+        }
+    }
+
+    fn wrap<T>(&self, inner: T) -> Box<Old<T>> {
+        Box::new(Old {
+            inner,
+            upgraded: self.upgraded.clone(),
+        })
+    }
+}
+
+impl Cluster for Old<MemoryCluster> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        Ok(self.wrap(self.inner.consumer(config, waker)?))
+    }
+    fn admin(&self, client: &str) -> Result<Box<dyn Admin>> {
+        Ok(self.wrap(self.inner.admin(client)?))
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        self.inner.producer(config, waker)
+    }
+    fn group(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        self.inner.group(client, group, waker)
+    }
+}
+
+impl Consumer for Old<Box<dyn Consumer>> {
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.inner.topic_id(partition).filter(|_| self.upgraded.load(SeqCst))
+    }
+    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
+        self.inner.assign(partition, start)
+    }
+    fn unassign(&mut self, partition: &TopicPartition) {
+        self.inner.unassign(partition);
+    }
+    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        self.inner.seek(partition, offset)
+    }
+    fn fetch(&mut self, partition: &TopicPartition, max: usize) -> Result<Fetched> {
+        self.inner.fetch(partition, max)
+    }
+    fn serve(&mut self) -> Result<()> {
+        self.inner.serve()
+    }
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        self.inner.bounds(partition)
+    }
+}
+
+impl Admin for Old<Box<dyn Admin>> {
+    fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        let ids = self.inner.topic_ids(topics, timeout)?.into_iter();
+        Ok(ids.map(|id| id.filter(|_| self.upgraded.load(SeqCst))).collect())
+    }
+    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
+        self.inner.partition_counts(topics, timeout)
+    }
+    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
+        self.inner.create_topics(topics, timeout)
+    }
+    fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
+        self.inner.delete_topics(topics, timeout)
+    }
+    fn offsets(&mut self, of: &[TopicPartition], isolation: Isolation, timeout: Duration) -> Result<Vec<(i64, i64)>> {
+        self.inner.offsets(of, isolation, timeout)
+    }
+    fn offsets_since(&mut self, of: &[TopicPartition], ms: i64, timeout: Duration) -> Result<Vec<Option<i64>>> {
+        self.inner.offsets_since(of, ms, timeout)
+    }
+    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
+        self.inner.delete_records(below, timeout)
+    }
+}
+
+#[tokio::test]
+async fn ids_that_appear_and_disappear_are_adopted() {
+    let (cluster, dir) = setup(4);
+    let old = Old::new(&cluster);
+    let first = start(app(&dir), &old, sums()).await;
+    for upgraded in [false, true, false, true] {
+        old.upgraded.store(upgraded, SeqCst);
+        ones(&cluster, "in", 25);
+        first.until_caught_up(PATIENCE).await.unwrap();
+    }
+    finish(first).await;
+    assert_eq!(total(&cluster), 100);
+    recreate(&cluster, "in", 4);
+    ones(&cluster, "in", 200);
+    let second = start(app(&dir), &old, sums()).await;
+    assert_eq!((second.metrics().records_restored, total(&cluster)), (0, 300));
+    finish(second).await;
+}
+
+#[tokio::test]
+async fn state_from_before_a_reset_is_not_continued() {
+    let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
+    let old = Old::new(&cluster);
+    finish(reset_without(&stale, app(&other), &cluster, &old).await).await;
+    assert_state_after_reset(&cluster, start(app(&stale), &old, sums()).await).await;
+}
+
+#[tokio::test]
+async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
+    let (cluster, dir) = setup(1);
+    ones(&cluster, "in", 10);
+    let app = start(app(&dir), &Old::new(&cluster), sums()).await;
+    delete(&cluster, "in");
+    tokio::time::sleep(millis(1500)).await;
+    cluster.expire_offsets("shop", &[partition("in", 0)]);
+    cluster.create_topics(&["in"], 1).unwrap();
+    ones(&cluster, "in", 25);
+    // The new topic is read whole if the task finds it still empty.
+    until(|| app.state().is_final() || total(&cluster) == 35).await;
+    assert!(app.error().is_none_or(|error| error.kind() == ErrorKind::OffsetsLost));
+}
