@@ -154,6 +154,23 @@ fn counting() -> Simulator {
         )
 }
 
+/// Brokers expire an offset by the time of its last commit.
+#[test]
+fn quiet_offsets_are_committed_once_a_minute() {
+    let config = StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let idle = Simulator::new(config, topology(Application::RekeyedCount).unwrap())
+        .instances(1)
+        .topic("in", 2)
+        .topic("out", 2);
+    let run = idle.faults(Faults::none()).lasting(minutes(10)).run(0).unwrap();
+    let commits = run.happened()["commit"];
+    assert!(
+        (9..=15).contains(&commits),
+        "{commits} commits in {} ms",
+        run.virtual_ms()
+    );
+}
+
 /// Runs seeds until the event has happened a few times.
 fn survives(simulator: &Simulator, event: &str, at_least: u64) {
     let mut happened = 0;
