@@ -46,6 +46,7 @@ mod protobuf;
 mod registry;
 mod serde;
 mod subject;
+mod value;
 
 #[cfg(feature = "avro")]
 pub use apache_avro;
@@ -55,7 +56,7 @@ pub use prost;
 #[cfg(feature = "avro")]
 pub use avro::Avro;
 pub use connect::{
-    Change, ChangeSource, ConnectJson, DebeziumSerde, DebeziumTables, Operation, connect_json, debezium,
+    Change, ChangeSource, ConnectJson, DebeziumSerde, DebeziumTable, DebeziumTables, Operation, connect_json, debezium,
 };
 pub use json::Json;
 #[cfg(feature = "protobuf")]

@@ -6,7 +6,7 @@ use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
 
 use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
-use crate::subject::SubjectName;
+use crate::subject::{SubjectName, context_of, in_context_of, of_content};
 
 /// A language of schemas: how values of one type become bytes. Implemented by `Avro`, `Protobuf` and `Json`.
 pub trait Format: Send + Sync + 'static {
@@ -79,20 +79,25 @@ enum Source {
 
 /// A serde whose records say which schema of a registry they were written with. Made by [`SchemaRegistry`].
 ///
-/// State stores and changelogs have the same bytes. They belong to no topic of the user's, so their schema is registered under the name
-/// of the type, or the subject that [`state_subject`](Self::state_subject) gives.
+/// State stores and changelogs have the same bytes. [`state_subject`](Self::state_subject) describes their subject.
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
     format: F,
-    subject: SubjectName,
+    /// None, here and in `source`: as the settings of the registry say.
+    subject: Option<SubjectName>,
     state_subject: Option<String>,
-    source: Source,
+    source: Option<Source>,
     in_header: bool,
     /// What is written to each topic, as value and as key.
     topics: [Targets<F::Writer>; 2],
     state: OnceLock<Arc<Target<F::Writer>>>,
-    readers: RwLock<HashMap<SchemaId, Arc<F::Reader>>>,
+    /// By schema ID, and by whether the bytes come from a topic, which may be in another context than state.
+    readers: Readers<F::Reader>,
+    /// The subject of the first topic that the serde read.
+    input_subject: OnceLock<String>,
 }
+
+type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 
 /// By topic.
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
@@ -100,6 +105,7 @@ type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 struct Target<W> {
     number: SchemaId,
     universal: Option<SchemaId>,
+    in_header: bool,
     writer: W,
 }
 
@@ -108,24 +114,28 @@ impl<F: Format> SchemaSerde<F> {
         Self {
             registry: registry.clone(),
             format,
-            subject: SubjectName::Topic,
+            subject: None,
             state_subject: None,
-            source: Source::Registered,
+            source: None,
             in_header: false,
             topics: Default::default(),
             state: OnceLock::new(),
             readers: RwLock::default(),
+            input_subject: OnceLock::new(),
         }
     }
 
     /// Registers the schema under another subject than `TOPIC-value` or `TOPIC-key`.
     #[must_use]
     pub fn subject(mut self, subject: SubjectName) -> Self {
-        self.subject = subject;
+        self.subject = Some(subject);
         self
     }
 
-    /// Names the subject for state stores and changelogs. Default: the full name of the type.
+    /// Names the subject for state stores and changelogs.
+    ///
+    /// By default, the serde reuses a registration under the name of the type or under the subject of the topic that it
+    /// reads. Otherwise, see [`RegistryBuilder::application_id`](crate::RegistryBuilder::application_id).
     #[must_use]
     pub fn state_subject(mut self, subject: &str) -> Self {
         self.state_subject = Some(subject.to_owned());
@@ -135,7 +145,7 @@ impl<F: Format> SchemaSerde<F> {
     /// Registers nothing: the schema must be there. Confluent: `auto.register.schemas=false`.
     #[must_use]
     pub fn never_register(mut self) -> Self {
-        self.source = Source::Found;
+        self.source = Some(Source::Found);
         self
     }
 
@@ -143,7 +153,7 @@ impl<F: Format> SchemaSerde<F> {
     /// `use.latest.version=true`.
     #[must_use]
     pub fn use_latest(mut self) -> Self {
-        self.source = Source::Latest;
+        self.source = Some(Source::Latest);
         self
     }
 
@@ -161,44 +171,108 @@ impl<F: Format> SchemaSerde<F> {
         if let Some(known) = get(topics, at.topic) {
             return Ok(known);
         }
-        let found = self.resolve(&self.subject.of(at, self.format.name()))?;
+        let (settings, subject) = (self.registry.settings(), self.subject_at(at));
+        let found = if is_internal(at) {
+            self.resolve(&subject, self.own_source(), false)?
+        } else {
+            let latest = settings.use_latest.then_some(Source::Latest);
+            let mut found = self.resolve(
+                &subject,
+                self.source.or(latest).unwrap_or(self.own_source()),
+                settings.normalize,
+            )?;
+            found.in_header |= settings.id_in_header[usize::from(at.is_key)];
+            found
+        };
         Ok(put(topics, at.topic.to_owned(), Arc::new(found)))
+    }
+
+    fn subject_at(&self, at: &SerdeContext<'_>) -> String {
+        let default = &self.registry.settings().subject[usize::from(at.is_key)];
+        self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
+    }
+
+    /// The source for bytes that end up in state. Keys contain the schema ID, so no setting may change it.
+    fn own_source(&self) -> Source {
+        let settings = self.registry.settings();
+        let registers = settings.auto_register.unwrap_or(true);
+        self.source
+            .unwrap_or(if registers { Source::Registered } else { Source::Found })
     }
 
     fn state_target(&self) -> Result<&Arc<Target<F::Writer>>, SerdeError> {
         if let Some(known) = self.state.get() {
             return Ok(known);
         }
-        let subject = self.state_subject.as_deref().unwrap_or(self.format.name());
-        let found = self.resolve(subject)?;
+        let found = self.resolve_state()?;
         Ok(self.state.get_or_init(|| Arc::new(found)))
     }
 
-    /// Asks the registry. Whatever goes wrong, no record is to blame.
-    fn resolve(&self, subject: &str) -> Result<Target<F::Writer>, SerdeError> {
-        let unavailable = |error: RegistryError| SerdeError::unavailable(error.to_string());
-        let (registered, writer) = match self.source {
-            Source::Latest => {
-                let latest = self.registry.latest(subject).map_err(unavailable)?;
-                let schema = latest.schema.clone().unwrap_or_default();
-                let references = self.registry.references(&schema).map_err(unavailable)?;
-                let writer = self.format.writer(Some((&schema, &references)));
-                (
-                    latest,
-                    writer.map_err(|error| SerdeError::unavailable(error.to_string()))?,
-                )
+    /// Bytes of input records end up in state, where their schema IDs must mean the same.
+    fn check_state_context(&self) -> Result<(), SerdeError> {
+        match self.input_subject.get().and_then(|subject| context_of(subject)) {
+            Some(context) if Some(context) != self.state_subject.as_deref().and_then(context_of) => {
+                Err(SerdeError::unavailable(format!(
+                    "the serde reads from the schema context `{context}`; give it a `state_subject` in that context"
+                )))
             }
-            _ => (self.place(subject).map_err(unavailable)?, self.format.writer(None)?),
+            _ => Ok(()),
+        }
+    }
+
+    fn resolve_state(&self) -> Result<Target<F::Writer>, SerdeError> {
+        self.check_state_context()?;
+        let (name, source, input) = (self.format.name(), self.own_source(), self.input_subject.get());
+        let own = match (&self.state_subject, &self.registry.settings().application_id) {
+            (Some(subject), _) => return self.resolve(subject, source, false),
+            (_, Some(application)) => format!("{application}-{name}-state"),
+            _ if input.is_some() => of_content(name, &self.format.schema().text),
+            _ => return self.resolve(name, source, false),
         };
-        Ok(Target {
+        let writer = self.format.writer(None)?;
+        if source == Source::Latest && existing(self.registry.latest(name))?.is_some() {
+            return self.resolve(name, source, false);
+        }
+        // Earlier releases used the bare name. It comes first, so that their keys keep their schema ID.
+        for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
+            if let Some(registered) = existing(self.place(subject, Source::Found, false))? {
+                return Ok(self.target_of(&registered, writer));
+            }
+        }
+        if source == Source::Registered {
+            return self.resolve(&own, source, false);
+        }
+        Err(SerdeError::unavailable(format!(
+            "a state store needs the schema of `{name}`, which this serde may not register; \
+             register it under the subject `{own}`, or name its subject with `state_subject`"
+        )))
+    }
+
+    /// Asks the registry. Whatever goes wrong, no record is to blame.
+    fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
+        if source != Source::Latest {
+            let writer = self.format.writer(None)?;
+            let registered = self.place(subject, source, normalize).map_err(unavailable)?;
+            return Ok(self.target_of(&registered, writer));
+        }
+        let latest = self.registry.latest(subject).map_err(unavailable)?;
+        let schema = latest.schema.clone().unwrap_or_default();
+        let references = self.registry.references(&schema, subject).map_err(unavailable)?;
+        let writer = self.format.writer(Some((&schema, &references))).map_err(unavailable)?;
+        Ok(self.target_of(&latest, writer))
+    }
+
+    fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
+        Target {
             number: SchemaId::Number(registered.number),
             universal: registered.universal.map(SchemaId::Universal),
+            in_header: self.in_header,
             writer,
-        })
+        }
     }
 
     /// Registers or finds the schema of the type, after those that it refers to.
-    fn place(&self, subject: &str) -> Result<Registered, RegistryError> {
+    fn place(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
         let mut placed: Vec<Reference> = Vec::new();
         let with_places = |schema: &Schema, placed: &[Reference]| {
             let mut schema = schema.clone();
@@ -207,15 +281,20 @@ impl<F: Format> SchemaSerde<F> {
             schema.references = found.collect();
             schema
         };
-        let ask = |subject: &str, schema: &Schema| match self.source {
-            Source::Registered => self.registry.registered(subject, schema),
-            _ => self.registry.found(subject, schema),
+        let ask = |subject: &str, schema: &Schema| match source {
+            Source::Registered => self.registry.registered(subject, schema, normalize),
+            _ => self.registry.found(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
             let schema = with_places(schema, &placed);
-            ask(name, &schema)?;
+            let qualified = in_context_of(subject, name);
+            ask(&qualified, &schema)?;
             // Only who looks for a schema is told its version.
-            let version = self.registry.found(name, &schema)?.version.unwrap_or(1);
+            let version = self
+                .registry
+                .found(&qualified, &schema, normalize)?
+                .version
+                .unwrap_or(1);
             placed.push(Reference {
                 name: name.clone(),
                 subject: name.clone(),
@@ -225,20 +304,56 @@ impl<F: Format> SchemaSerde<F> {
         ask(subject, &with_places(self.format.schema(), &placed))
     }
 
-    fn read_with(&self, id: SchemaId, choice: &[u8], payload: &[u8]) -> Result<F::Value, SerdeError> {
-        let reader = match get(&self.readers, &id) {
+    fn read_with(
+        &self,
+        id: SchemaId,
+        at: Option<&SerdeContext<'_>>,
+        choice: &[u8],
+        payload: &[u8],
+    ) -> Result<F::Value, SerdeError> {
+        let reader = match get(&self.readers, &(id, at.is_some())) {
             Some(known) => known,
             None => {
-                let schema = self.registry.by_id(id)?;
-                let references = self.registry.references(&schema)?;
+                let input = at.map(|at| self.subject_at(at));
+                if let Some(input) = &input {
+                    self.input_subject.get_or_init(|| input.clone());
+                } else {
+                    self.check_state_context()?;
+                }
+                let subject = input.as_deref().or(self.state_subject.as_deref()).unwrap_or_default();
+                let schema = self.registry.by_id(id, subject)?;
+                // The schema exists, so a missing reference is the fault of the registry.
+                let references = self.registry.references(&schema, subject).map_err(unavailable)?;
                 let reader = self.format.reader(&schema, &references).map_err(|error| {
                     let name = self.format.name();
                     SerdeError::new(format!("records with schema {id} cannot be read as `{name}`: {error}"))
                 })?;
-                put(&self.readers, id, Arc::new(reader))
+                put(&self.readers, (id, at.is_some()), Arc::new(reader))
             }
         };
         self.format.read(&reader, choice, payload)
+    }
+}
+
+/// Whether the topic is one of the application's own, whose key bytes are also those of its stores.
+fn is_internal(at: &SerdeContext<'_>) -> bool {
+    let endings = [
+        "-repartition",
+        "-subscription-registration-topic",
+        "-subscription-response-topic",
+    ];
+    endings.iter().any(|ending| at.topic.ends_with(ending)) || at.topic.contains("-KTABLE-FK-JOIN-")
+}
+
+fn unavailable(error: impl std::error::Error) -> SerdeError {
+    SerdeError::unavailable(error.to_string())
+}
+
+/// The result of an optional lookup. The application may lack the permission for a subject that is not its own.
+fn existing(lookup: Result<Registered, RegistryError>) -> Result<Option<Registered>, SerdeError> {
+    match lookup {
+        Err(RegistryError::Missing { .. } | RegistryError::Refused { status: 403 | 404, .. }) => Ok(None),
+        lookup => lookup.map(Some).map_err(unavailable),
     }
 }
 
@@ -253,14 +368,14 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
     fn deserialize(&self, bytes: &[u8]) -> Result<F::Value, SerdeError> {
         let (id, rest) = SchemaId::split(bytes)?;
         let (choice, payload) = self.format.split_choice(rest)?;
-        self.read_with(id, choice, payload)
+        self.read_with(id, None, choice, payload)
     }
 
     fn serialize_at(&self, value: &F::Value, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.target(at)?;
         // The record may still have that of the one it was made of, which readers would believe.
         at.headers.remove(header(at.is_key));
-        if self.in_header {
+        if target.in_header {
             let id = target.universal.ok_or_else(|| {
                 SerdeError::unavailable(
                     "the schema registry gives schemas no identifier for a header: leave `id_in_header` out",
@@ -288,15 +403,10 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         } else {
             at.headers.last(header(at.is_key)).and_then(|header| header.value)
         };
-        let read = match told {
-            None => self.deserialize(bytes),
-            Some(header) => {
-                let (id, rest) = SchemaId::split(&header)?;
-                let (choice, _) = self.format.split_choice(rest)?;
-                self.read_with(id, choice, bytes)
-            }
-        };
-        *value = Some(read?);
+        let (id, rest) = SchemaId::split(told.as_deref().unwrap_or(bytes))?;
+        let (choice, rest) = self.format.split_choice(rest)?;
+        let payload = if told.is_some() { bytes } else { rest };
+        *value = Some(self.read_with(id, Some(at), choice, payload)?);
         Ok(())
     }
 

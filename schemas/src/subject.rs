@@ -27,3 +27,24 @@ impl SubjectName {
         }
     }
 }
+
+/// The context prefix of a subject, such as `:.eu:` of `:.eu:orders-value`.
+pub(crate) fn context_of(subject: &str) -> Option<&str> {
+    subject.get(..subject.strip_prefix(":.")?.find(':')? + 3)
+}
+
+/// The subject of a reference, which is in the context of its parent unless it names one.
+pub(crate) fn in_context_of(parent: &str, subject: &str) -> String {
+    let context = context_of(parent).filter(|_| context_of(subject).is_none());
+    format!("{}{subject}", context.unwrap_or_default())
+}
+
+/// A subject that only ever holds this schema, so that unrelated applications cannot conflict in it.
+pub(crate) fn of_content(name: &str, schema: &str) -> String {
+    // FNV-1a, which unlike the standard library's hashers is stable.
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    format!(
+        "millstream-{:016x}-{name}-state",
+        schema.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+    )
+}

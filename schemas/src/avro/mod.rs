@@ -1,30 +1,43 @@
-//! Avro: records without names of fields, which only make sense with the schema that they were written with.
-mod layout;
-mod parsed;
+//! Avro serdes.
+//!
+//! `apache-avro` only derives schemas. It resolves decoded values, which have lost the names of their types, so it
+//! confuses union branches and ignores aliases.
+mod binary;
+mod connect;
+mod decode;
+mod defaults;
+mod encode;
+mod generic;
+mod logical;
+mod resolve;
+mod rewrite;
+mod schema;
+#[cfg(test)]
+mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::writer::datum::GenericDatumWriter;
-use apache_avro::{AvroSchema, Schema as AvroText};
+use apache_avro::AvroSchema;
 use millstream::dsl::serde::{Serde as _, SerdeError, json};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::registry::{RegistryError, Schema, SchemaKind, SchemaRegistry};
+use crate::registry::{Reference, RegistryError, Schema, SchemaKind, SchemaRegistry};
 use crate::serde::{Format, SchemaSerde};
-use parsed::{Parsed, unfit};
+use crate::value::{Datum, Mismatch};
+pub(crate) use connect::connect_payloads;
+use decode::Decoder;
+use encode::Encoder;
+use rewrite::Plan;
+use schema::{Id, Kind, Types};
 
 /// Avro for one type.
 pub struct Avro<T> {
     schema: Schema,
+    needed: Vec<(String, Schema)>,
     name: String,
-    own: &'static Parsed,
-    writer: GenericDatumWriter<'static>,
-    reader: GenericDatumReader<'static>,
-    /// Whether the types have other names in Rust.
-    by_value: AtomicBool,
+    types: Types,
     of: PhantomData<fn() -> T>,
 }
 
@@ -42,8 +55,8 @@ impl SchemaRegistry {
         self.avro_of(&text)
     }
 
-    /// Makes a serde for Avro records with a schema that is given as text (a `.avsc` file). Fields are matched by name. Records are read
-    /// sooner if the types have the names of the schema, too, which `#[serde(rename = "...")]` gives them.
+    /// Makes a serde for Avro records with a schema that is given as text (a `.avsc` file). Fields, enum symbols and
+    /// named union branches are matched by name.
     ///
     /// ```
     /// use millstream::dsl::serde::Serde;
@@ -68,65 +81,124 @@ impl SchemaRegistry {
     where
         T: Serialize + DeserializeOwned + 'static,
     {
-        Ok(SchemaSerde::new(self, Avro::new(schema)?))
+        self.avro_with_references(schema, &[])
+    }
+
+    /// Works like [`avro_of`](Self::avro_of) for a schema that uses named types from other schemas. List each of them
+    /// after those that it uses. Each has the full name of its type as its subject.
+    ///
+    /// # Errors
+    /// When a text is not a valid schema, or uses a type that no earlier one defines.
+    pub fn avro_with_references<T>(
+        &self,
+        schema: &str,
+        references: &[&str],
+    ) -> Result<SchemaSerde<Avro<T>>, RegistryError>
+    where
+        T: Serialize + DeserializeOwned + 'static,
+    {
+        let format = Avro::new(schema, references).map_err(|error| RegistryError::Schema(error.to_string()))?;
+        Ok(SchemaSerde::new(self, format))
     }
 }
 
 impl<T> Avro<T> {
-    fn new(text: &str) -> Result<Self, RegistryError> {
-        let wrong = |error: SerdeError| RegistryError::Schema(error.to_string());
-        let own = Parsed::of(text, &[]).map_err(wrong)?;
-        Ok(Self {
-            schema: Schema {
+    fn new(text: &str, references: &[&str]) -> Result<Self, Mismatch> {
+        let mut types = Types::default();
+        let mut roots: Vec<Id> = Vec::new();
+        let mut add = |text: &str| -> Result<(String, Schema), Mismatch> {
+            types.add(text)?;
+            // A named root precedes the types that it defines, so each type belongs to the last root before it.
+            let used: Vec<Id> = types
+                .mentioned
+                .iter()
+                .filter_map(|id| roots.iter().rfind(|root| *root <= id).copied())
+                .collect();
+            let names = roots
+                .iter()
+                .filter(|root| used.contains(root))
+                .map(|root| &types[*root].name);
+            let references = names.map(|name| Reference {
+                name: name.clone(),
+                subject: name.clone(),
+                version: 0,
+            });
+            let schema = Schema {
                 kind: SchemaKind::Avro,
                 text: text.to_owned(),
-                references: Vec::new(),
-            },
-            name: own.name(),
-            own,
-            writer: own.writer().map_err(wrong)?,
-            reader: own.reader(None).map_err(wrong)?,
-            by_value: AtomicBool::new(false),
+                references: references.collect(),
+            };
+            roots.push(types.root);
+            Ok((types[types.root].name.clone(), schema))
+        };
+        let needed = references.iter().map(|text| add(text)).collect::<Result<_, _>>()?;
+        let (mut name, schema) = add(text)?;
+        if roots.iter().take(references.len()).any(|root| !types[*root].is_named()) {
+            return Err(Mismatch::new(
+                "a referenced schema must be a record, an enum or a fixed type",
+            ));
+        }
+        defaults::check_defaults(&types)?;
+        // The name is part of subjects, so an unnamed type needs one that tells it from others.
+        if !types[types.root].is_named()
+            && let Ok(parsed) = apache_avro::Schema::parse_str(text)
+        {
+            name = parsed.canonical_form().trim_matches('"').to_owned();
+        }
+        Ok(Self {
+            schema,
+            needed,
+            name,
+            types,
             of: PhantomData,
         })
     }
-
-    /// Reads a record with the layout of the type's own schema.
-    ///
-    /// The quick way compares the names of records with those that the types have in Rust. Where they differ, or the quick way cannot do
-    /// something else, a value in between does it: slower, but whoever writes the types need not know.
-    fn read_own(&self, payload: &[u8]) -> Result<T, apache_avro::Error>
-    where
-        T: DeserializeOwned,
-    {
-        if !self.by_value.load(Ordering::Relaxed)
-            && let Ok(read) = self.reader.read_deser(&mut &*payload)
-        {
-            return Ok(read);
-        }
-        let read = apache_avro::from_value(&self.reader.read_value(&mut &*payload)?)?;
-        self.by_value.store(true, Ordering::Relaxed);
-        Ok(read)
-    }
-
-    fn is_bytes(&self) -> bool {
-        self.own.schema == AvroText::Bytes
-    }
 }
 
-/// How records of one schema are read.
-pub enum AvroReader {
-    /// They have the layout of the type's own schema.
-    Same,
-    /// They are turned into such that have it: fields that are new get their default, and so on.
-    Changed(GenericDatumReader<'static>),
+fn encode<T: Serialize + DeserializeOwned>(types: &Types, value: &T, out: &mut Vec<u8>) -> Result<(), Mismatch> {
+    let (start, mut encoder) = (out.len(), Encoder::new(types));
+    encoder.put(types.root, &Datum::capture(value, is_human_readable())?, out)?;
+    if encoder.by_position > 0 {
+        // Only deserialization reveals the other variants of an enum, one of which may have the name of the branch.
+        let mut decoder = Decoder::new(types, &out[start..]);
+        decoder.read::<T>()?;
+        if decoder.by_position != encoder.by_position {
+            return Err(Mismatch::new(
+                "an enum variant would be read back as another; give each variant the name of its union branch",
+            ));
+        }
+    }
+    if is_bare_bytes(types) {
+        let length = out[start..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
+        out.drain(start..start + length);
+    }
+    Ok(())
+}
+
+/// The process-wide setting of `apache-avro`. The setter returns the value that is in force.
+fn is_human_readable() -> bool {
+    apache_avro::util::set_serde_human_readable(apache_avro::util::DEFAULT_SERDE_HUMAN_READABLE)
+}
+
+/// Confluent's serializers write a top-level `bytes` without its length.
+fn is_bare_bytes(types: &Types) -> bool {
+    matches!(types[types.root].kind, Kind::Bytes) && types[types.root].logical.is_none()
+}
+
+fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
+    if !is_bare_bytes(writer) {
+        return payload.into();
+    }
+    let mut bytes = Vec::new();
+    binary::put_bytes(payload, &mut bytes);
+    bytes.into()
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     type Value = T;
     /// None: the type's own schema.
-    type Writer = Option<GenericDatumWriter<'static>>;
-    type Reader = AvroReader;
+    type Writer = Option<Types>;
+    type Reader = Plan;
 
     fn schema(&self) -> &Schema {
         &self.schema
@@ -134,47 +206,22 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     fn name(&self) -> &str {
         &self.name
     }
-    fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError> {
-        let Some((schema, references)) = other else {
-            return Ok(None);
-        };
-        parsed(schema, references)?.writer().map(Some)
+    fn needed(&self) -> &[(String, Schema)] {
+        &self.needed
     }
-    fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<AvroReader, SerdeError> {
-        let written = parsed(written, references)?;
-        if written.layout.is_some() && written.layout == self.own.layout {
-            return Ok(AvroReader::Same);
-        }
-        written.reader(Some(self.own)).map(AvroReader::Changed)
+    fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError> {
+        other.map(|(schema, references)| parse(schema, references)).transpose()
+    }
+    fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Plan, SerdeError> {
+        Ok(resolve::resolve(parse(written, references)?, &self.types))
     }
     fn write(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let start = out.len();
-        let writer = writer.as_ref().unwrap_or(&self.writer);
-        writer
-            .write_ser(out, value)
-            .map_err(|error| unfit(&self.name, &error))?;
-        if self.is_bytes() {
-            // Confluent's serializers write bytes as they are, without the length that Avro has in front.
-            let written = out.get(start..).unwrap_or_default();
-            let length = written.iter().take_while(|byte| **byte >= 0x80).count() + 1;
-            out.drain(start..start + length);
-        }
-        Ok(())
+        encode(writer.as_ref().unwrap_or(&self.types), value, out).map_err(|error| unfit(&self.name, &error))
     }
-    fn read(&self, reader: &AvroReader, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        let unfit = |error| unfit(&self.name, &error);
-        let mut payload = payload;
-        let changed;
-        if self.is_bytes() {
-            let writer = &self.writer;
-            changed = writer.write_value_to_vec(payload.to_vec()).map_err(unfit)?;
-            payload = &changed;
-        } else if let AvroReader::Changed(reader) = reader {
-            let value = reader.read_value(&mut payload).map_err(unfit)?;
-            changed = self.writer.write_value_to_vec(value).map_err(unfit)?;
-            payload = &changed;
-        }
-        self.read_own(payload).map_err(unfit)
+    fn read(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
+        plan.rewrite(&self.types, &with_length(&plan.writer, payload))
+            .and_then(|payload| Decoder::new(&self.types, &payload).read())
+            .map_err(|error| unfit(&self.name, &error))
     }
     fn json(&self, value: &T) -> Option<String> {
         serde_json::to_string(value).ok()
@@ -184,12 +231,21 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     }
 }
 
-fn parsed(schema: &Schema, references: &[(String, Schema)]) -> Result<&'static Parsed, SerdeError> {
+fn parse(schema: &Schema, references: &[(String, Schema)]) -> Result<Types, SerdeError> {
     if schema.kind != SchemaKind::Avro {
         return Err(SerdeError::new("the schema is not an Avro schema"));
     }
-    let references: Vec<&str> = references.iter().map(|(_, schema)| &*schema.text).collect();
-    Parsed::of(&schema.text, &references)
+    let mut types = Types::default();
+    for schema in references.iter().map(|(_, schema)| schema).chain([schema]) {
+        types
+            .add(&schema.text)
+            .map_err(|error| SerdeError::new(error.to_string()))?;
+    }
+    Ok(types)
+}
+
+fn unfit(name: &str, error: &Mismatch) -> SerdeError {
+    SerdeError::new(format!("the record does not fit the Avro schema `{name}`: {error}"))
 }
 
 impl<T> fmt::Debug for Avro<T> {

@@ -1,128 +1,364 @@
-//! A value of a record beside what its schema says, as a source for types that implement `serde::Deserialize`.
-use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{Deserializer, IntoDeserializer, Visitor};
-use serde::forward_to_deserialize_any;
-use serde_json::{Error, Value};
+//! Deserializes a JSON value according to its column type.
+//!
+//! Values stay text until their Rust type is known: `serde_json::Value` would round decimals and floats.
+use std::borrow::Cow;
 
-use super::logical::Logical;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bigdecimal::BigDecimal;
+use serde::Deserialize;
+use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer, StrDeserializer};
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use super::raw::{entries, parse, unquote};
+use super::types::{Type, temporal_text};
+use super::unchanged;
+use crate::value::{MAX_DEPTH, MILLIS, Mismatch, Result, Temporal, decimal, is_json, parse_non_finite};
+
+type Names = &'static [&'static str];
 
 #[derive(Clone, Copy)]
 pub(super) struct Column<'a> {
-    schema: Option<&'a Value>,
-    value: &'a Value,
+    pub(super) of: &'a Type,
+    /// Valid JSON without surrounding whitespace. Empty if Debezium left the value out.
+    pub(super) json: &'a str,
+    depth: usize,
+    /// Whether the value is read into a field of a Rust struct.
+    in_struct: bool,
+    /// Whether reading a column of this row is an error if Debezium left its value out.
+    complete: bool,
 }
 
 impl<'a> Column<'a> {
-    pub(super) fn new(schema: Option<&'a Value>, value: &'a Value) -> Self {
-        Self { schema, value }
-    }
-
-    /// The value of a record that has a single one: keys of one column.
-    pub(super) fn only_one(self) -> Option<Self> {
-        let record = self.value.as_object().filter(|record| record.len() == 1)?;
-        let (name, value) = record.iter().next()?;
-        Some(Self::new(self.schema_of(name), value))
-    }
-
-    pub(super) fn field(self, name: &str) -> Option<Self> {
-        let value = self.value.get(name).filter(|value| !value.is_null())?;
-        Some(Self::new(self.schema_of(name), value))
-    }
-
-    pub(super) fn value(self) -> &'a Value {
-        self.value
-    }
-
-    fn schema_of(self, name: &str) -> Option<&'a Value> {
-        let fields = self.schema?.get("fields")?.as_array()?;
-        fields.iter().find(|field| field["field"] == name)
-    }
-
-    /// What the value stands for, if it is more than JSON has.
-    fn logical(self) -> Option<Logical> {
-        Logical::of(self.schema?, self.value)
-    }
-}
-
-/// Types that want a fraction get one where the value stands for a decimal.
-macro_rules! fractions {
-    ($($method:ident)*) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            match self.logical().and_then(|logical| logical.text().parse().ok()) {
-                Some(number) => visitor.visit_f64(number),
-                None => self.value.$method(visitor),
-            }
-        })*
-    };
-}
-
-/// Types that want a number get one where the value stands for one.
-macro_rules! numbers {
-    ($($method:ident)*) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            match self.logical().and_then(|logical| logical.number()) {
-                Some(number) => visitor.visit_i64(number),
-                None => self.value.$method(visitor),
-            }
-        })*
-    };
-}
-
-impl<'de> Deserializer<'de> for Column<'de> {
-    type Error = Error;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if let Some(logical) = self.logical() {
-            return visitor.visit_string(logical.text());
+    pub(super) fn new(of: &'a Type, json: &'a str) -> Self {
+        Self {
+            of,
+            json,
+            depth: 0,
+            in_struct: false,
+            complete: false,
         }
-        match self.value {
-            Value::Object(record) => {
-                let fields = record
+    }
+
+    pub(super) fn complete(self) -> Self {
+        Self { complete: true, ..self }
+    }
+
+    pub(super) fn is_null(self) -> bool {
+        self.json == "null"
+    }
+
+    /// Reads the value. A record of one column, such as a key, can also be read as that column.
+    pub(super) fn read<T: DeserializeOwned>(self) -> Result<T> {
+        T::deserialize(self).or_else(|error| {
+            let only = || match entries(self.json).ok()?[..] {
+                [(name, json)] => T::deserialize(self.field(&unquote(name).ok()?, json)).ok(),
+                _ => None,
+            };
+            only().ok_or(error)
+        })
+    }
+
+    pub(super) fn field(self, name: &str, json: &'a str) -> Self {
+        match self.of {
+            _ if self.complete && unchanged::is_placeholder(json) => self.part(&Type::Plain, ""),
+            Type::Map(_, values) => self.part(values, json),
+            of => self.part(of.field(name).unwrap_or(&Type::Plain), json),
+        }
+    }
+
+    fn part<'b>(self, of: &'b Type, json: &'b str) -> Column<'b> {
+        Column {
+            depth: self.depth + 1,
+            in_struct: self.in_struct,
+            ..Column::new(of, json)
+        }
+    }
+
+    fn is_string(self) -> bool {
+        self.json.starts_with('"')
+    }
+
+    fn is_number(self) -> bool {
+        self.json.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+    }
+
+    fn is_document(self) -> bool {
+        matches!(self.of, Type::Json) && self.is_string()
+    }
+
+    fn document<T>(self, read: impl FnOnce(Column<'_>) -> Result<T>) -> Result<T> {
+        read(self.part(&Type::Plain, parse::<&RawValue>(&unquote(self.json)?)?.get()))
+    }
+
+    fn decimal(self) -> Result<Option<BigDecimal>> {
+        #[derive(Deserialize)]
+        struct Variable<'a> {
+            scale: i64,
+            #[serde(borrow)]
+            value: &'a RawValue,
+        }
+        match self.of {
+            Type::Decimal { .. } if self.is_number() => decimal::parse(self.json).map(Some),
+            Type::Decimal { scale: Some(scale), .. } if self.is_string() => {
+                decimal::from_bytes(&base64(self.json)?, *scale).map(Some)
+            }
+            Type::VariableDecimal if self.json.starts_with('{') => {
+                let Variable { scale, value } = parse(self.json)?;
+                decimal::from_bytes(&base64(value.get())?, scale).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The integer that a logical value stands for: a whole decimal, days, or milliseconds.
+    fn integer(self) -> Result<Option<i128>> {
+        let millis = |nanos: i128| nanos.div_euclid(MILLIS.into());
+        Ok(match self.of {
+            Type::Temporal {
+                of: Temporal::Time(unit) | Temporal::Timestamp(unit),
+                raw: false,
+            } if self.is_number() => Some(millis(i128::from(parse::<i64>(self.json)?) * i128::from(*unit))),
+            Type::Iso(of) if self.is_string() => Some(match &*unquote(self.json)? {
+                "infinity" => i64::MAX.into(),
+                "-infinity" => i64::MIN.into(),
+                text => millis(of.nanos(text)?),
+            }),
+            Type::Key => unquote(self.json)?.parse().ok(),
+            _ => match self.decimal()? {
+                Some(value) => Some(decimal::to_integer(&value)?),
+                None => self.json.parse().ok(),
+            },
+        })
+    }
+
+    /// Passes the value as JSON has it.
+    fn plain<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value> {
+        match self.json.as_bytes().first() {
+            None => Err(unchanged::unavailable()),
+            Some(b'{') => visitor.visit_map(self.object(names)?),
+            Some(b'[') => {
+                // A declared column type applies to the elements of an array.
+                let of = if let Type::Array(items) = self.of {
+                    items
+                } else {
+                    self.of
+                };
+                let items = self.nested().and_then(parse::<Vec<&RawValue>>)?;
+                SeqDeserializer::new(items.iter().map(|item| self.part(of, item.get()))).deserialize_any(visitor)
+            }
+            Some(b'"') => visitor.visit_str(&unquote(self.json)?),
+            Some(b'n') => visitor.visit_unit(),
+            Some(first @ (b't' | b'f')) => visitor.visit_bool(*first == b't'),
+            Some(_) => match self.json.parse::<i128>() {
+                Ok(number) if (i64::MIN.into()..=u64::MAX.into()).contains(&number) => {
+                    decimal::visit_integer(number, visitor)
+                }
+                _ => visitor.visit_f64(self.float::<f64>()?),
+            },
+        }
+    }
+
+    fn float<F: std::str::FromStr + Into<f64> + Copy>(self) -> Result<F> {
+        let float = self.json.parse().ok().filter(|float: &F| (*float).into().is_finite());
+        float.ok_or_else(|| Mismatch::new("the number is out of range"))
+    }
+
+    fn nested(self) -> Result<&'a str> {
+        (self.depth < MAX_DEPTH)
+            .then_some(self.json)
+            .ok_or_else(|| Mismatch::new("the value is nested too deeply"))
+    }
+
+    fn object(mut self, names: Names) -> Result<Object<'a>> {
+        self.in_struct |= !names.is_empty();
+        Ok(Object {
+            entries: entries(self.nested()?)?.into_iter(),
+            parent: self,
+            names,
+            current: ("".into(), "null"),
+        })
+    }
+}
+
+fn base64(json: &str) -> Result<Vec<u8>> {
+    BASE64_STANDARD
+        .decode(&*unquote(json)?)
+        .map_err(|_| Mismatch::new("not base64"))
+}
+
+impl<'de> Deserializer<'de> for Column<'_> {
+    type Error = Mismatch;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        // `serde_json::Value` and serde's buffer for flattened structs keep a number. Decimal types get all its digits.
+        let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
+        match self.of {
+            Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),
+            Type::Json if self.in_struct && is_json::<V::Value>() && !unchanged::is_placeholder(self.json) => {
+                self.deserialize_map(visitor)
+            }
+            _ => self.deserialize_str(visitor),
+        }
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match (self.of, self.decimal()?) {
+            (_, Some(value)) => visitor.visit_string(value.to_plain_string()),
+            (Type::Temporal { of, .. }, _) if self.is_number() => {
+                visitor.visit_string(temporal_text(*of, parse(self.json)?)?)
+            }
+            _ => self.plain(&[], visitor),
+        }
+    }
+
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.integer()? {
+            Some(number) => decimal::visit_integer(number, visitor),
+            None => self.deserialize_map(visitor),
+        }
+    }
+
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.is_number() {
+            visitor.visit_f32(self.float()?)
+        } else {
+            self.deserialize_f64(visitor)
+        }
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if let Some(value) = self.decimal()? {
+            return visitor.visit_f64(decimal::to_float(&value)?);
+        }
+        if self.is_string()
+            && let Some(number) = parse_non_finite(&unquote(self.json)?)
+        {
+            return visitor.visit_f64(number);
+        }
+        self.deserialize_map(visitor)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.of {
+            Type::Bytes if self.is_string() => visitor.visit_byte_buf(base64(self.json)?),
+            _ => self.deserialize_str(visitor),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.of {
+            Type::Bytes if self.is_string() => {
+                SeqDeserializer::new(base64(self.json)?.into_iter()).deserialize_any(visitor)
+            }
+            Type::Json => self.deserialize_map(visitor),
+            _ => self.plain(&[], visitor),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.of {
+            // Connect writes a map as an array of pairs unless its keys are strings.
+            Type::Map(keys, values) if self.json.starts_with('[') => {
+                let pairs: Vec<[&RawValue; 2]> = parse(self.json)?;
+                let pairs = pairs
                     .iter()
-                    .map(|(name, value)| (name.as_str(), Column::new(self.schema_of(name), value)));
-                visitor.visit_map(MapDeserializer::new(fields))
+                    .map(|[key, value]| (self.part(keys, key.get()), self.part(values, value.get())));
+                MapDeserializer::new(pairs).deserialize_any(visitor)
             }
-            Value::Array(items) => {
-                let schema = self.schema.and_then(|schema| schema.get("items"));
-                visitor.visit_seq(SeqDeserializer::new(items.iter().map(|item| Column::new(schema, item))))
-            }
-            plain => plain.deserialize_any(visitor),
+            _ => self.deserialize_struct("", &[], visitor),
         }
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.value.is_null() {
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &'static str, names: Names, visitor: V) -> Result<V::Value> {
+        if self.is_document() {
+            return self.document(|document| document.plain(names, visitor));
+        }
+        self.plain(names, visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.is_null() {
             visitor.visit_none()
         } else {
             visitor.visit_some(self)
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Error> {
-        self.value.deserialize_enum(name, variants, visitor)
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        self.plain(&[], visitor)
     }
 
-    numbers! { deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 }
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &'static str, variants: Names, visitor: V) -> Result<V::Value> {
+        if self.is_document() {
+            return self.document(|document| document.deserialize_enum("", variants, visitor));
+        }
+        if self.is_string() {
+            return visitor.visit_enum(StrDeserializer::new(&unquote(self.json)?));
+        }
+        match self.object(variants) {
+            Ok(object) if object.entries.len() == 1 => visitor.visit_enum(MapAccessDeserializer::new(object)),
+            _ => self.plain(&[], visitor),
+        }
+    }
 
-    fractions! { deserialize_f32 deserialize_f64 }
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_unit()
+    }
 
-    forward_to_deserialize_any! {
-        bool i128 u128 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
+    crate::value::forward! {
+        deserialize_i64: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i128;
+        deserialize_i64: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128;
+        deserialize_str: deserialize_string deserialize_char deserialize_identifier;
+        deserialize_bytes: deserialize_byte_buf;
+        deserialize_map: deserialize_bool deserialize_unit;
     }
 }
 
-impl<'de> IntoDeserializer<'de, Error> for Column<'de> {
+impl IntoDeserializer<'_, Mismatch> for Column<'_> {
     type Deserializer = Self;
     fn into_deserializer(self) -> Self {
         self
+    }
+}
+
+struct Object<'a> {
+    parent: Column<'a>,
+    entries: std::vec::IntoIter<(&'a str, &'a str)>,
+    /// The fields of the Rust struct.
+    names: Names,
+    current: (Cow<'a, str>, &'a str),
+}
+
+impl<'de> MapAccess<'de> for Object<'_> {
+    type Error = Mismatch;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let Some((key, value)) = self.entries.next() else {
+            return Ok(None);
+        };
+        self.current = (unquote(key)?, value);
+        seed.deserialize(Column::new(&Type::Key, key)).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        let (name, parent) = (&*self.current.0, self.parent);
+        seed.deserialize(parent.field(name, self.current.1)).map_err(|error| {
+            // Any other key may be payload.
+            let is_column = parent.complete || self.names.contains(&name) || parent.of.field(name).is_some();
+            error.within(if is_column { name } else { "*" })
+        })
     }
 }

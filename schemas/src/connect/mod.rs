@@ -1,26 +1,35 @@
 //! JSON as Kafka Connect writes and wants it: plain, or with its schema in each record.
 mod column;
 mod debezium;
-mod logical;
+mod payload;
+mod raw;
+mod table;
+mod table_source;
+mod trace;
+mod types;
+mod unchanged;
 mod written;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::marker::PhantomData;
 
-use millstream::dsl::serde::{JsonSerde, Serde, SerdeError, json};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use serde_json::{Value, value::RawValue};
+use millstream::dsl::serde::{Serde, SerdeContext, SerdeError, json};
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::registry::RegistryError;
-use column::Column;
-pub use debezium::{Change, ChangeSource, DebeziumSerde, DebeziumTables, Operation, debezium};
+use crate::value::{Datum, Mismatch};
+pub use debezium::{Change, ChangeSource, DebeziumSerde, Operation, debezium};
+use payload::PayloadReader;
+pub use table::{DebeziumTable, DebeziumTables};
+use written::Envelope;
+#[cfg(feature = "avro")]
+pub(crate) use {payload::Payload, types::Type};
 
 /// JSON of Kafka Connect. [`connect_json`] makes it.
 pub struct ConnectJson<T> {
-    plain: JsonSerde<T>,
-    /// The schema that is written with each record.
-    schema: Option<String>,
-    /// The schema of the last record that was read. Connect repeats it in each, longer than the row.
-    last: Mutex<Option<(String, Arc<Value>)>>,
+    payloads: PayloadReader,
+    /// Present if each record is written with its schema.
+    envelope: Option<Envelope>,
+    of: PhantomData<fn(T) -> T>,
 }
 
 /// Makes a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
@@ -50,24 +59,23 @@ pub struct ConnectJson<T> {
 #[must_use]
 pub fn connect_json<T: Serialize + DeserializeOwned>() -> ConnectJson<T> {
     ConnectJson {
-        plain: json(),
-        schema: None,
-        last: Mutex::new(None),
+        payloads: PayloadReader::default(),
+        envelope: None,
+        of: PhantomData,
     }
 }
 
-/// A record with its schema.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WithSchema<'a> {
-    #[serde(borrow)]
-    schema: Option<&'a RawValue>,
-    payload: Value,
-}
-
 impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
-    /// Writes the schema with each record. It is made from the type; `named` gives fields a type of Connect that JSON does not have, for
-    /// example `("at", "org.apache.kafka.connect.data.Timestamp")` for milliseconds.
+    /// Writes a schema, derived from the type, with each record.
+    ///
+    /// `named` gives fields, or paths such as `lines.price`, a logical type of Connect or Debezium:
+    ///
+    /// - `org.apache.kafka.connect.data.Decimal(12,2)`, with precision and scale, for a string or a number.
+    /// - A date or time type, for ISO 8601 text or an integer in the unit of that type.
+    /// - `io.debezium.data.Json`, for JSON text or any other value.
+    /// - `bytes`, for a `Vec<u8>`.
+    ///
+    /// A value that its type cannot hold exactly is a serialization error.
     ///
     /// ```
     /// use millstream::dsl::serde::Serde;
@@ -88,58 +96,64 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// # Errors
     /// When the type has no schema in Connect, for example because of an enum with values.
     pub fn with_schema(mut self, named: &[(&str, &str)]) -> Result<Self, RegistryError> {
-        self.schema = Some(written::schema::<T>(named)?);
+        let (envelope, own) = Envelope::new::<T>(named).map_err(|error| {
+            let name = std::any::type_name::<T>();
+            RegistryError::Schema(format!("`{name}` has no schema in Kafka Connect: {error}"))
+        })?;
+        self.envelope = Some(envelope);
+        self.payloads = PayloadReader {
+            own,
+            ..PayloadReader::default()
+        };
         Ok(self)
     }
+}
 
-    /// Parts a record from its schema, if it has one.
-    fn split(&self, bytes: &[u8]) -> Result<(Option<Arc<Value>>, Value), SerdeError> {
-        if let Ok(record) = serde_json::from_slice::<WithSchema<'_>>(bytes) {
-            let schema = record.schema.map(|schema| self.parsed(schema.get())).transpose()?;
-            return Ok((schema, record.payload));
-        }
-        let plain = json::<Value>().deserialize(bytes)?;
-        Ok((None, plain))
-    }
+fn unreadable(error: &Mismatch) -> SerdeError {
+    SerdeError::new(format!("the record does not fit the Rust type: {error}"))
+}
 
-    fn parsed(&self, schema: &str) -> Result<Arc<Value>, SerdeError> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, parsed)) = last.as_ref().filter(|(text, _)| text == schema) {
-            return Ok(parsed.clone());
-        }
-        let parsed: Value =
-            serde_json::from_str(schema).map_err(|_| SerdeError::new("the schema of the record is no JSON"))?;
-        let parsed = Arc::new(parsed);
-        *last = Some((schema.to_owned(), parsed.clone()));
-        Ok(parsed)
+fn unwritable(error: &Mismatch) -> SerdeError {
+    SerdeError::new(format!("cannot write the value for Kafka Connect: {error}"))
+}
+
+/// Writes JSON without a schema. NaN and infinity become strings, as in Connect.
+fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+    let start = out.len();
+    json().serialize(value, out)?;
+    // `serde_json` writes them as null, so other values need no second pass.
+    if !out[start..].windows(4).any(|word| word == b"null") {
+        return Ok(());
     }
+    out.truncate(start);
+    let datum = Datum::capture(value, true).map_err(|error| unwritable(&error))?;
+    serde_json::to_writer(out, &datum).map_err(|_| SerdeError::new("the value has no JSON form"))
 }
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let Some(schema) = &self.schema else {
-            return self.plain.serialize(value, out);
-        };
-        out.extend_from_slice(b"{\"schema\":");
-        out.extend_from_slice(schema.as_bytes());
-        out.extend_from_slice(b",\"payload\":");
-        self.plain.serialize(value, out)?;
-        out.push(b'}');
-        Ok(())
+        match &self.envelope {
+            Some(envelope) => envelope.write(value, out).map_err(|error| unwritable(&error)),
+            None => write_plain(value, out),
+        }
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
-        let (schema, payload) = self.split(bytes)?;
-        let column = Column::new(schema.as_deref(), &payload);
-        T::deserialize(column).or_else(|_| {
-            if let Some(read) = column.only_one().and_then(|column| T::deserialize(column).ok()) {
-                return Ok(read);
-            }
-            // The plain serde says which field is wrong, and never what was in it.
-            let text = serde_json::to_vec(&payload).unwrap_or_default();
-            let error = self.plain.deserialize(&text).err();
-            Err(error.unwrap_or_else(|| SerdeError::new("a column of the record has another type than its field")))
-        })
+        self.payloads
+            .read(bytes, None)?
+            .column()
+            .read()
+            .map_err(|error| unreadable(&error))
+    }
+
+    /// A null payload leaves no value, which a table or an `OptionSerde` takes as a tombstone.
+    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
+        let payload = self.payloads.read(bytes, Some(at))?;
+        *value = match payload.column().read() {
+            Err(_) if payload.column().is_null() => None,
+            read => Some(read.map_err(|error| unreadable(&error))?),
+        };
+        Ok(())
     }
 
     fn to_json(&self, value: &T) -> Option<String> {

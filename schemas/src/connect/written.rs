@@ -1,98 +1,186 @@
-//! The schema that Kafka Connect wants with a record, made from a type.
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use serde_reflection::{ContainerFormat, Error, Format, Named, Registry, Samples, Tracer, TracerConfig};
+//! Writes records with their schema, in the form that the `JsonConverter` reads.
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
-use crate::registry::RegistryError;
+use super::trace::trace;
+use super::types::{DOCUMENT, Type, declared, is_int32};
+use crate::value::{Datum, Mismatch, Result, Temporal, decimal};
 
-pub(super) fn schema<T: DeserializeOwned>(named: &[(&str, &str)]) -> Result<String, RegistryError> {
-    let name = std::any::type_name::<T>();
-    let wrong = |why: String| RegistryError::Schema(format!("`{name}` has no schema in Kafka Connect: {why}"));
-    let (format, registry) = traced::<T>().map_err(|error| wrong(error.to_string()))?;
-    let mut schema = of(&format, &registry).map_err(wrong)?;
-    for (field, connect) in named {
-        let fields = schema["fields"].as_array_mut().into_iter().flatten();
-        let found = fields.into_iter().find(|known| known["field"] == **field);
-        let found = found.ok_or_else(|| wrong(format!("it has no field `{field}`")))?;
-        found["name"] = (*connect).into();
-        found["version"] = 1.into();
-    }
-    Ok(schema.to_string())
+pub(super) struct Envelope {
+    /// Everything before the payload.
+    head: String,
+    of: Type,
 }
 
-/// Lets the type read made-up values, which shows its fields. Each time shows one variant of each enum inside.
-fn traced<T: DeserializeOwned>() -> serde_reflection::Result<(Format, Registry)> {
-    let samples = Samples::new();
-    let mut enums: Vec<String> = Vec::new();
-    loop {
-        let mut tracer = Tracer::new(TracerConfig::default().is_human_readable(true));
-        let (format, _) = tracer.trace_type_once::<T>(&samples)?;
-        while enums
-            .iter()
-            .filter(|name| tracer.check_incomplete_enum(name).is_some())
-            .count()
-            > 0
-        {
-            tracer.trace_type_once::<T>(&samples)?;
+impl Envelope {
+    /// Also returns the schema.
+    pub(super) fn new<T: DeserializeOwned>(named: &[(&str, &str)]) -> Result<(Self, Value)> {
+        let mut schema = trace::<T>()?;
+        for (path, name) in named {
+            let field = locate(&mut schema, path).ok_or_else(|| Mismatch::new(format!("it has no field `{path}`")))?;
+            declared(name)
+                .and_then(|declared| declare(field, &declared))
+                .map_err(|error| error.within(path))?;
         }
-        match tracer.registry() {
-            Ok(registry) => return Ok((format, registry)),
-            Err(Error::MissingVariants(more)) if more.iter().any(|name| !enums.contains(name)) => enums.extend(more),
-            Err(error) => return Err(error),
-        }
+        let head = format!(r#"{{"schema":{schema},"payload":"#);
+        let head = head.replace(&format!(r#""type":"{DOCUMENT}""#), r#""type":"string""#);
+        Ok((
+            Self {
+                head,
+                of: Type::parse(&schema, &Value::Null),
+            },
+            schema,
+        ))
     }
-}
 
-fn of(format: &Format, registry: &Registry) -> Result<Value, String> {
-    let plain = |name: &str| Ok(json!({"type": name, "optional": false}));
-    match format {
-        Format::Bool => plain("boolean"),
-        Format::I8 => plain("int8"),
-        Format::I16 | Format::U8 => plain("int16"),
-        Format::I32 | Format::U16 => plain("int32"),
-        Format::I64 | Format::U32 | Format::U64 => plain("int64"),
-        Format::F32 => plain("float"),
-        Format::F64 => plain("double"),
-        Format::Char | Format::Str => plain("string"),
-        Format::Option(inner) => {
-            let mut inner = of(inner, registry)?;
-            inner["optional"] = true.into();
-            Ok(inner)
-        }
-        Format::Seq(items) => Ok(json!({"type": "array", "items": of(items, registry)?, "optional": false})),
-        Format::Map { key, value } => {
-            let (keys, values) = (of(key, registry)?, of(value, registry)?);
-            Ok(json!({"type": "map", "keys": keys, "values": values, "optional": false}))
-        }
-        Format::TypeName(name) => {
-            let container = registry.get(name).ok_or_else(|| format!("`{name}` contains itself"))?;
-            of_container(name, container, registry)
-        }
-        other => Err(format!("{other:?} has no counterpart")),
+    pub(super) fn write<T: Serialize>(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
+        let payload = convert(&self.of, Datum::capture(value, true)?)?;
+        out.extend_from_slice(self.head.as_bytes());
+        serde_json::to_writer(&mut *out, &payload).map_err(no_json)?;
+        out.push(b'}');
+        Ok(())
     }
 }
 
-fn of_container(name: &str, container: &ContainerFormat, registry: &Registry) -> Result<Value, String> {
-    match container {
-        ContainerFormat::NewTypeStruct(inner) => of(inner, registry),
-        ContainerFormat::Struct(fields) => {
-            let fields: Result<Vec<Value>, String> = fields.iter().map(|field| of_field(field, registry)).collect();
-            Ok(json!({"type": "struct", "fields": fields?, "optional": false, "name": name}))
-        }
-        // JSON writes the name of the variant.
-        ContainerFormat::Enum(variants)
-            if variants
-                .values()
-                .all(|variant| variant.value == serde_reflection::VariantFormat::Unit) =>
-        {
-            Ok(json!({"type": "string", "optional": false}))
-        }
-        _ => Err(format!("`{name}` is neither a struct with names nor a plain enum")),
-    }
+fn no_json<E>(_: E) -> Mismatch {
+    Mismatch::new("the value has no JSON form")
 }
 
-fn of_field(field: &Named<Format>, registry: &Registry) -> Result<Value, String> {
-    let mut schema = of(&field.value, registry)?;
-    schema["field"] = field.name.clone().into();
-    Ok(schema)
+/// Finds a field by its name, or by a path such as `lines.price`.
+fn locate<'a>(schema: &'a mut Value, path: &str) -> Option<&'a mut Value> {
+    if schema["type"] == "array" {
+        return locate(&mut schema["items"], path);
+    }
+    schema.get_mut("fields")?.as_array_mut()?.iter_mut().find_map(|field| {
+        match path.strip_prefix(field["field"].as_str()?)? {
+            "" => Some(field),
+            rest => locate(field, rest.strip_prefix('.')?),
+        }
+    })
+}
+
+/// Gives a traced field its declared type, if its values can be converted to that.
+fn declare(field: &mut Value, declared: &Value) -> Result<()> {
+    let traced = field["type"].as_str().unwrap_or_default();
+    let (is_text, is_integer) = (traced == "string", traced.starts_with("int"));
+    let mut kind = declared["type"].clone();
+    match Type::parse(declared, &Value::Null) {
+        Type::Plain => {}
+        Type::Bytes if traced == "bytes" || field["items"]["type"] == "int16" => {}
+        Type::Json if !is_text => kind = DOCUMENT.into(),
+        _ if traced == "array" => return declare(&mut field["items"], declared),
+        _ if is_text => {}
+        Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
+        Type::Temporal { .. } | Type::Iso(_) if is_integer => {}
+        _ => {
+            return Err(Mismatch::new(format!(
+                "a value of type {traced} cannot be converted to the given type"
+            )));
+        }
+    }
+    if let (Some(field), Some(declared)) = (field.as_object_mut(), declared.as_object()) {
+        field.retain(|key, _| kind.is_null() || ["type", "field", "optional"].contains(&key.as_str()));
+        field.extend(declared.clone());
+    }
+    if !kind.is_null() {
+        field["type"] = kind;
+    }
+    Ok(())
+}
+
+/// Converts a value to the JSON form of its type.
+fn convert(of: &Type, datum: Datum) -> Result<Datum> {
+    Ok(match (of, datum) {
+        (Type::Document { optional }, datum) if !(*optional && matches!(datum, Datum::Null(_))) => {
+            Datum::Str(serde_json::to_string(&datum).map_err(no_json)?)
+        }
+        (_, null @ Datum::Null(_)) => null,
+        (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner)?,
+        (Type::Struct(_), Datum::Struct(name, fields)) => {
+            let fields = fields.into_iter().map(|(name, value)| {
+                let of = of
+                    .field(name)
+                    .ok_or_else(|| Mismatch::new("not in the schema, because the type does not deserialize it"));
+                Ok((
+                    name,
+                    of.and_then(|of| convert(of, value))
+                        .map_err(|error| error.within(name))?,
+                ))
+            });
+            Datum::Struct(name, fields.collect::<Result<_>>()?)
+        }
+        (Type::Array(of), Datum::Seq(items)) => {
+            Datum::Seq(items.into_iter().map(|item| convert(of, item)).collect::<Result<_>>()?)
+        }
+        (Type::Map(keys, values), Datum::Map(entries)) => {
+            let entries = entries
+                .into_iter()
+                .map(|(key, value)| Ok((convert(keys, key)?, convert(values, value)?)));
+            let entries: Vec<(Datum, Datum)> = entries.collect::<Result<_>>()?;
+            match **keys {
+                Type::Text => Datum::Map(entries),
+                _ => Datum::Seq(
+                    entries
+                        .into_iter()
+                        .map(|(key, value)| Datum::Seq(vec![key, value]))
+                        .collect(),
+                ),
+            }
+        }
+        (_, datum) => scalar(of, datum)?,
+    })
+}
+
+fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
+    let base64 = |bytes: Vec<u8>| Datum::Str(BASE64_STANDARD.encode(bytes));
+    let range = |_| Mismatch::new("the integer is out of range for its type in Connect");
+    let unfit = || Mismatch::new("the value does not have the type of its column");
+    Ok(match (of, &datum) {
+        (
+            Type::Decimal {
+                precision,
+                scale: Some(scale),
+            },
+            _,
+        ) => base64(decimal::to_bytes(&decimal::rescale(
+            &decimal::from_datum(&datum)?,
+            *precision,
+            *scale,
+        )?)),
+        (Type::VariableDecimal, _) => {
+            let value = decimal::from_datum(&datum)?;
+            let scale = Datum::Int(value.fractional_digit_count().into(), "int");
+            Datum::Struct("", vec![("scale", scale), ("value", base64(decimal::to_bytes(&value)))])
+        }
+        (Type::Temporal { of: temporal, .. }, Datum::Str(text)) => {
+            scalar(of, Datum::Int(temporal.parse(text)?.into(), "long"))?
+        }
+        (Type::Temporal { of, .. }, Datum::Int(count, _)) if is_int32(*of) => {
+            i32::try_from(*count).map_err(range).map(|_| datum)?
+        }
+        (Type::Temporal { .. } | Type::Plain, Datum::Int(number, _)) => {
+            i64::try_from(*number).map_err(range).map(|_| datum)?
+        }
+        (Type::Plain, Datum::U128(number)) => i64::try_from(*number).map_err(range).map(|_| datum)?,
+        (Type::Iso(of), Datum::Int(millis, _)) => Datum::Str(match (of, i64::try_from(*millis).map_err(range)?) {
+            (Temporal::Time(_), millis) => of.format(millis)? + "Z",
+            (_, millis) => super::types::temporal_text(*of, millis)?,
+        }),
+        (Type::Iso(of), Datum::Str(text)) if !["infinity", "-infinity"].contains(&text.as_str()) => {
+            of.nanos(text).map(|_| datum)?
+        }
+        (Type::Bytes, Datum::Str(text)) => {
+            base64(BASE64_STANDARD.decode(text).map_err(|_| Mismatch::new("not base64"))?)
+        }
+        (Type::Bytes, _) => base64(datum.to_bytes().ok_or_else(unfit)?),
+        (Type::Plain, Datum::F32(number)) if number.is_finite() => datum,
+        (Type::Plain, Datum::F64(number)) if number.is_finite() => datum,
+        (Type::Plain, Datum::F32(_) | Datum::F64(_)) => {
+            return Err(Mismatch::new("the JsonConverter cannot read NaN or infinity"));
+        }
+        (Type::Text | Type::Json | Type::Iso(_), Datum::Str(_) | Datum::Variant(_, None))
+        | (Type::Plain, Datum::Bool(_)) => datum,
+        _ => return Err(unfit()),
+    })
 }

@@ -5,10 +5,13 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use millstream::prelude::BoxError;
 use ureq::Agent;
 use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 
+use super::authorization::{Authorization, OAuth};
 use super::rest::Rest;
+use super::serializer::SerializerSettings;
 use super::{RegistryError, Result, SchemaRegistry};
 
 const URL: &str = "schema.registry.url";
@@ -19,7 +22,9 @@ const PREFIX: &str = "schema.registry.";
 #[derive(Clone)]
 pub struct RegistryBuilder {
     addresses: String,
-    authorization: Option<String>,
+    authorization: Option<Authorization>,
+    headers: Vec<(&'static str, String)>,
+    serializer: SerializerSettings,
     authorities: Option<Vec<u8>>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
     patience: Duration,
@@ -31,6 +36,8 @@ impl RegistryBuilder {
         Self {
             addresses: addresses.to_owned(),
             authorization: None,
+            headers: Vec::new(),
+            serializer: SerializerSettings::default(),
             authorities: None,
             identity: None,
             patience: Duration::from_secs(60),
@@ -41,14 +48,32 @@ impl RegistryBuilder {
     /// Sends a user and a password. An address of the form `https://user:password@host` does the same.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
-        self.authorization = Some(basic(&format!("{user}:{password}")));
+        self.authorization = Some(Authorization::Fixed(basic(&format!("{user}:{password}"))));
         self
     }
 
     /// Sends a token.
     #[must_use]
     pub fn bearer_token(mut self, token: &str) -> Self {
-        self.authorization = Some(format!("Bearer {token}"));
+        self.authorization = Some(Authorization::Fixed(format!("Bearer {token}")));
+        self
+    }
+
+    /// Calls `provide` for the token of each request, so that tokens can be renewed. Its errors are logged and
+    /// retried like those of an unreachable registry.
+    #[must_use]
+    pub fn bearer_token_provider(
+        mut self,
+        provide: impl Fn() -> std::result::Result<String, BoxError> + Send + Sync + 'static,
+    ) -> Self {
+        self.authorization = Some(Authorization::Provided(Arc::new(provide)));
+        self
+    }
+
+    /// Registers the schemas of state stores under `APPLICATION-TYPE-state`, so that applications do not share subjects.
+    #[must_use]
+    pub fn application_id(mut self, id: &str) -> Self {
+        self.serializer.application_id = Some(id.to_owned());
         self
     }
 
@@ -90,7 +115,7 @@ impl RegistryBuilder {
         let mut addresses = Vec::new();
         for address in self.addresses.split(',').map(str::trim).filter(|a| !a.is_empty()) {
             let (address, user) = split_user(address)?;
-            authorization = authorization.or(user);
+            authorization = authorization.or(user.map(Authorization::Fixed));
             addresses.push(address);
         }
         if addresses.is_empty() {
@@ -100,16 +125,19 @@ impl RegistryBuilder {
             .http_status_as_error(false)
             .timeout_global(Some(self.timeout))
             .user_agent("millstream");
-        if addresses.iter().any(|address| address.starts_with("https:")) {
+        if addresses.iter().any(|address| address.starts_with("https:"))
+            || authorization.as_ref().is_some_and(Authorization::needs_tls)
+        {
             config = config.tls_config(self.tls()?);
         }
         let rest = Rest {
             agent: config.build().into(),
             addresses,
             authorization,
+            headers: self.headers,
             current: AtomicUsize::new(0),
         };
-        Ok(SchemaRegistry::of(Box::new(rest), self.patience))
+        Ok(SchemaRegistry::of(Box::new(rest), self.patience, self.serializer))
     }
 
     fn tls(&self) -> Result<TlsConfig> {
@@ -145,14 +173,23 @@ impl RegistryBuilder {
     ) -> Result<Self> {
         let mut builder = Self::new("");
         let (mut chain, mut key) = (None, None);
+        let (mut oauth, mut use_oauth) = (OAuth::default(), false);
         for (name, value) in settings {
             let (name, value) = (name.as_ref().trim(), value.as_ref().trim());
             // Java's clients of a registry take both forms.
             match name.strip_prefix(PREFIX).unwrap_or(name) {
                 "url" if name == URL => value.clone_into(&mut builder.addresses),
-                "basic.auth.user.info" => builder.authorization = Some(basic(value)),
+                "basic.auth.user.info" => builder.authorization = Some(Authorization::Fixed(basic(value))),
                 "bearer.auth.token" => builder = builder.bearer_token(value),
-                // The way in which the two above are meant.
+                "bearer.auth.logical.cluster" => builder.headers.push(("target-sr-cluster", value.to_owned())),
+                "bearer.auth.identity.pool.id" => {
+                    builder.headers.push(("Confluent-Identity-Pool-Id", value.to_owned()))
+                }
+                "bearer.auth.issuer.endpoint.url" => value.clone_into(&mut oauth.endpoint),
+                "bearer.auth.client.id" => value.clone_into(&mut oauth.client_id),
+                "bearer.auth.client.secret" => value.clone_into(&mut oauth.client_secret),
+                "bearer.auth.scope" => oauth.scope = Some(value.to_owned()),
+                "bearer.auth.credentials.source" if value == "OAUTHBEARER" => use_oauth = true,
                 "basic.auth.credentials.source" | "bearer.auth.credentials.source" => known_source(name, value)?,
                 "request.timeout.ms" if name.starts_with(PREFIX) => {
                     let time = value.parse().map_err(|_| wrong(name, "milliseconds are expected"))?;
@@ -166,10 +203,12 @@ impl RegistryBuilder {
                                    schema.registry.ssl.ca.location, .ssl.certificate.location and .ssl.key.location";
                     return Err(wrong(name, message));
                 }
+                other if builder.serializer.set(other, value)? => {}
                 _ if name.starts_with(PREFIX) => return Err(wrong(name, "this setting is not known here")),
                 _ => {}
             }
         }
+        builder.authorization = oauth.checked(use_oauth)?.or(builder.authorization);
         builder.identity = match (chain, key) {
             (Some(chain), Some(key)) => Some((chain, key)),
             (None, None) => None,
@@ -186,10 +225,13 @@ fn known_source(name: &str, value: &str) -> Result<()> {
     if ["URL", "USER_INFO", "STATIC_TOKEN"].contains(&value) {
         return Ok(());
     }
-    Err(wrong(name, "only URL, USER_INFO and STATIC_TOKEN are known here"))
+    Err(wrong(
+        name,
+        "only URL, USER_INFO, STATIC_TOKEN and OAUTHBEARER are known here",
+    ))
 }
 
-fn wrong(name: &str, message: &str) -> RegistryError {
+pub(super) fn wrong(name: &str, message: &str) -> RegistryError {
     RegistryError::Setting(format!("{name}: {message}"))
 }
 
@@ -197,7 +239,7 @@ fn read(name: &str, path: &str) -> Result<Vec<u8>> {
     fs::read(path).map_err(|error| wrong(name, &format!("{path}: {error}")))
 }
 
-fn basic(user: &str) -> String {
+pub(super) fn basic(user: &str) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(user))
 }
 
@@ -215,7 +257,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
 }
 
 /// An address without its slash at the end, and the header for a user that is in it.
-fn split_user(address: &str) -> Result<(String, Option<String>)> {
+pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
     let plain = address.trim_end_matches('/');
     let Some((scheme, rest)) = plain
         .split_once("://")

@@ -59,7 +59,7 @@ impl Backend for Memory {
     fn address(&self) -> String {
         "in memory".to_owned()
     }
-    fn by_id(&self, id: SchemaId) -> Result<Schema> {
+    fn by_id(&self, id: SchemaId, _: &str) -> Result<Schema> {
         let number = match id {
             SchemaId::Number(number) => Some(number),
             SchemaId::Universal(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
@@ -68,7 +68,7 @@ impl Backend for Memory {
         let found = number.and_then(|number| kept.schema(number));
         found.cloned().ok_or_else(|| missing(""))
     }
-    fn register(&self, subject: &str, schema: &Schema) -> Result<Registered> {
+    fn register(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let mut kept = self.lock();
         let number = match kept.number(schema) {
             Some(number) => number,
@@ -82,7 +82,7 @@ impl Backend for Memory {
         }
         Ok(kept.registered(subject, number))
     }
-    fn find(&self, subject: &str, schema: &Schema) -> Result<Registered> {
+    fn find(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let kept = self.lock();
         let number = kept
             .number(schema)

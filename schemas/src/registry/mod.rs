@@ -1,9 +1,11 @@
 //! The client of a schema registry: asks once for each schema, and waits for a registry that is away.
+mod authorization;
 mod builder;
 mod error;
 mod memory;
 mod rest;
 mod schema;
+mod serializer;
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -19,6 +21,8 @@ pub(crate) use schema::Registered;
 pub use schema::{Reference, Schema, SchemaKind};
 
 use crate::framing::SchemaId;
+use crate::subject::{context_of, in_context_of};
+use serializer::SerializerSettings;
 
 pub(crate) type Result<T> = std::result::Result<T, RegistryError>;
 
@@ -33,11 +37,11 @@ const PAUSES: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::
 /// What a registry can be asked. Each call is one attempt.
 trait Backend: Send + Sync {
     fn address(&self) -> String;
-    fn by_id(&self, id: SchemaId) -> Result<Schema>;
+    fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema>;
     /// Registers a schema; the same one gets the same number.
-    fn register(&self, subject: &str, schema: &Schema) -> Result<Registered>;
+    fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
     /// Finds a schema that has been registered.
-    fn find(&self, subject: &str, schema: &Schema) -> Result<Registered>;
+    fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
     /// A version of a subject; None: the latest.
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered>;
 }
@@ -49,8 +53,10 @@ pub struct SchemaRegistry(Arc<Inner>);
 struct Inner {
     backend: Box<dyn Backend>,
     patience: Duration,
-    schemas: RwLock<HashMap<SchemaId, Arc<Schema>>>,
-    missing: RwLock<HashMap<SchemaId, Instant>>,
+    settings: SerializerSettings,
+    /// By ID and context.
+    schemas: RwLock<HashMap<(SchemaId, String), Arc<Schema>>>,
+    missing: RwLock<HashMap<(SchemaId, String), Instant>>,
 }
 
 impl SchemaRegistry {
@@ -70,6 +76,7 @@ impl SchemaRegistry {
     }
 
     /// Reads the settings that Confluent's serializers have, for example `schema.registry.url` and `basic.auth.user.info`.
+    /// Settings such as `auto.register.schemas` become the defaults of its serdes.
     /// Names that do not begin like one of them are left alone, so a file with all settings of an application can be given.
     ///
     /// ```
@@ -98,13 +105,18 @@ impl SchemaRegistry {
     /// ```
     #[must_use]
     pub fn in_memory() -> Self {
-        Self::of(Box::new(memory::Memory::default()), Duration::ZERO)
+        Self::of(
+            Box::new(memory::Memory::default()),
+            Duration::ZERO,
+            SerializerSettings::default(),
+        )
     }
 
-    fn of(backend: Box<dyn Backend>, patience: Duration) -> Self {
+    fn of(backend: Box<dyn Backend>, patience: Duration, settings: SerializerSettings) -> Self {
         Self(Arc::new(Inner {
             backend,
             patience,
+            settings,
             schemas: RwLock::default(),
             missing: RwLock::default(),
         }))
@@ -115,7 +127,8 @@ impl SchemaRegistry {
     /// # Errors
     /// When the registry refuses it, for example because records with earlier versions could not be read, or does not answer.
     pub fn register(&self, subject: &str, schema: &Schema) -> Result<u32> {
-        self.registered(subject, schema).map(|registered| registered.number)
+        self.registered(subject, schema, self.0.settings.normalize)
+            .map(|registered| registered.number)
     }
 
     /// Gives the schema with a number.
@@ -123,7 +136,7 @@ impl SchemaRegistry {
     /// # Errors
     /// When there is none, or the registry does not answer.
     pub fn schema(&self, number: u32) -> Result<Arc<Schema>> {
-        self.by_id(SchemaId::Number(number))
+        self.by_id(SchemaId::Number(number), "")
     }
 
     /// Gives the latest version of a subject.
@@ -134,36 +147,42 @@ impl SchemaRegistry {
         self.latest(subject).map(|latest| latest.schema.unwrap_or_default())
     }
 
-    pub(crate) fn registered(&self, subject: &str, schema: &Schema) -> Result<Registered> {
-        self.patiently(|backend| backend.register(subject, schema))
+    pub(crate) fn registered(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
+        self.patiently(|backend| backend.register(subject, schema, normalize))
     }
 
-    pub(crate) fn found(&self, subject: &str, schema: &Schema) -> Result<Registered> {
-        self.patiently(|backend| backend.find(subject, schema))
+    pub(crate) fn found(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
+        self.patiently(|backend| backend.find(subject, schema, normalize))
     }
 
     pub(crate) fn latest(&self, subject: &str) -> Result<Registered> {
         self.patiently(|backend| backend.version(subject, None))
     }
 
-    pub(crate) fn by_id(&self, id: SchemaId) -> Result<Arc<Schema>> {
-        if let Some(known) = get(&self.0.schemas, &id) {
+    pub(crate) fn settings(&self) -> &SerializerSettings {
+        &self.0.settings
+    }
+
+    /// IDs count within a context, which is that of `subject`.
+    pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
+        let key = (id, context_of(subject).unwrap_or_default().to_owned());
+        if let Some(known) = get(&self.0.schemas, &key) {
             return Ok(known);
         }
         let missing = || RegistryError::Missing {
             what: format!("a schema with the number {id}"),
         };
-        if get(&self.0.missing, &id).is_some_and(|since| since.elapsed() < FORGETS_MISSING) {
+        if get(&self.0.missing, &key).is_some_and(|since| since.elapsed() < FORGETS_MISSING) {
             return Err(missing());
         }
-        match self.patiently(|backend| backend.by_id(id)) {
-            Ok(schema) => Ok(put(&self.0.schemas, id, Arc::new(schema))),
+        match self.patiently(|backend| backend.by_id(id, subject)) {
+            Ok(schema) => Ok(put(&self.0.schemas, key, Arc::new(schema))),
             Err(RegistryError::Missing { .. }) => {
                 let mut known = self.0.missing.write().unwrap_or_else(PoisonError::into_inner);
                 if known.len() >= MOST_MISSING {
                     known.clear();
                 }
-                known.insert(id, Instant::now());
+                known.insert(key, Instant::now());
                 Err(missing())
             }
             Err(error) => Err(error),
@@ -171,20 +190,21 @@ impl SchemaRegistry {
     }
 
     /// The schemas that one refers to, and those that these refer to: what others need comes first, each once.
-    pub(crate) fn references(&self, schema: &Schema) -> Result<Vec<(String, Schema)>> {
+    pub(crate) fn references(&self, schema: &Schema, subject: &str) -> Result<Vec<(String, Schema)>> {
         let mut found = Vec::new();
-        self.add_references(schema, &mut found)?;
+        self.add_references(schema, subject, &mut found)?;
         Ok(found)
     }
 
-    fn add_references(&self, schema: &Schema, found: &mut Vec<(String, Schema)>) -> Result<()> {
+    fn add_references(&self, schema: &Schema, subject: &str, found: &mut Vec<(String, Schema)>) -> Result<()> {
         for reference in &schema.references {
             if found.iter().any(|(name, _)| *name == reference.name) {
                 continue;
             }
-            let answer = self.patiently(|backend| backend.version(&reference.subject, Some(reference.version)))?;
+            let subject = in_context_of(subject, &reference.subject);
+            let answer = self.patiently(|backend| backend.version(&subject, Some(reference.version)))?;
             let referred = answer.schema.unwrap_or_default();
-            self.add_references(&referred, found)?;
+            self.add_references(&referred, &subject, found)?;
             found.push((reference.name.clone(), referred));
         }
         Ok(())

@@ -6,8 +6,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::Agent;
 
+use super::authorization::Authorization;
 use super::{Backend, Reference, Registered, RegistryError, Result, Schema, SchemaKind};
 use crate::framing::{self, SchemaId};
+use crate::subject::context_of;
 
 const CONTENT: &str = "application/vnd.schemaregistry.v1+json";
 /// Longer answers are none of a registry.
@@ -20,7 +22,9 @@ pub(super) struct Rest {
     /// Without a slash at the end, and without a password.
     pub(super) addresses: Vec<String>,
     /// The header that says who we are.
-    pub(super) authorization: Option<String>,
+    pub(super) authorization: Option<Authorization>,
+    /// Further headers of each request.
+    pub(super) headers: Vec<(&'static str, String)>,
     /// The address that answered last.
     pub(super) current: AtomicUsize,
 }
@@ -34,7 +38,13 @@ impl Rest {
             let Some(address) = self.addresses.get(place) else {
                 break;
             };
-            match self.ask_one(address, what, path, body) {
+            let mut answer = self.ask_one(address, what, path, body);
+            if matches!(answer, Err(RegistryError::Refused { status: 401 | 403, .. }))
+                && self.authorization.as_ref().is_some_and(Authorization::renew)
+            {
+                answer = self.ask_one(address, what, path, body);
+            }
+            match answer {
                 Err(error) if error.is_temporary() => last = Some(error),
                 answer => {
                     self.current.store(place, Ordering::Relaxed);
@@ -52,9 +62,11 @@ impl Rest {
         };
         let url = format!("{address}{path}");
         let mut response = match body {
-            None => self.authorized(self.agent.get(&url)).call(),
+            None => self.authorized(self.agent.get(&url), address)?.call(),
             Some(body) => {
-                let request = self.authorized(self.agent.post(&url)).header("Content-Type", CONTENT);
+                let request = self
+                    .authorized(self.agent.post(&url), address)?
+                    .header("Content-Type", CONTENT);
                 request.send(body.to_string())
             }
         }
@@ -69,13 +81,19 @@ impl Rest {
         }
     }
 
-    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
-        let request = request.header("Accept", CONTENT);
-        match &self.authorization {
-            Some(value) => request.header("Authorization", value),
-            None => request,
+    fn authorized<B>(&self, mut request: ureq::RequestBuilder<B>, address: &str) -> Result<ureq::RequestBuilder<B>> {
+        for (name, value) in &self.headers {
+            request = request.header(*name, value);
         }
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization.header(&self.agent, address)?);
+        }
+        Ok(request.header("Accept", CONTENT))
     }
+}
+
+fn normalized(path: String, normalize: bool) -> String {
+    if normalize { path + "?normalize=true" } else { path }
 }
 
 fn refused(what: &str, status: u16, answer: Option<&Value>) -> RegistryError {
@@ -167,26 +185,36 @@ impl Backend for Rest {
     fn address(&self) -> String {
         self.addresses.join(",")
     }
-    fn by_id(&self, id: SchemaId) -> Result<Schema> {
+    fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema> {
         let path = match id {
+            SchemaId::Number(number) if context_of(subject).is_some() => format!(
+                "/schemas/ids/{number}?subject={}",
+                utf8_percent_encode(subject, NON_ALPHANUMERIC)
+            ),
             SchemaId::Number(number) => format!("/schemas/ids/{number}"),
             SchemaId::Universal(_) => format!("/schemas/guids/{id}"),
         };
         schema(&self.ask("a schema with this number", &path, None)?)
     }
-    fn register(&self, subject: &str, schema: &Schema) -> Result<Registered> {
+    fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("to register this schema under the subject `{subject}`");
         let path = format!("{}/versions", subject_path(subject));
-        registered(&self.ask(&what, &path, Some(&body(schema)))?)
+        registered(&self.ask(&what, &normalized(path, normalize), Some(&body(schema)))?)
     }
-    fn find(&self, subject: &str, schema: &Schema) -> Result<Registered> {
+    fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("this schema under the subject `{subject}`");
-        registered(&self.ask(&what, &subject_path(subject), Some(&body(schema)))?)
+        registered(&self.ask(
+            &what,
+            &normalized(subject_path(subject), normalize),
+            Some(&body(schema)),
+        )?)
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
+        // Records outlive the versions that their schemas reference.
+        let query = if version.is_some() { "?deleted=true" } else { "" };
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         let what = format!("version {version} of the subject `{subject}`");
-        let path = format!("{}/versions/{version}", subject_path(subject));
+        let path = format!("{}/versions/{version}{query}", subject_path(subject));
         registered(&self.ask(&what, &path, None)?)
     }
 }

@@ -1,9 +1,16 @@
 //! Serdes with a schema registry: the bytes that other languages write, schemas that change, and a registry that is away.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod avro_resolution;
+mod avro_types;
 mod away;
 mod changed;
 mod connect;
+mod connect_columns;
+mod connect_written;
+mod debezium_tables;
 mod recorded;
+mod registry_settings;
 mod shop;
+mod support;
 mod topologies;

@@ -1,0 +1,169 @@
+//! The primitives of Avro's binary encoding.
+use super::schema::{Id, Kind, Types};
+use crate::value::{MAX_DEPTH, Mismatch, Result};
+
+/// Nulls and empty records take no bytes, so the length of a payload does not limit their number.
+const MAX_EMPTY_VALUES: usize = 1 << 20;
+
+pub(super) fn put_long(number: i64, out: &mut Vec<u8>) {
+    let mut rest = ((number << 1) ^ (number >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
+}
+
+pub(super) fn put_size(size: usize, out: &mut Vec<u8>) {
+    put_long(size as i64, out);
+}
+
+pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    put_size(bytes.len(), out);
+    out.extend_from_slice(bytes);
+}
+
+/// Writes an array or a map as one block.
+pub(super) fn put_items<I: ExactSizeIterator>(
+    items: I,
+    out: &mut Vec<u8>,
+    mut put: impl FnMut(I::Item, &mut Vec<u8>) -> Result<()>,
+) -> Result<()> {
+    if items.len() > 0 {
+        put_size(items.len(), out);
+    }
+    for item in items {
+        put(item, out)?;
+    }
+    out.push(0);
+    Ok(())
+}
+
+/// The depth one level further down.
+#[inline]
+pub(super) fn deeper(depth: usize) -> Result<usize> {
+    if depth >= MAX_DEPTH {
+        return Err(Mismatch::new("the value is nested too deeply"));
+    }
+    Ok(depth + 1)
+}
+
+/// The unread part of a payload.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    pub(super) rest: &'a [u8],
+    items_left: usize,
+}
+
+fn truncated() -> Mismatch {
+    Mismatch::new("the payload ends too early")
+}
+
+fn corrupt() -> Mismatch {
+    Mismatch::new("the payload is corrupt: a number, length or index is out of range")
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(rest: &'a [u8]) -> Self {
+        Self {
+            rest,
+            items_left: rest.len() + MAX_EMPTY_VALUES,
+        }
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8]> {
+        self.rest.split_off(..length).ok_or_else(truncated)
+    }
+
+    #[inline]
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        self.take(N)?.try_into().map_err(|_| truncated())
+    }
+
+    pub(super) fn boolean(&mut self) -> Result<bool> {
+        match self.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            _ => Err(corrupt()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn long(&mut self) -> Result<i64> {
+        let mut zigzag = 0;
+        for place in 0..10 {
+            let [byte] = self.array()?;
+            zigzag |= u64::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 && (place < 9 || byte < 2) {
+                return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
+            }
+        }
+        Err(corrupt())
+    }
+
+    /// A long that must fit a narrower type.
+    pub(super) fn number<T: TryFrom<i64>>(&mut self) -> Result<T> {
+        self.long()?.try_into().map_err(|_| corrupt())
+    }
+
+    /// Reads the index of a union branch or an enum symbol.
+    pub(super) fn choose<'c, T>(&mut self, choices: &'c [T]) -> Result<&'c T> {
+        choices.get(self.number::<usize>()?).ok_or_else(corrupt)
+    }
+
+    /// The content of a fixed type, or of one with a length prefix.
+    #[inline]
+    pub(super) fn bytes(&mut self, kind: &Kind) -> Result<&'a [u8]> {
+        let length = match kind {
+            Kind::Fixed(size) => *size,
+            _ => self.number()?,
+        };
+        self.take(length)
+    }
+
+    #[inline]
+    pub(super) fn string(&mut self) -> Result<&'a str> {
+        str::from_utf8(self.bytes(&Kind::String)?).map_err(|_| Mismatch::new("the string is not UTF-8"))
+    }
+
+    /// The number of items in the next block of an array or a map; zero at the end.
+    pub(super) fn block(&mut self) -> Result<usize> {
+        let count = self.long()?;
+        if count < 0 {
+            // The size of the block in bytes.
+            self.long()?;
+        }
+        let count = usize::try_from(count.unsigned_abs()).map_err(|_| corrupt())?;
+        self.items_left = self.items_left.checked_sub(count).ok_or_else(corrupt)?;
+        Ok(count)
+    }
+
+    pub(super) fn skip(&mut self, types: &Types, id: Id, depth: usize) -> Result<()> {
+        let kind = &types[id].kind;
+        match kind {
+            Kind::Null => Ok(()),
+            Kind::Boolean => self.take(1).map(drop),
+            Kind::Int | Kind::Long | Kind::Enum(_) => self.long().map(drop),
+            Kind::Float => self.take(4).map(drop),
+            Kind::Double => self.take(8).map(drop),
+            Kind::Bytes | Kind::String | Kind::Fixed(_) => self.bytes(kind).map(drop),
+            Kind::Union(branches) => self
+                .choose(branches)
+                .and_then(|branch| self.skip(types, *branch, depth)),
+            Kind::Record(fields) => fields
+                .iter()
+                .try_for_each(|field| self.skip(types, field.id, deeper(depth)?)),
+            Kind::Array(item) | Kind::Map(item) => {
+                while let count @ 1.. = self.block()? {
+                    for _ in 0..count {
+                        if matches!(kind, Kind::Map(_)) {
+                            self.bytes(&Kind::String)?;
+                        }
+                        self.skip(types, *item, deeper(depth)?)?;
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Rewrites a payload from the writer's schema into the reader's, following a plan.
+use std::borrow::Cow;
+
+use super::binary::{Input, deeper, put_bytes, put_size};
+use super::encode::Encoder;
+use super::schema::{Id, Kind, Types};
+use crate::value::{Datum, Mismatch, Result};
+
+pub(super) type StepId = usize;
+
+/// The result of resolving a pair of schemas.
+pub struct Plan {
+    pub(super) writer: Types,
+    pub(super) steps: Vec<Step>,
+    pub(super) root: StepId,
+}
+
+pub(super) enum Step {
+    /// This type of the writer has the same bytes in both schemas.
+    Copy(Id),
+    LongToFloat,
+    LongToDouble,
+    FloatToDouble,
+    /// Converts between two representations of a logical type.
+    ThroughText(Id, Id),
+    /// The reader's index for each symbol of the writer.
+    Symbols(Vec<Option<usize>>),
+    Items {
+        item: StepId,
+        keyed: bool,
+    },
+    /// Reads the writer's branch index.
+    Union(Vec<StepId>),
+    /// Writes the reader's branch index.
+    Branch(usize, StepId),
+    Record(RecordStep),
+    Fail(Mismatch),
+}
+
+pub(super) struct RecordStep {
+    /// The types of the writer's fields.
+    pub(super) written: Vec<Id>,
+    /// The reader's fields.
+    pub(super) fields: Vec<(String, FieldSource)>,
+    pub(super) reordered: bool,
+}
+
+pub(super) enum FieldSource {
+    /// The writer's field at this position.
+    Written(usize, StepId),
+    Default(Vec<u8>),
+}
+
+impl Plan {
+    pub(super) fn rewrite<'a>(&self, reader: &Types, payload: &'a [u8]) -> Result<Cow<'a, [u8]>> {
+        if matches!(self.steps[self.root], Step::Copy(_)) {
+            return Ok(payload.into());
+        }
+        let mut rewriter = Rewriter {
+            plan: self,
+            reader,
+            input: Input::new(payload),
+            out: Vec::with_capacity(payload.len() + 32),
+        };
+        rewriter.run(self.root, 0)?;
+        Ok(rewriter.out.into())
+    }
+}
+
+struct Rewriter<'a> {
+    plan: &'a Plan,
+    reader: &'a Types,
+    input: Input<'a>,
+    out: Vec<u8>,
+}
+
+impl Rewriter<'_> {
+    fn run(&mut self, step: StepId, depth: usize) -> Result<()> {
+        let (plan, input, out) = (self.plan, &mut self.input, &mut self.out);
+        match &plan.steps[step] {
+            Step::Copy(id) => {
+                let start = input.rest;
+                input.skip(&plan.writer, *id, depth)?;
+                out.extend_from_slice(&start[..start.len() - input.rest.len()]);
+            }
+            Step::LongToFloat => out.extend((input.long()? as f32).to_le_bytes()),
+            Step::LongToDouble => out.extend((input.long()? as f64).to_le_bytes()),
+            Step::FloatToDouble => out.extend(f64::from(f32::from_le_bytes(input.array()?)).to_le_bytes()),
+            Step::ThroughText(from, to) => {
+                let text = plan.writer[*from].read_text(input)?;
+                let text = text.ok_or_else(|| Mismatch::new("the logical types do not match"))?;
+                Encoder::new(self.reader).put(*to, &Datum::Str(text), out)?;
+            }
+            Step::Symbols(indexes) => {
+                let unknown = || Mismatch::new("the reader's enum has neither this symbol nor a default");
+                put_size(input.choose(indexes)?.ok_or_else(unknown)?, out);
+            }
+            Step::Items { item, keyed } => self.items(*item, *keyed, deeper(depth)?)?,
+            Step::Union(branches) => {
+                let branch = *input.choose(branches)?;
+                self.run(branch, depth)?;
+            }
+            Step::Branch(index, inner) => {
+                put_size(*index, out);
+                self.run(*inner, depth)?;
+            }
+            Step::Record(record) => self.record(record, deeper(depth)?)?,
+            Step::Fail(error) => return Err(error.clone()),
+        }
+        Ok(())
+    }
+
+    fn items(&mut self, item: StepId, keyed: bool, depth: usize) -> Result<()> {
+        while let count @ 1.. = self.input.block()? {
+            put_size(count, &mut self.out);
+            for _ in 0..count {
+                if keyed {
+                    put_bytes(self.input.bytes(&Kind::String)?, &mut self.out);
+                }
+                self.run(item, depth)?;
+            }
+        }
+        self.out.push(0);
+        Ok(())
+    }
+
+    fn skip(&mut self, fields: &[Id], depth: usize) -> Result<()> {
+        fields
+            .iter()
+            .try_for_each(|id| self.input.skip(&self.plan.writer, *id, depth))
+    }
+
+    fn record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
+        let mut starts = Vec::new();
+        if record.reordered {
+            starts.reserve(record.written.len());
+            for id in &record.written {
+                starts.push(self.input);
+                self.input.skip(&self.plan.writer, *id, depth)?;
+            }
+        }
+        let (end, mut next) = (self.input, 0);
+        for (name, source) in &record.fields {
+            match source {
+                FieldSource::Default(bytes) => self.out.extend_from_slice(bytes),
+                FieldSource::Written(place, step) => {
+                    match starts.get(*place) {
+                        Some(start) => self.input = *start,
+                        None => self.skip(&record.written[next..*place], depth)?,
+                    }
+                    self.run(*step, depth).map_err(|error| error.within(name))?;
+                    next = place + 1;
+                }
+            }
+        }
+        if record.reordered {
+            self.input = end;
+            return Ok(());
+        }
+        self.skip(&record.written[next..], depth)
+    }
+}

@@ -1,0 +1,138 @@
+//! The serdes of a Debezium table: for the keys and values of its source topic, and for its rows.
+use std::sync::Arc;
+
+use millstream::dsl::serde::{Serde, SerdeContext, SerdeError, json};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::column::Column;
+use super::debezium::Event;
+use super::payload::{Payload, PayloadReader};
+use super::raw::{entries, find};
+use super::types::Type;
+use super::unchanged::has_placeholder;
+use super::{Operation, unreadable, write_plain};
+use crate::value::Mismatch;
+
+/// A record of the source topic. Without `row` and `columns`, it is a deletion.
+#[derive(Clone)]
+pub(super) struct Update<R> {
+    /// None: a tombstone or a flattened row.
+    pub(super) op: Option<Operation>,
+    pub(super) database_time: Option<i64>,
+    pub(super) row: Option<R>,
+    /// Present if the table keeps unchanged columns. `row` is then absent if any of them was left out.
+    pub(super) columns: Option<Columns>,
+}
+
+impl<R> Update<R> {
+    const TOMBSTONE: Self = Self {
+        op: None,
+        database_time: None,
+        row: None,
+        columns: None,
+    };
+}
+
+/// A row that is not deserialized yet.
+#[derive(Clone)]
+pub(super) struct Columns {
+    pub(super) json: String,
+    schema: Arc<Type>,
+    /// Whether the schema is that of the whole event.
+    in_event: bool,
+}
+
+impl Columns {
+    pub(super) fn read<R: DeserializeOwned>(&self, json: &str) -> Result<R, Mismatch> {
+        let of = if self.in_event {
+            self.schema.field("after").unwrap_or(&Type::Plain)
+        } else {
+            &self.schema
+        };
+        R::deserialize(Column::new(of, json).complete())
+    }
+}
+
+/// How the connector writes the topic.
+#[derive(Clone)]
+pub(super) struct Layout {
+    pub(super) flattened: bool,
+    pub(super) keep_unchanged: bool,
+    /// The column types for records without a schema.
+    pub(super) declared: Arc<Type>,
+}
+
+impl Layout {
+    pub(super) fn key<K: DeserializeOwned>(&self, payload: &Payload) -> Result<Option<K>, SerdeError> {
+        let key = Column::new(payload.schema.as_ref().unwrap_or(&self.declared), &payload.json);
+        (!key.is_null())
+            .then(|| key.read().map_err(|error| unreadable(&error)))
+            .transpose()
+    }
+
+    pub(super) fn update<R: DeserializeOwned>(&self, payload: &Payload) -> Result<Update<R>, SerdeError> {
+        let (mut update, value) = (Update::TOMBSTONE, payload.column());
+        let row = if value.is_null() {
+            None
+        } else if self.flattened {
+            let columns = entries(value.json).map_err(|error| unreadable(&error))?;
+            (!matches!(find(&columns, "__deleted"), Some("true" | "\"true\""))).then_some(value)
+        } else {
+            let event = Event::parse(value)?;
+            (update.op, update.database_time) = (Some(event.op), Some(event.source.ts_ms));
+            event.after
+        };
+        let Some(row) = row else { return Ok(update) };
+        let columns = Columns {
+            json: row.json.to_owned(),
+            schema: payload.schema.as_ref().unwrap_or(&self.declared).clone(),
+            in_event: payload.schema.is_some() && !self.flattened,
+        };
+        if !(self.keep_unchanged && has_placeholder(row.json)) {
+            update.row = Some(columns.read(row.json).map_err(|error| unreadable(&error))?);
+        }
+        update.columns = self.keep_unchanged.then_some(columns);
+        Ok(update)
+    }
+}
+
+/// Deserializes the keys or the values of the source topic.
+pub(super) struct SourceSerde<T> {
+    pub(super) payloads: PayloadReader,
+    pub(super) layout: Layout,
+    pub(super) read: fn(&Layout, &Payload) -> Result<T, SerdeError>,
+}
+
+impl<T> Serde<T> for SourceSerde<T> {
+    fn serialize(&self, _: &T, _: &mut Vec<u8>) -> Result<(), SerdeError> {
+        Err(SerdeError::wrong_type(
+            "the source topic of a Debezium table is read-only",
+        ))
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
+        (self.read)(&self.layout, &self.payloads.read(bytes, None)?)
+    }
+    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
+        *value = Some((self.read)(&self.layout, &self.payloads.read(bytes, Some(at))?)?);
+        Ok(())
+    }
+    fn null(&self) -> Option<T> {
+        self.deserialize(b"null").ok()
+    }
+}
+
+/// JSON that keeps NaN and infinity, which `json` turns into null.
+pub(super) struct RowSerde;
+
+impl<R: Serialize + DeserializeOwned> Serde<R> for RowSerde {
+    fn serialize(&self, row: &R, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        write_plain(row, out)
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<R, SerdeError> {
+        json().deserialize(bytes).or_else(|error| {
+            let row = serde_json::from_slice::<&serde_json::value::RawValue>(bytes).ok();
+            row.and_then(|row| R::deserialize(Column::new(&Type::Plain, row.get())).ok())
+                .ok_or(error)
+        })
+    }
+}

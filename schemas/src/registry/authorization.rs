@@ -1,0 +1,100 @@
+//! The `Authorization` header: fixed, from a callback, or from an OAuth token endpoint.
+use std::sync::{Arc, Mutex, PoisonError};
+
+use millstream::prelude::BoxError;
+use serde_json::Value;
+use ureq::Agent;
+
+use super::builder::{basic, split_user, wrong};
+use super::{RegistryError, Result};
+
+#[derive(Clone)]
+pub(super) enum Authorization {
+    Fixed(String),
+    Provided(Arc<dyn Fn() -> std::result::Result<String, BoxError> + Send + Sync>),
+    OAuth(Arc<OAuth>),
+}
+
+/// The client credentials grant.
+#[derive(Default)]
+pub(super) struct OAuth {
+    pub(super) endpoint: String,
+    pub(super) client_id: String,
+    pub(super) client_secret: String,
+    pub(super) scope: Option<String>,
+    token: Mutex<Option<String>>,
+}
+
+impl Authorization {
+    pub(super) fn header(&self, agent: &Agent, address: &str) -> Result<String> {
+        let token = match self {
+            Self::Fixed(header) => return Ok(header.clone()),
+            Self::Provided(provide) => provide().map_err(|error| no_token(address, &error))?,
+            Self::OAuth(oauth) => {
+                let mut cached = oauth.token.lock().unwrap_or_else(PoisonError::into_inner);
+                let token = cached.take().map_or_else(|| oauth.request(agent, address), Ok)?;
+                cached.insert(token).clone()
+            }
+        };
+        Ok(format!("Bearer {}", token.trim()))
+    }
+
+    /// Discards a rejected token. Returns whether the next header may differ.
+    pub(super) fn renew(&self) -> bool {
+        if let Self::OAuth(oauth) = self {
+            *oauth.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+        !matches!(self, Self::Fixed(_))
+    }
+
+    pub(super) fn needs_tls(&self) -> bool {
+        matches!(self, Self::OAuth(oauth) if oauth.endpoint.starts_with("https:"))
+    }
+}
+
+fn no_token(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
+    RegistryError::Unreachable {
+        address: address.to_owned(),
+        cause: format!("could not get a token: {cause}"),
+    }
+}
+
+impl OAuth {
+    /// `chosen`: whether the settings name OAuth as the source of credentials.
+    pub(super) fn checked(self, chosen: bool) -> Result<Option<Authorization>> {
+        let given = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
+        if given != [chosen; 3] {
+            let message = "OAUTHBEARER, bearer.auth.issuer.endpoint.url, .client.id and .client.secret belong together";
+            return Err(wrong("bearer.auth.credentials.source", message));
+        }
+        if chosen && split_user(&self.endpoint).is_err() {
+            return Err(wrong(
+                "bearer.auth.issuer.endpoint.url",
+                "expected an http:// or https:// URL",
+            ));
+        }
+        Ok(chosen.then(|| Authorization::OAuth(Arc::new(self))))
+    }
+
+    fn request(&self, agent: &Agent, address: &str) -> Result<String> {
+        let failed = |error: ureq::Error| no_token(address, &error);
+        let client = basic(&format!("{}:{}", self.client_id, self.client_secret));
+        let scope = self.scope.as_deref().map(|scope| ("scope", scope));
+        let form = [("grant_type", "client_credentials")].into_iter().chain(scope);
+        let mut response = agent
+            .post(&self.endpoint)
+            .header("Authorization", client)
+            .send_form(form)
+            .map_err(failed)?;
+        let body = response.body_mut().read_to_string().map_err(failed)?;
+        let body: Value = serde_json::from_str(&body).unwrap_or_default();
+        match (response.status().as_u16(), body["access_token"].as_str()) {
+            (200, Some(token)) => Ok(token.to_owned()),
+            (status @ (408 | 429 | 500..), _) => Err(no_token(address, &format!("HTTP {status}"))),
+            (status, _) => {
+                let message = format!("no token was issued (HTTP {status}); check the client ID, secret and scope");
+                Err(wrong("bearer.auth.issuer.endpoint.url", &message))
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The settings of Confluent's serializers. Each one that affects a record is obeyed or rejected.
+use super::Result;
+use super::builder::wrong;
+use crate::subject::SubjectName;
+
+/// Settings for features that are not implemented, with the value that turns each off.
+const UNSUPPORTED: [(&str, &str); 10] = [
+    ("use.schema.id", "-1"),
+    ("use.schema.guid", ""),
+    ("use.latest.with.metadata", ""),
+    ("context.name.strategy", "NullContextNameStrategy"),
+    ("reference.subject.name.strategy", "DefaultReferenceSubjectNameStrategy"),
+    ("rule.executors", ""),
+    ("rule.actions", ""),
+    ("json.fail.invalid.schema", "false"),
+    ("avro.remove.java.properties", "false"),
+    ("skip.known.types", "true"),
+];
+
+/// Defaults for all serdes of a registry. Arrays are indexed by `is_key`.
+#[derive(Clone, Default)]
+pub(crate) struct SerializerSettings {
+    pub(crate) application_id: Option<String>,
+    pub(crate) auto_register: Option<bool>,
+    pub(crate) use_latest: bool,
+    pub(crate) normalize: bool,
+    pub(crate) subject: [SubjectName; 2],
+    pub(crate) id_in_header: [bool; 2],
+}
+
+impl SerializerSettings {
+    /// Applies a setting. Returns false if it is not one of a serializer.
+    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<bool> {
+        let flag = || {
+            value
+                .to_lowercase()
+                .parse::<bool>()
+                .map_err(|_| wrong(name, "expected `true` or `false`"))
+        };
+        let class = value.rsplit('.').next().unwrap_or(value);
+        let is_key = usize::from(name.starts_with("key."));
+        match name {
+            "application.id" => self.application_id = Some(value.to_owned()),
+            "auto.register.schemas" => self.auto_register = Some(flag()?),
+            "use.latest.version" => self.use_latest = flag()?,
+            "normalize.schemas" => self.normalize = flag()?,
+            "key.subject.name.strategy" | "value.subject.name.strategy" => {
+                self.subject[is_key] = strategy(name, class)?
+            }
+            "subject.name.strategy" => self.subject.fill(strategy(name, class)?),
+            "key.schema.id.serializer" | "value.schema.id.serializer" => {
+                self.id_in_header[is_key] = match class {
+                    "HeaderSchemaIdSerializer" => true,
+                    "PrefixSchemaIdSerializer" => false,
+                    _ => {
+                        return Err(wrong(
+                            name,
+                            "expected HeaderSchemaIdSerializer or PrefixSchemaIdSerializer",
+                        ));
+                    }
+                };
+            }
+            _ => match UNSUPPORTED.iter().find(|(known, _)| *known == name) {
+                None => return Ok(false),
+                Some((_, off)) if off.eq_ignore_ascii_case(class) => {}
+                Some(_) => return Err(wrong(name, "this setting is not supported; remove it")),
+            },
+        }
+        if self.use_latest && self.auto_register == Some(true) {
+            return Err(wrong(
+                "use.latest.version",
+                "this setting requires auto.register.schemas=false",
+            ));
+        }
+        Ok(true)
+    }
+}
+
+fn strategy(name: &str, class: &str) -> Result<SubjectName> {
+    match class {
+        "TopicNameStrategy" => Ok(SubjectName::Topic),
+        "RecordNameStrategy" => Ok(SubjectName::Record),
+        "TopicRecordNameStrategy" => Ok(SubjectName::TopicRecord),
+        _ => Err(wrong(
+            name,
+            "expected TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy",
+        )),
+    }
+}

@@ -1,0 +1,266 @@
+//! Serializer settings, credentials, contexts, and the subjects of state.
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use millstream::dsl::serde::SerdeContext;
+use millstream::prelude::*;
+use millstream_schemas::SchemaRegistry;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::support::*;
+
+/// A registry on loopback. `answer` gets the head of each request, in lower case.
+fn serve(answer: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
+    use std::io::{BufRead, BufReader, Read, Write};
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let address = format!("http://{}", listener.local_addr()?);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().take(20).flatten() {
+            let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+            while reader.read_line(&mut head).is_ok_and(|length| length > 2) {}
+            let head = head.to_lowercase();
+            let length = head
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+            let _ = reader.read_exact(&mut vec![0; length.unwrap_or(0)]);
+            let (status, body) = answer(&head);
+            let body = body.to_string();
+            let _ = write!(
+                &stream,
+                "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+        }
+    });
+    Ok(address)
+}
+
+/// The schema is registered for the topic, and the application may register nothing.
+#[test]
+fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
+    let registry = SchemaRegistry::in_memory();
+    let builder = StreamsBuilder::new();
+    let table =
+        builder.table(Consumed::topic("owners").with(StringSerde, registry.avro_of::<Key>(KEY)?.never_register()));
+    builder
+        .stream::<String, String>("in")
+        .join(&table, |_, owner| owner.id)
+        .to("out");
+    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    driver
+        .input("owners", StringSerde, registry.avro_of::<Key>(KEY)?)?
+        .pipe("a", Key { id: 7 })?;
+    driver.input("in", StringSerde, StringSerde)?.pipe("a", "x")?;
+    assert_eq!(driver.output("out", StringSerde, I64Serde)?.read_values()?, [7]);
+    Ok(())
+}
+
+/// With RecordNameStrategy the full name of the type is the subject of the producer. The application reads one field of two.
+#[test]
+fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
+    let registry = SchemaRegistry::in_memory();
+    let theirs = r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"},
+        {"name":"note","type":["null","string"],"default":null}]}"#;
+    let id = registry.register("shop.Key", &schema(theirs))?;
+    let builder = StreamsBuilder::new();
+    let table = builder.table(Consumed::topic("owners").with(StringSerde, registry.avro_of::<Key>(KEY)?));
+    builder
+        .stream::<String, String>("in")
+        .join(&table, |_, owner| owner.id)
+        .to("out");
+    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    driver.pipe_bytes("owners", Some(b"a"), Some(&framed(id, &[14, 0])), 0, &Headers::new())?;
+    assert_eq!(registry.latest_version("shop.Key")?.text, theirs);
+    Ok(())
+}
+
+/// Confluent's clients send these two settings as headers.
+#[test]
+fn a_token_is_sent_with_its_cluster_and_pool() -> Outcome {
+    let url = serve(|head| {
+        if head.contains("target-sr-cluster: lsrc-1") && head.contains("confluent-identity-pool-id: pool-1") {
+            (200, json!({"schema": KEY}))
+        } else {
+            (401, json!({"error_code": 401, "message": "Unauthorized"}))
+        }
+    })?;
+    let registry = SchemaRegistry::from_properties([
+        ("schema.registry.url", &*url),
+        ("bearer.auth.credentials.source", "STATIC_TOKEN"),
+        ("bearer.auth.token", "made-up"),
+        ("bearer.auth.logical.cluster", "lsrc-1"),
+        ("bearer.auth.identity.pool.id", "pool-1"),
+    ])?;
+    assert_eq!(registry.schema(1)?.text, KEY);
+    Ok(())
+}
+
+/// Old records outlive the versions of their schemas. Confluent's clients ask for references with `deleted=true`.
+#[test]
+fn a_reference_that_was_soft_deleted_is_still_read() -> Outcome {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Order {
+        key: Key,
+    }
+    const WRITTEN: &str =
+        r#"{"type":"record","name":"Order","namespace":"shop","fields":[{"name":"key","type":"shop.Key"}]}"#;
+    let url = serve(|head| {
+        if head.contains("/schemas/ids/2") {
+            (
+                200,
+                json!({"schema": WRITTEN, "references": [{"name": "shop.Key", "subject": "key", "version": 1}]}),
+            )
+        } else if head.contains("deleted=true") {
+            (200, json!({"id": 1, "version": 1, "schema": KEY}))
+        } else {
+            (404, json!({"error_code": 40402, "message": "Version 1 not found."}))
+        }
+    })?;
+    let serde = SchemaRegistry::connect(&url)?.avro_of::<Order>(&WRITTEN.replace(r#""shop.Key""#, KEY))?;
+    assert_eq!(serde.deserialize(&framed(2, &[14]))?, Order { key: Key { id: 7 } });
+    Ok(())
+}
+
+/// Ids count within a context. The registry finds the context by `?subject=`, which Confluent's clients send.
+#[test]
+fn a_schema_is_asked_for_with_its_subject() -> Outcome {
+    let url = serve(|head| {
+        if head.contains("subject=") || head.contains("/contexts/") {
+            (200, json!({"schema": KEY}))
+        } else {
+            (404, json!({"error_code": 40403, "message": "Schema 1 not found"}))
+        }
+    })?;
+    let subject = millstream_schemas::SubjectName::Named(":.eu:in-value".into());
+    let serde = SchemaRegistry::connect(&url)?.avro_of::<Key>(KEY)?.subject(subject);
+    let mut read = None;
+    serde.deserialize_at(
+        &framed(1, &[14]),
+        &SerdeContext::value("in", &Headers::new()),
+        &mut read,
+    )?;
+    assert_eq!(read, Some(Key { id: 7 }));
+    assert_fails(serde.deserialize(&framed(1, &[14])), "`state_subject`");
+    Ok(())
+}
+
+/// The requests for one write, to a topic or to state. Lookups succeed only for subjects that contain `known`.
+fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> Outcome<Vec<String>> {
+    let (tell, told) = std::sync::mpsc::channel();
+    let url = serve(move |head| {
+        let path = head
+            .split(' ')
+            .nth(1)
+            .unwrap()
+            .replace("%2d", "-")
+            .replace("%2e", ".")
+            .replace("/subjects/", "");
+        let found = path.contains("/versions") || path.contains(known);
+        tell.send(path).unwrap();
+        if found {
+            (200, json!({"id": 1, "version": 1, "schema": KEY}))
+        } else {
+            (404, json!({"error_code": 40401}))
+        }
+    })?;
+    let serde = SchemaRegistry::from_properties([("schema.registry.url", &*url), setting])?.avro_of(KEY)?;
+    match topic {
+        Some(topic) => serde.serialize_at(
+            &Key { id: 1 },
+            &SerdeContext::value(topic, &Headers::new()),
+            &mut Vec::new(),
+        )?,
+        None => serde.serialize(&Key { id: 1 }, &mut Vec::new())?,
+    }
+    Ok(told.try_iter().collect())
+}
+
+#[test]
+fn serializer_settings_are_obeyed_or_rejected() -> Outcome {
+    let by_record = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+    for (name, value, path) in [
+        ("auto.register.schemas", "false", "t-value"),
+        ("use.latest.version", "true", "t-value/versions/latest"),
+        ("normalize.schemas", "true", "t-value/versions?normalize=true"),
+        ("value.subject.name.strategy", by_record, "shop.key/versions"),
+        ("key.subject.name.strategy", by_record, "t-value/versions"),
+        ("use.schema.id", "-1", "t-value/versions"),
+    ] {
+        assert_eq!(requests((name, value), Some("t"), "")?, [path]);
+    }
+    for name in [
+        "use.schema.id",
+        "auto.register.schemas",
+        "value.subject.name.strategy",
+        "rule.executors",
+    ] {
+        assert_fails(requests((name, "7"), Some("t"), ""), name);
+    }
+    assert_fails(
+        requests(
+            ("value.schema.id.serializer", "HeaderSchemaIdSerializer"),
+            Some("t"),
+            "",
+        ),
+        "for a header",
+    );
+    Ok(())
+}
+
+#[test]
+fn state_has_a_subject_of_the_application_and_keeps_its_schema_id() -> Outcome {
+    let application = ("application.id", "app");
+    assert_eq!(
+        requests(application, None, "nothing")?,
+        ["shop.key", "app-shop.key-state", "app-shop.key-state/versions"]
+    );
+    assert_eq!(requests(application, None, "shop.key")?, ["shop.key"]);
+    for name in ["use.latest.version", "normalize.schemas"] {
+        assert_eq!(requests((name, "true"), None, "")?, ["shop.key/versions"]);
+        assert_eq!(
+            requests((name, "true"), Some("a-repartition"), "")?,
+            ["a-repartition-value/versions"]
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn an_expired_token_is_renewed() -> Outcome {
+    let issued = AtomicUsize::new(0);
+    let url = serve(move |head| {
+        if head.starts_with("post /token") && head.contains("basic ytpi") {
+            (
+                200,
+                json!({"access_token": format!("t{}", issued.fetch_add(1, Ordering::Relaxed))}),
+            )
+        } else if head.contains("bearer t1") {
+            (200, json!({"schema": KEY}))
+        } else {
+            (401, json!({}))
+        }
+    })?;
+    let oauth = |secret: &str| {
+        SchemaRegistry::from_properties([
+            ("schema.registry.url", &*url),
+            ("bearer.auth.credentials.source", "OAUTHBEARER"),
+            ("bearer.auth.issuer.endpoint.url", &format!("{url}/token")),
+            ("bearer.auth.client.id", "a"),
+            ("bearer.auth.client.secret", secret),
+        ])
+    };
+    let registry = oauth("b")?;
+    assert_eq!(registry.schema(1)?, registry.schema(2)?);
+    assert!(
+        oauth("c")?
+            .schema(1)
+            .unwrap_err()
+            .to_string()
+            .contains("no token was issued")
+    );
+    let calls = AtomicUsize::new(0);
+    let provided = SchemaRegistry::builder(&url)
+        .bearer_token_provider(move || Ok(format!("t{}", calls.fetch_add(1, Ordering::Relaxed))));
+    assert_eq!(provided.build()?.schema(1)?.text, KEY);
+    Ok(())
+}

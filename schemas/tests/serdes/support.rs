@@ -1,0 +1,61 @@
+//! Helpers for records of other programs.
+use millstream::dsl::serde::SerdeContext;
+use millstream::prelude::*;
+use millstream_schemas::{Schema, SchemaRegistry};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+pub(crate) fn schema(text: &str) -> Schema {
+    Schema {
+        text: text.to_owned(),
+        ..Schema::default()
+    }
+}
+
+pub(crate) fn framed(id: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0][..], &id.to_be_bytes(), payload].concat()
+}
+
+/// Reads what another program wrote with the schema `written`, as a type with the schema `own`.
+pub(crate) fn avro<T: Serialize + DeserializeOwned + 'static>(written: &str, own: &str, payload: &[u8]) -> Outcome<T> {
+    let registry = SchemaRegistry::in_memory();
+    let id = registry.register("in-value", &schema(written))?;
+    Ok(registry.avro_of::<T>(own)?.deserialize(&framed(id, payload))?)
+}
+
+/// The bytes of a value in the topic `out`.
+pub(crate) fn write<T>(serde: &impl Serde<T>, value: &T) -> Outcome<Vec<u8>> {
+    let mut bytes = Vec::new();
+    serde.serialize_at(value, &SerdeContext::value("out", &Headers::new()), &mut bytes)?;
+    Ok(bytes)
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Key {
+    pub(crate) id: i64,
+}
+
+pub(crate) const KEY: &str =
+    r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"}]}"#;
+
+/// Real change events, from the statements in `files/postgres.sql`.
+pub(crate) fn postgres(line: usize) -> &'static str {
+    include_str!("../files/postgres.jsonl").lines().nth(line).unwrap()
+}
+
+/// The schema of a record with one field, `x`.
+pub(crate) fn record_of(field: &str) -> String {
+    format!(r#"{{"type":"record","name":"One","fields":[{{"name":"x","type":{field}}}]}}"#)
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct One<T> {
+    pub(crate) x: T,
+}
+
+#[track_caller]
+pub(crate) fn assert_fails<T, E: ToString>(result: Result<T, E>, says: &str) {
+    let error = result.err().map_or("no error".to_owned(), |error| error.to_string());
+    assert!(error.contains(says) && !error.contains("secret"), "{error}");
+}
