@@ -94,11 +94,14 @@ impl UpdaterParts {
             let text = committed.map_or("", |o| o.metadata.as_str());
             let metadata = CommittedMetadata::decode(text);
             let found = TableMarker::of(&metadata);
-            let logged =
-                !found.in_source && LoggedStores::in_metadata(std::iter::once(text)).contains(&store.spec.name);
+            let logged = match found {
+                Some(marker) => !marker.in_source,
+                None => LoggedStores::in_metadata(std::iter::once(text)).contains(&store.spec.name),
+            };
+            let found = found.unwrap_or_default();
             let mut backfill = None;
             if let Some(changelog) = &store.changelog
-                && (found.in_source || (!logged && !found.switched && metadata.partition_time >= 0))
+                && (found.in_source || (!logged && metadata.partition_time >= 0))
             {
                 let changelog = partition_of(changelog.full_name(&self.application_id).into());
                 let (_, end) = self.bounds_of(&changelog)?;

@@ -18,12 +18,13 @@ pub(crate) struct TableMarker {
 }
 
 impl TableMarker {
-    pub(crate) fn of(metadata: &CommittedMetadata) -> Self {
-        let bits = CommittedMetadata::value_of(&metadata.processors, NAME).unwrap_or(0);
-        Self {
+    /// None: the offset was committed by an earlier release, by Kafka Streams or by a tool.
+    pub(crate) fn of(metadata: &CommittedMetadata) -> Option<Self> {
+        let bits = CommittedMetadata::value_of(&metadata.processors, NAME)?;
+        Some(Self {
             in_source: bits & 1 != 0,
             switched: bits & 2 != 0,
-        }
+        })
     }
 }
 
@@ -35,11 +36,7 @@ impl TableMarkers {
     /// Returns the values of processors with the partition's marker among them.
     pub(super) fn added_to(&self, partition: &TopicPartition, processors: &[(String, i64)]) -> Vec<(String, i64)> {
         let mut entries = processors.to_vec();
-        if let Some(marker) = self
-            .0
-            .get(partition)
-            .filter(|marker| **marker != TableMarker::default())
-        {
+        if let Some(marker) = self.0.get(partition) {
             entries.push((
                 NAME.to_owned(),
                 i64::from(marker.in_source) | (i64::from(marker.switched) << 1),

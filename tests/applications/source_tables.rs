@@ -9,8 +9,14 @@ use std::{
 };
 
 use millstream::{
-    cluster::memory::{MemoryClusterConfig, SystemClock},
+    ErrorKind, TopologyChanges,
+    cluster::{
+        Cluster,
+        memory::{MemoryClusterConfig, SystemClock},
+    },
+    dsl::topology::TopologyBuilder,
     prelude::*,
+    testing::Simulator,
 };
 use tempfile::{TempDir, tempdir};
 
@@ -203,6 +209,166 @@ async fn the_optimisation_of_a_versioned_table_is_switched_off_and_on_without_lo
     // Tombstones have the time of the clock, prices a time near the epoch.
     let versioned = |optimizations| prices_in(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
     switched_off_and_on(GroupProtocol::Classic, versioned).await;
+}
+
+/// Deletes the processed records of `prices`, as retention does.
+fn expire_prices(cluster: &MemoryCluster) {
+    let committed = cluster.committed_offsets("word-count").into_iter();
+    let below: Vec<_> = committed
+        .filter(|o| &*o.partition.topic == "prices")
+        .map(|o| (o.partition, o.offset))
+        .collect();
+    cluster
+        .admin("broker")
+        .unwrap()
+        .delete_records(&below, PATIENCE)
+        .unwrap();
+}
+
+async fn failure_of(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> millstream::Error {
+    match app.start_on(cluster.clone(), topology).await {
+        Ok(app) => {
+            support::ended(&app).await;
+            app.close(CloseOptions::default()).await.unwrap_err()
+        }
+        Err(error) => error,
+    }
+}
+
+#[tokio::test]
+async fn switching_off_keeps_rows_that_retention_has_deleted_from_the_source() {
+    let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    run(app(&kept), &cluster, prices(Optimizations::ALL)).await;
+    expire_prices(&cluster);
+    for dir in [&kept, &empty] {
+        assert_eq!(run(app(dir), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
+    }
+}
+
+#[tokio::test]
+async fn switching_on_is_rejected_if_the_source_has_lost_rows() {
+    let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    // One commit in all.
+    let first = app(&kept)
+        .commit_interval(seconds(5))
+        .start_on(cluster.clone(), prices(Optimizations::NONE))
+        .await
+        .unwrap();
+    until("prices are processed", || first.metrics().records_processed == 40).await;
+    first.close(CloseOptions::default()).await.unwrap();
+    expire_prices(&cluster);
+    for dir in [&kept, &empty] {
+        let error = failure_of(app(dir), &cluster, prices(Optimizations::ALL)).await;
+        assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
+    }
+    assert_eq!(run(app(&kept), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
+    let accepting = app(&kept).topology_changes(TopologyChanges::Always);
+    assert_eq!(run(accepting, &cluster, prices(Optimizations::ALL)).await, [-1; 40]);
+}
+
+#[tokio::test]
+async fn an_interrupted_backfill_after_an_earlier_release_starts_over() {
+    const CHANGELOG: &str = "word-count-prices-changelog";
+    let (cluster, dirs) = (cluster(), [(); 4].map(|()| tempdir().unwrap()));
+    write(&cluster, "prices", 0..6_000, Some(3));
+    cluster
+        .write("prices", StringSerde, I64Serde, [("9".repeat(200_000), 3_i64)])
+        .unwrap();
+    run(app(&dirs[0]), &cluster, prices(Optimizations::ALL)).await;
+    // Earlier releases and Kafka Streams commit only the partition time.
+    let mut offsets = cluster.committed_offsets("word-count");
+    offsets
+        .iter_mut()
+        .for_each(|offset| offset.metadata = "AgAAAAAAAAAF".into());
+    cluster
+        .group_admin("operator")
+        .unwrap()
+        .unwrap()
+        .commit("word-count", &offsets, PATIENCE)
+        .unwrap();
+
+    // The last row does not fit into the changelog.
+    cluster
+        .create_topic(CHANGELOG, 4, &[("max.message.bytes", "100000")])
+        .unwrap();
+    failure_of(app(&dirs[1]), &cluster, prices(Optimizations::NONE)).await;
+    let larger = [("max.message.bytes".to_owned(), "1000000".to_owned())];
+    cluster
+        .admin("operator")
+        .unwrap()
+        .set_topic_configs(CHANGELOG, &larger, PATIENCE)
+        .unwrap();
+    run(app(&dirs[2]), &cluster, prices(Optimizations::NONE)).await;
+    let logged: BTreeMap<String, i64> = cluster
+        .read(CHANGELOG, StringSerde, I64Serde)
+        .unwrap()
+        .into_iter()
+        .collect();
+    assert_eq!(logged.len(), 6_001);
+    expire_prices(&cluster);
+    assert_eq!(run(app(&dirs[3]), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
+}
+
+struct Double;
+
+impl Processor<String, i64, (), ()> for Double {
+    fn process(&mut self, ctx: &ProcessorContext<'_, (), ()>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
+        ctx.store::<KeyValueStore<String, i64>>("doubled")?
+            .put(record.key, &(record.value * 2))?;
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_read_only_store_is_restored_through_its_processor() {
+    let cluster = cluster();
+    write(&cluster, "prices", 0..KEYS, Some(3));
+    let mut builder = TopologyBuilder::new();
+    let store = Store::<String, i64>::key_value("doubled");
+    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", "prices", "double", || Double);
+    let topology = builder.build().unwrap();
+    for dir in [tempdir().unwrap(), tempdir().unwrap()] {
+        let app = app(&dir).start_on(cluster.clone(), topology.clone()).await.unwrap();
+        until("tasks are restored", || app.metrics().tasks_restored == 4).await;
+        let rows = app.local(&app.store::<String, i64>("doubled").unwrap()).unwrap();
+        let is_doubled = |n: i64| rows.get(&format!("{n:02}")).is_ok_and(|row| *row == Some(6));
+        until("all rows are doubled", || (0..KEYS).all(is_doubled)).await;
+        app.close(CloseOptions::default()).await.unwrap();
+    }
+}
+
+/// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
+#[test]
+fn a_source_table_with_standbys_survives_simulated_faults() {
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations: Optimizations::ALL,
+        ..TopologyConfig::default()
+    });
+    let times = TimestampExtractor::<String, i64>::custom(|record| *record.value);
+    let table = builder.table_with::<String, i64>(Consumed::topic("prices").timestamps(times), "prices");
+    let totals = table
+        .group_by(|_, price| ("all".to_owned(), *price))
+        .reduce(|sum, n| sum + n, |sum, n| sum - n);
+    totals.to_stream().to("out");
+    // Every third record is dropped for its timestamp.
+    let records = || (0..300_i64).map(|n| (format!("{}", n % 20), if n % 3 == 0 { -7 } else { n }));
+    let rows: BTreeMap<String, i64> = records().filter(|(_, price)| *price >= 0).collect();
+    let config = StreamsConfig::new("app")
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .group_protocol(GroupProtocol::Classic)
+        .standby_replicas(1);
+    let simulator = Simulator::new(config, builder.build().unwrap())
+        .instances(3)
+        .standbys(1)
+        .topic("prices", 4)
+        .topic("out", 1);
+    let simulator = simulator.records("prices", StringSerde, I64Serde, records());
+    for seed in 0..120 {
+        let totals = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
+        assert_eq!(totals.last().unwrap().1, rows.values().sum::<i64>(), "seed {seed}");
+    }
 }
 
 async fn until(what: &str, done: impl Fn() -> bool) {
