@@ -243,3 +243,49 @@ pub(super) fn membership_error(error: ClusterError, group: &str) -> Error {
     Error::new(ErrorKind::TopologyChanged, message)
         .advised("this change cannot be rolled out: stop all instances of the running version, then start this one")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dsl::prelude::*;
+
+    /// One sub-topology that reads `a` and `b`.
+    fn merged() -> Compatibility {
+        let builder = StreamsBuilder::new();
+        builder
+            .stream(Consumed::<String, i64>::topics(["a", "b"]))
+            .group_by_key()
+            .count_with("n")
+            .to_stream()
+            .to("out");
+        let topology = builder.build().unwrap();
+        Compatibility::new(&topology, "app", Arc::new(Patterns::of(&topology, "app").unwrap()))
+    }
+
+    #[test]
+    fn the_fingerprint_is_stable_across_releases() {
+        assert_eq!(merged().fingerprint(), "29ca6cbc60840495");
+    }
+
+    #[test]
+    fn active_and_standby_tasks_must_have_the_partitions_of_this_topology() {
+        let counts = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 2)]);
+        for (subtopology, partition, topics, fits) in [
+            (0, 1, &["a", "b"][..], true),
+            (0, 3, &["a"], true),
+            (0, 1, &["a"], false),
+            (0, 1, &["a", "b", "c"], false),
+            (1, 1, &["a", "b"], false),
+        ] {
+            let inputs = topics.iter().map(|topic| TopicPartition {
+                topic: (*topic).into(),
+                partition,
+            });
+            let mut own = Instructions::default();
+            own.active.push((TaskId { subtopology, partition }, inputs.collect()));
+            assert_eq!(merged().verify(&own, &[], &counts).is_ok(), fits, "{own:?}");
+            own.standby = std::mem::take(&mut own.active);
+            assert_eq!(merged().verify(&own, &[], &counts).is_ok(), fits, "{own:?}");
+        }
+    }
+}

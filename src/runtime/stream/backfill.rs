@@ -18,6 +18,9 @@ use crate::{
     task::{TableMarker, Task, TaskCollector},
 };
 
+/// The commits of a backfill reset the thread's count of aborts, so a row that the changelog always rejects needs a limit of its own.
+const MAX_ATTEMPTS: u32 = 10;
+
 enum Stage {
     /// Commits the marker first, so that a partly written changelog is never taken for a complete one.
     Begin,
@@ -44,7 +47,11 @@ struct Backfill {
 
 /// The pending backfills of a stream thread.
 #[derive(Default)]
-pub(super) struct Backfills(BTreeMap<TaskId, Vec<Backfill>>);
+pub(super) struct Backfills {
+    pending: BTreeMap<TaskId, Vec<Backfill>>,
+    /// How often each changelog partition was begun.
+    attempts: BTreeMap<TopicPartition, u32>,
+}
 
 impl Backfills {
     /// Takes over the source tables of a task that was just built.
@@ -59,7 +66,8 @@ impl Backfills {
                 topic = &*changelog.topic,
                 "backfilling the changelog of a source table"
             );
-            self.0.entry(task.id()).or_default().push(Backfill {
+            *self.attempts.entry(changelog.clone()).or_default() += 1;
+            self.pending.entry(task.id()).or_default().push(Backfill {
                 replay: table.replay,
                 processed: table.processed,
                 changelog,
@@ -72,7 +80,7 @@ impl Backfills {
     }
 
     pub(super) fn cancel(&mut self, task: TaskId, consumer: &mut dyn Consumer) {
-        for backfill in self.0.remove(&task).into_iter().flatten() {
+        for backfill in self.pending.remove(&task).into_iter().flatten() {
             consumer.unassign(&backfill.changelog);
         }
     }
@@ -84,12 +92,23 @@ impl Backfills {
         consumer: &mut dyn Consumer,
         commit: &mut bool,
     ) -> Result<Option<bool>> {
-        let Some(pending) = self.0.get_mut(&task.id()) else {
+        let Some(pending) = self.pending.get_mut(&task.id()) else {
             return Ok(None);
         };
         let Some(backfill) = pending.last_mut() else {
             return Ok(None);
         };
+        if self
+            .attempts
+            .get(&backfill.changelog)
+            .is_some_and(|attempts| *attempts > MAX_ATTEMPTS)
+        {
+            let message = format!("the backfill of a source table's changelog was aborted {MAX_ATTEMPTS} times");
+            return Err(Error::new(ErrorKind::Production, message)
+                .task(task.name().clone())
+                .at(backfill.changelog.topic.clone(), backfill.changelog.partition)
+                .advised("the log names the cause; if a row is too large, raise max.message.bytes of the changelog and restart"));
+        }
         let moved = backfill.step(task, consumer).map_err(|e| e.task(task.name().clone()))?;
         if moved {
             task.require_commit();
