@@ -5,6 +5,7 @@
     clippy::panic,
     reason = "a scenario fails by panicking"
 )]
+mod applications;
 mod faults;
 mod groups;
 mod records;

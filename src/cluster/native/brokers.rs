@@ -178,6 +178,13 @@ impl<T> Brokers<T> {
 
     /// Moves everything on. Call until it gives none: only then the waker is set.
     pub(in crate::cluster) fn poll(&mut self, now: Instant) -> Option<Event<T>> {
+        // The caller may block inside a tokio task. Its cooperative budget is then never renewed, and once that is
+        // spent, every socket would report that it is not ready.
+        let poll = tokio::task::unconstrained(async { self.poll_links(now) });
+        futures::FutureExt::now_or_never(poll).flatten()
+    }
+
+    fn poll_links(&mut self, now: Instant) -> Option<Event<T>> {
         // Before anything is looked at: what happens from here on rings again.
         self.bell.has_rung.swap(false, AcqRel);
         if self.control.rebootstrap(now) {
