@@ -75,7 +75,9 @@ impl Source {
                     subtopology,
                     inputs: inputs.map(full_name).collect(),
                     topics: by_name.then(|| topics.iter().map(full_name).collect()),
-                    in_copies: stores.any(|known| *known.spec.name == *store && known.changelog.is_some()),
+                    in_copies: stores.any(|known| {
+                        *known.spec.name == *store && (known.changelog.is_some() || known.source_changelog.is_some())
+                    }),
                 }
             }
             Some(_) => Home::Global,

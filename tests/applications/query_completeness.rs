@@ -251,3 +251,25 @@ async fn several_instances_find_a_key_whichever_partitioner_wrote_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations: Optimizations::ALL,
+        ..TopologyConfig::default()
+    });
+    let _ = builder.table_with::<String, i64>("in", Materialized::named("rows"));
+    let topology = builder.build().unwrap();
+    let (cluster, first, second) = (cluster(1, 40), tempdir().unwrap(), tempdir().unwrap());
+    let classic = |dir| app(dir).group_protocol(GroupProtocol::Classic).standby_replicas(1);
+    let active = caught_up(classic(&first), &cluster, topology.clone()).await;
+    let spare = caught_up(classic(&second), &cluster, topology).await;
+    let standby = table(&spare, "rows").with_copies();
+    until("the standby replica has caught up", || {
+        scanned(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
+    })
+    .await;
+    for app in [spare, active] {
+        app.close(CloseOptions::default()).await.unwrap();
+    }
+}
