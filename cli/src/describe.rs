@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Result,
+    internal_topics::{is_changelog, is_internal},
     lag::{json_of_partitions, sums},
     operator::{Application, LIMIT, Operator, Position},
     terminal::{Terminal, row, table},
@@ -30,7 +31,7 @@ fn look(operator: &mut Operator, name: &str) -> Result<Found> {
     let application = operator.existing(name)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {
-        let is_own = topic.starts_with(&format!("{name}-")) && topic.ends_with("-repartition");
+        let is_own = is_internal(name, &topic) && !is_changelog(&topic);
         roles.insert(topic, if is_own { "repartition" } else { "input" });
     }
     for subtopology in subtopologies(&application) {

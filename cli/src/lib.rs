@@ -6,6 +6,8 @@ mod dead_letters;
 mod describe;
 mod failure;
 mod harmless;
+mod internal_topics;
+mod invocation;
 mod lag;
 mod moment;
 mod operator;
@@ -15,10 +17,12 @@ mod topology;
 
 use millstream::cluster::Cluster;
 
+use crate::invocation::Options;
 pub use crate::{
     arguments::{Arguments, Command, DeadLetters, Filter, Reset, Topology},
     connection::Connection,
     failure::{Exit, Failure},
+    invocation::Invocation,
     moment::Begin,
     terminal::Terminal,
 };
@@ -28,11 +32,19 @@ pub use crate::{
 /// # Errors
 /// As [`run`], and for settings of the connection that are wrong.
 pub fn run_arguments(arguments: &Arguments, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
+    connect_and_dispatch(arguments, &Options::default(), terminal)
+}
+
+fn connect_and_dispatch(
+    arguments: &Arguments,
+    options: &Options,
+    terminal: &mut Terminal<'_>,
+) -> Result<Exit, Failure> {
     // Files need no cluster.
     if let Command::Topology(command) = &arguments.command {
         return topology::run(command, terminal);
     }
-    run(&arguments.connection.open()?, &arguments.command, terminal)
+    dispatch(&arguments.connection.open()?, &arguments.command, options, terminal)
 }
 
 /// Does one command on a cluster.
@@ -40,11 +52,20 @@ pub fn run_arguments(arguments: &Arguments, terminal: &mut Terminal<'_>) -> Resu
 /// # Errors
 /// With the exit code and a message that says what happened, where, and what to do.
 pub fn run(cluster: &dyn Cluster, command: &Command, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
+    dispatch(cluster, command, &Options::default(), terminal)
+}
+
+fn dispatch(
+    cluster: &dyn Cluster,
+    command: &Command,
+    options: &Options,
+    terminal: &mut Terminal<'_>,
+) -> Result<Exit, Failure> {
     match command {
         Command::Describe { application } => describe::run(cluster, application, terminal)?,
         Command::Lag { application, watch } => lag::run(cluster, application, *watch, terminal)?,
-        Command::Reset(reset) => reset::run(cluster, reset, terminal)?,
-        Command::DeadLetters(command) => dead_letters::run(cluster, command, terminal)?,
+        Command::Reset(reset) => reset::run(cluster, reset, &options.reset, terminal)?,
+        Command::DeadLetters(command) => dead_letters::run(cluster, command, options.replay, terminal)?,
         Command::Topology(command) => return topology::run(command, terminal),
     }
     Ok(Exit::Done)

@@ -4,20 +4,19 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser;
-use millstream_cli::{Arguments, Exit, Terminal, run_arguments};
+use millstream_cli::{Exit, Invocation, Terminal};
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let invocation = Invocation::try_parse_from(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let mut input = io::stdin().lock();
-    let somebody_answers = input.is_terminal() && !arguments.json;
+    let somebody_answers = input.is_terminal() && !invocation.json();
     let mut terminal = Terminal {
         out: &mut io::stdout().lock(),
         answers: somebody_answers.then_some(&mut input as &mut dyn BufRead),
-        json: arguments.json,
-        is_watched: io::stdout().is_terminal() && !arguments.json,
+        json: invocation.json(),
+        is_watched: io::stdout().is_terminal() && !invocation.json(),
     };
-    let exit = run_arguments(&arguments, &mut terminal).unwrap_or_else(|failure| {
+    let exit = invocation.run(&mut terminal).unwrap_or_else(|failure| {
         if failure.exit != Exit::Done {
             let _ = writeln!(io::stderr(), "millstream: {failure}");
         }

@@ -1,6 +1,9 @@
 //! What does one dead letter say?
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use millstream::{cluster::TopicPartition, dsl::engine::RawRecord, state::Headers};
 
+use super::hazard::{Hazard, REPLAY_HEADER};
 use crate::arguments::Filter;
 
 /// Headers that the library adds (KIP-1034).
@@ -18,17 +21,26 @@ pub(super) struct Letter {
     pub(super) headers: Headers,
     /// None: the record is no dead letter.
     pub(super) source: Option<Source>,
+    /// None: it is safe to replay.
+    pub(super) hazard: Option<Hazard>,
     /// Kind of the error.
     pub(super) error: String,
     pub(super) message: String,
 }
 
 /// Where the record was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Source {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) offset: i64,
+}
+
+/// Identifies a source record. A recreated topic reuses offsets, so a hash of the payload is part of it.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct RecordId {
+    pub(super) source: Source,
+    payload: u64,
 }
 
 impl Letter {
@@ -48,21 +60,34 @@ impl Letter {
         };
         let headers = Headers::new();
         all.for_each(|name, value| {
-            if !name.starts_with(ADDED) {
+            if !name.starts_with(ADDED) && name != REPLAY_HEADER {
                 headers.add(name, value);
             }
         });
+        let source = source();
+        let hazard = match source {
+            Some(_) => Hazard::of(&all, record.key.is_none() && record.value.is_none()),
+            None => Some(Hazard::NoSourceRecord),
+        };
         Self {
             partition: partition.partition,
             offset: record.offset,
             timestamp: record.timestamp,
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
-            source: source(),
+            source,
+            hazard,
             error: text("exception").unwrap_or_default(),
             message: text("message").unwrap_or_default(),
             headers,
         }
+    }
+
+    pub(super) fn record_id(&self) -> Option<RecordId> {
+        let mut hasher = DefaultHasher::new();
+        (&self.key, &self.value).hash(&mut hasher);
+        let payload = hasher.finish();
+        self.source.clone().map(|source| RecordId { source, payload })
     }
 
     /// Whether it is meant.

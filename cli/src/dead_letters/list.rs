@@ -2,7 +2,7 @@
 use millstream::cluster::Cluster;
 use serde_json::{Value, json};
 
-use super::{letter::Letter, scan::Extent};
+use super::{hazard::Hazard, letter::Letter, scan::Extent};
 use crate::{
     arguments::Filter,
     failure::Result,
@@ -45,6 +45,9 @@ fn text(letter: &Letter, values: bool) -> String {
         harmless(&letter.error),
         harmless(&letter.message),
     );
+    if let Some(hazard) = letter.hazard {
+        text += &format!("  replay skips it: {}\n", hazard.reason());
+    }
     if values {
         text += &format!("  value {}\n", harmless::bytes(letter.value.as_deref()));
     }
@@ -67,6 +70,7 @@ fn json_of(letter: &Letter, values: bool) -> Value {
         "offset": letter.offset,
         "timestamp_ms": letter.timestamp,
         "source": source.map(|s| json!({"topic": s.topic, "partition": s.partition, "offset": s.offset})),
+        "skip_reason": letter.hazard.map(Hazard::name),
         "error": letter.error,
         "message": letter.message,
     });

@@ -4,13 +4,20 @@ use std::collections::BTreeMap;
 use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
 use serde_json::json;
 
-use super::{ledger::Ledger, letter::Letter, scan::Extent, writer::Writer};
+use super::{
+    ledger::Ledger,
+    letter::Letter,
+    plan::{Decision, Entry, Ledgers, Plan, Records},
+    scan::Extent,
+    writer::Writer,
+};
 use crate::{
     arguments::Filter,
     failure::{Exit, Failure, Result},
     harmless::harmless,
-    operator::{LIMIT, Operator},
-    terminal::{Terminal, row, table},
+    invocation::ReplayOptions,
+    operator::Operator,
+    terminal::Terminal,
 };
 
 /// Letters in one transaction.
@@ -19,6 +26,7 @@ const BATCH: u64 = 500;
 pub(super) fn run(
     cluster: &dyn Cluster,
     filter: &Filter,
+    options: ReplayOptions,
     dry_run: bool,
     yes: bool,
     terminal: &mut Terminal<'_>,
@@ -28,25 +36,27 @@ pub(super) fn run(
     let extent = Extent::of(&mut operator, &filter.topic)?;
     let ledgers = ledgers(&mut operator, &id, &extent)?;
     let bar = terminal.progress("looking", extent.offsets());
-    let mut found = Found::default();
+    let mut entries = Vec::new();
     extent.read(cluster, &bar, &mut |partition, letter| {
-        found.count(&ledgers, partition, &letter, filter);
+        entries.push(Entry::of(partition, &letter, filter));
         Ok(())
     })?;
-    found.look_up(&mut operator)?;
-    terminal.say(|| found.text(filter), || found.json(filter))?;
+    let plan = Plan::make(&mut operator, &entries, &ledgers, options)?;
+    terminal.say(|| plan.text(filter), || plan.json(filter))?;
     if dry_run {
         return terminal.line("nothing was written (--dry-run)");
     }
-    if found.to_write() == 0 {
+    if plan.to_write() == 0 {
         return Ok(());
     }
     terminal.confirm(yes)?;
     let writer = Writer::open(cluster, &id)?;
+    // Read again: another replay may have gone on until this moment.
+    let ledgers = self::ledgers(&mut operator, &id, &extent)?;
     let mut replay = Replay {
-        // Read again: another replay may have gone on until this moment.
-        ledgers: self::ledgers(&mut operator, &id, &extent)?,
-        topics: &found.topics,
+        records: Records::new(&entries, &ledgers, options),
+        ledgers,
+        topics: &plan.topics,
         filter,
         seen: extent
             .0
@@ -75,8 +85,6 @@ pub(super) fn run(
     )
 }
 
-type Ledgers = BTreeMap<TopicPartition, Ledger>;
-
 fn ledgers(operator: &mut Operator, group: &str, extent: &Extent) -> Result<Ledgers> {
     let mut ledgers = Ledgers::new();
     for offset in operator.committed(group)? {
@@ -95,79 +103,10 @@ fn ledgers(operator: &mut Operator, group: &str, extent: &Extent) -> Result<Ledg
     Ok(ledgers)
 }
 
-/// What a look at the letters has shown.
-#[derive(Default)]
-struct Found {
-    /// Letters to write, by the topic they came from.
-    letters: BTreeMap<String, u64>,
-    /// Partitions of those topics that exist.
-    topics: BTreeMap<String, i32>,
-    replayed: u64,
-    without_source: u64,
-}
-
-impl Found {
-    fn count(&mut self, ledgers: &Ledgers, partition: &TopicPartition, letter: &Letter, filter: &Filter) {
-        if !letter.passes(filter) {
-            return;
-        }
-        if ledgers.get(partition).is_some_and(|ledger| ledger.has(letter.offset)) {
-            self.replayed += 1;
-        } else if let Some(source) = &letter.source {
-            *self.letters.entry(source.topic.clone()).or_default() += 1;
-        } else {
-            self.without_source += 1;
-        }
-    }
-
-    fn look_up(&mut self, operator: &mut Operator) -> Result {
-        let names: Vec<String> = self.letters.keys().cloned().collect();
-        if !names.is_empty() {
-            self.topics = operator.admin.partition_counts(&names, LIMIT)?.into_iter().collect();
-        }
-        Ok(())
-    }
-
-    fn to_write(&self) -> u64 {
-        let existing = self
-            .letters
-            .iter()
-            .filter(|(topic, _)| self.topics.contains_key(*topic));
-        existing.map(|(_, count)| count).sum()
-    }
-
-    fn text(&self, filter: &Filter) -> String {
-        let mut rows = vec![row(["TO TOPIC", "LETTERS", ""])];
-        rows.extend(self.letters.iter().map(|(topic, count)| {
-            let exists = self.topics.contains_key(topic);
-            let note = if exists { "" } else { "left: the topic does not exist" };
-            [topic.clone(), count.to_string(), note.to_owned()]
-        }));
-        let mut text = format!("replay of {}: {} to write\n", harmless(&filter.topic), self.to_write());
-        if rows.len() > 1 {
-            text += &table(&rows);
-        }
-        text += &format!(
-            "replayed before: {}; without a source: {}\n",
-            self.replayed, self.without_source
-        );
-        text
-    }
-
-    fn json(&self, filter: &Filter) -> serde_json::Value {
-        json!({
-            "topic": filter.topic,
-            "to_write": self.to_write(),
-            "letters": self.letters,
-            "replayed_before": self.replayed,
-            "without_source": self.without_source,
-        })
-    }
-}
-
 /// A replay on its way.
 struct Replay<'a> {
     ledgers: Ledgers,
+    records: Records,
     topics: &'a BTreeMap<String, i32>,
     filter: &'a Filter,
     /// Behind the last letter that was looked at. What lies between two letters is no letter, and done with the second.
@@ -187,9 +126,19 @@ impl Replay<'_> {
         let Some(ledger) = self.ledgers.get(partition).filter(|ledger| !ledger.has(letter.offset)) else {
             return Ok(());
         };
-        let Some(source) = letter.source.as_ref().filter(|_| letter.passes(self.filter)) else {
-            return Ok(());
+        let entry = Entry::of(partition, letter, self.filter);
+        let record = match self.records.decide(&entry) {
+            Decision::Send(record) if letter.passes(self.filter) => record,
+            Decision::Duplicate => {
+                // Recorded as replayed, because the letter that was sent may expire first.
+                if let Some(ledger) = ledger.with(first, end) {
+                    self.ledgers.insert(partition.clone(), ledger);
+                }
+                return Ok(());
+            }
+            Decision::Send(_) | Decision::Skip(_) => return Ok(()),
         };
+        let source = &record.source;
         let Some(partitions) = self.topics.get(&source.topic) else {
             return Ok(());
         };
@@ -197,13 +146,18 @@ impl Replay<'_> {
             self.left += 1;
             return Ok(());
         };
+        // Before the next record, so that the duplicates of the last one are in its transaction.
+        if self.sent >= BATCH {
+            self.commit()?;
+        }
         if !self.writer.send(letter, source, *partitions)? {
             self.left += 1;
             return Ok(());
         }
         self.ledgers.insert(partition.clone(), ledger);
         self.sent += 1;
-        if self.sent >= BATCH { self.commit() } else { Ok(()) }
+        self.records.mark_sent(record);
+        Ok(())
     }
 
     fn commit(&mut self) -> Result {

@@ -1,30 +1,96 @@
-//! At which offsets does an application begin again?
+//! Chooses the offsets at which a reset application starts, and warns of rows that tables would lose.
+use std::collections::BTreeMap;
+
 use millstream::cluster::{Isolation, OffsetToCommit};
 
 use crate::{
-    failure::Result,
+    failure::{Exit, Failure, Result},
+    harmless::harmless,
     moment::Begin,
     operator::{LIMIT, Operator},
 };
 
-/// One for each partition of the topics. They are committed even for the first record: a source may be declared to begin elsewhere.
-pub(super) fn offsets(operator: &mut Operator, topics: &[String], begin: Begin) -> Result<Vec<OffsetToCommit>> {
-    let partitions = operator.admin.partitions(topics, LIMIT)?;
-    let bounds = operator.admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)?;
-    let since = match begin {
-        Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, LIMIT)?,
-        Begin::Earliest | Begin::Latest => vec![None; partitions.len()],
-    };
-    let offset = |((first, end), since): ((i64, i64), Option<i64>)| match begin {
-        Begin::Earliest => first,
-        // Nothing is as new as that: what comes next is.
-        Begin::Latest | Begin::Since(_) => since.unwrap_or(end),
-    };
-    let offsets = bounds.into_iter().zip(since).map(offset);
-    let commit = |(partition, offset)| OffsetToCommit {
-        partition,
-        offset,
-        metadata: String::new(),
-    };
-    Ok(partitions.into_iter().zip(offsets).map(commit).collect())
+/// Returns the start position of each input topic. A position that would have no effect is an error.
+pub(super) fn positions(
+    inputs: &[String],
+    default: Begin,
+    by_topic: &[(String, Begin)],
+) -> Result<BTreeMap<String, Begin>> {
+    let usage = |message: &str| Err(Failure::new(Exit::Usage, harmless(message)));
+    let mut positions = BTreeMap::new();
+    for (topic, begin) in by_topic {
+        if !inputs.contains(topic) {
+            let known = inputs.join(", ");
+            return usage(&format!(
+                "--topic-from: {topic} is not an existing input topic; known inputs: [{known}]"
+            ));
+        }
+        if positions.insert(topic.clone(), *begin).is_some() {
+            return usage(&format!("--topic-from names {topic} more than once"));
+        }
+    }
+    if inputs.is_empty() && default != Begin::Earliest {
+        return usage(
+            "--from cannot be applied: the group has no committed offsets, so its input topics are unknown. Name \
+             each of them with --topic-from TOPIC=WHERE",
+        );
+    }
+    for topic in inputs {
+        positions.entry(topic.clone()).or_insert(default);
+    }
+    Ok(positions)
+}
+
+/// Returns an offset for every partition, and warnings. Even the first offset is committed, because a source may be
+/// declared to start elsewhere.
+pub(super) fn offsets(
+    operator: &mut Operator,
+    positions: &BTreeMap<String, Begin>,
+    deletes_changelogs: bool,
+) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {
+    let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
+    for (topic, &begin) in positions {
+        let partitions = operator.admin.partitions(std::slice::from_ref(topic), LIMIT)?;
+        let bounds = operator.admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)?;
+        let starts = match begin {
+            Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
+            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, LIMIT)?,
+            Begin::Latest => vec![None; partitions.len()],
+        };
+        let (mut skips, mut truncated) = (false, false);
+        for ((partition, (first, end)), start) in partitions.into_iter().zip(bounds).zip(starts) {
+            let offset = start.unwrap_or(end);
+            skips |= offset > first;
+            truncated |= first > 0;
+            offsets.push(OffsetToCommit {
+                partition,
+                offset,
+                metadata: String::new(),
+            });
+        }
+        if skips || truncated && deletes_changelogs {
+            warnings.extend(warning(operator, topic, skips));
+        }
+    }
+    Ok((offsets, warnings))
+}
+
+/// The cluster does not record which topics an application reads as tables. Compaction is the only hint.
+fn warning(operator: &mut Operator, topic: &str, skips: bool) -> Option<String> {
+    // Without the DescribeConfigs ACL the warning is only less specific.
+    let policies = operator
+        .admin
+        .topic_setting(&[topic.to_owned()], "cleanup.policy", LIMIT);
+    let policy = policies.unwrap_or_default().pop().flatten().unwrap_or_default();
+    let loss = format!("loses the rows before the start position; --topic-from {topic}=earliest keeps them");
+    match skips {
+        true if policy.contains("compact") => Some(format!(
+            "{topic} is compacted, so it probably feeds a table, which {loss}"
+        )),
+        true => Some(format!("if {topic} feeds a table, that table {loss}")),
+        false if policy == "compact" => None,
+        false => Some(format!(
+            "the oldest records of {topic} have been deleted; state derived from them cannot be rebuilt"
+        )),
+    }
 }

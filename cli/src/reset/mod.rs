@@ -12,13 +12,19 @@ use self::plan::Plan;
 use crate::{
     arguments::Reset,
     failure::{Exit, Failure, Result},
+    invocation::ResetOptions,
     operator::Operator,
     terminal::Terminal,
 };
 
-pub(crate) fn run(cluster: &dyn Cluster, wanted: &Reset, terminal: &mut Terminal<'_>) -> Result {
+pub(crate) fn run(
+    cluster: &dyn Cluster,
+    wanted: &Reset,
+    options: &ResetOptions,
+    terminal: &mut Terminal<'_>,
+) -> Result {
     let mut operator = Operator::open(cluster)?;
-    let plan = Plan::make(&mut operator, wanted)?;
+    let plan = Plan::make(&mut operator, wanted, options)?;
     terminal.say(|| plan.text(), || plan.json())?;
     if wanted.dry_run {
         return terminal.line("nothing was changed (--dry-run)");

@@ -12,6 +12,8 @@ use crate::{
     arguments::Reset,
     failure::{Exit, Failure, Result},
     harmless::harmless,
+    internal_topics::{is_changelog, is_internal},
+    invocation::ResetOptions,
     operator::{Application, LIMIT, Operator},
     terminal::{row, table},
 };
@@ -25,6 +27,8 @@ pub(super) struct Plan {
     pub(super) state: Option<(PathBuf, PathBuf)>,
     /// Where it begins in its input.
     pub(super) begin: Vec<OffsetToCommit>,
+    warnings: Vec<String>,
+    /// Includes the subscription topics of foreign-key joins.
     pub(super) repartition: Vec<String>,
     pub(super) changelogs: Vec<String>,
     /// Topics that may be another application's, by the name of that one.
@@ -41,18 +45,14 @@ pub(super) fn copy(application: &str) -> String {
     format!("{application}-topology-change")
 }
 
-pub(super) fn is_internal(application: &str, topic: &str) -> bool {
-    let own = topic
-        .strip_prefix(application)
-        .is_some_and(|rest| rest.starts_with('-'));
-    own && (topic.ends_with("-changelog") || topic.ends_with("-repartition"))
-}
-
 impl Plan {
-    pub(super) fn make(operator: &mut Operator, wanted: &Reset) -> Result<Self> {
+    pub(super) fn make(operator: &mut Operator, wanted: &Reset, options: &ResetOptions) -> Result<Self> {
         let name = &wanted.application;
         if let Some(topic) = wanted.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
-            let message = format!("{} is no changelog or repartition topic of {name}", harmless(topic));
+            let message = format!(
+                "{} is not a changelog, repartition or subscription topic of {name}",
+                harmless(topic)
+            );
             return Err(Failure::new(Exit::Usage, message));
         }
         let found = operator.application(name)?;
@@ -65,6 +65,11 @@ impl Plan {
             known.extend(offsets.map(|o| o.partition.topic.to_string()));
         }
         known.extend(wanted.internal_topic.iter().cloned());
+        if found.topology.is_none() {
+            // Offsets expire, and a classic group has no other record of its input.
+            let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
+            known.extend(named.filter(|topic| !is_internal(name, topic)));
+        }
 
         let existing = operator.admin.topics(LIMIT)?;
         let (mut own, mut inputs, mut others) = (Vec::new(), Vec::new(), BTreeMap::new());
@@ -87,11 +92,14 @@ impl Plan {
             let message = format!("there is nothing of an application {name}: check its id and --bootstrap");
             return Err(Failure::new(Exit::Missing, message));
         }
-        let (repartition, changelogs) = own.into_iter().partition(|topic| topic.ends_with("-repartition"));
+        let (repartition, changelogs): (Vec<_>, Vec<_>) = own.into_iter().partition(|topic| !is_changelog(topic));
+        let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
+        let (begin, warnings) = begin::offsets(operator, &positions, !changelogs.is_empty())?;
         Ok(Self {
             application: name.clone(),
             state,
-            begin: begin::offsets(operator, &inputs, wanted.from)?,
+            begin,
+            warnings,
             repartition,
             changelogs,
             others,
@@ -121,6 +129,9 @@ impl Plan {
             text +=
                 "no local state is deleted here: do that on every machine that has some, with --state-dir or by hand\n";
         }
+        for warning in &self.warnings {
+            text += &format!("warning: {}\n", harmless(warning));
+        }
         text
     }
 
@@ -132,6 +143,7 @@ impl Plan {
             "delete_topics": self.repartition.iter().chain(&self.changelogs).collect::<Vec<_>>(),
             "begin": self.begin.iter().map(begin).collect::<Value>(),
             "leave_topics": self.others,
+            "warnings": self.warnings,
         })
     }
 }

@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod looking;
+mod replay_safety;
 mod reset;
 #[path = "../support/mod.rs"]
 mod support;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::support::{self, APP, cluster, command, count, counts, faulty::Faulty, start, succeed, write};
-use millstream::{cluster::Cluster, prelude::*};
+use millstream::{GroupProtocol, cluster::Cluster, prelude::*};
 use millstream_cli::Exit;
 
 fn expected(words: &[(&str, i64)]) -> BTreeMap<String, i64> {
@@ -154,4 +154,151 @@ fn topics_of_an_application_with_a_longer_name_stay() {
 fn what_does_not_exist_is_not_reset() {
     let (outcome, _) = command(&cluster(), &["reset", "cuont", "--yes"]);
     assert_eq!(outcome.unwrap_err().exit, Exit::Missing);
+}
+
+async fn process(cluster: &MemoryCluster, topology: &Topology, protocol: GroupProtocol) {
+    let dir = tempfile::tempdir().unwrap();
+    let starting = KafkaStreams::builder(APP)
+        .state_dir(dir.path())
+        .group_protocol(protocol);
+    let app = starting.start_on(cluster.clone(), topology.clone()).await.unwrap();
+    app.until_caught_up(support::PATIENCE).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn subscription_topics_of_foreign_key_joins_are_deleted() {
+    let builder = StreamsBuilder::new();
+    let [orders, items] = ["orders", "items"].map(|topic| builder.table::<String, String>(topic));
+    let (item_of, joined) = (|item: &String| item.clone(), |_: &String, name: &String| name.clone());
+    orders.join_on(&items, item_of, joined).to_stream().to("out");
+    let topology = builder.build().unwrap();
+    for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
+        let cluster = MemoryCluster::new();
+        let named = [
+            "count-x-subscription-registration-topic",
+            "count-x-subscription-response-topic",
+        ];
+        cluster.create_topics(&named, 1).unwrap();
+        cluster
+            .create_topics(&["orders", "items", "out", "count-my-topic"], 2)
+            .unwrap();
+        for topic in ["orders", "items"] {
+            cluster.write(topic, StringSerde, StringSerde, [("a", "a")]).unwrap();
+        }
+        process(&cluster, &topology, protocol).await;
+        succeed(&cluster, &["reset", APP, "--yes"]);
+        assert_eq!(internal_topics(&cluster), ["count-my-topic"]);
+    }
+}
+
+#[tokio::test]
+async fn a_table_keeps_its_rows_with_a_start_position_of_its_own() {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["orders", "out"], 2).unwrap();
+    cluster
+        .create_topic("prices", 2, &[("cleanup.policy", "compact")])
+        .unwrap();
+    for topic in ["prices", "orders"] {
+        let mut writer = cluster.writer(topic, StringSerde, I64Serde).unwrap();
+        writer.send_at("tea", 3, 1_000).unwrap();
+        writer.flush().unwrap();
+    }
+    let builder = StreamsBuilder::new();
+    let prices = builder.table::<String, i64>("prices");
+    builder
+        .stream::<String, i64>("orders")
+        .join(&prices, |amount, price| amount * price)
+        .to("out");
+    let topology = builder.build().unwrap();
+    process(&cluster, &topology, GroupProtocol::Streams).await;
+    let before = cluster.read("out", StringSerde, I64Serde).unwrap().len();
+
+    assert!(!succeed(&cluster, &["reset", APP, "--dry-run"]).contains("warning"));
+    let text = succeed(&cluster, &["reset", APP, "--from", "2h", "--dry-run"]);
+    assert!(text.contains("warning: prices is compacted"), "{text}");
+    let reset = ["reset", APP, "--yes", "--from", "2h", "--topic-from", "prices=earliest"];
+    for wrong in ["prizes=earliest", "out=earliest", "prices=latest"] {
+        let (outcome, _) = command(&cluster, &[&reset[..], &["--topic-from", wrong]].concat());
+        assert_eq!(outcome.unwrap_err().exit, Exit::Usage, "{wrong}");
+    }
+    assert!(!succeed(&cluster, &reset).contains("warning: prices"));
+    cluster.write("orders", StringSerde, I64Serde, [("tea", 5)]).unwrap();
+    process(&cluster, &topology, GroupProtocol::Streams).await;
+    assert_eq!(
+        cluster.read("out", StringSerde, I64Serde).unwrap()[before..],
+        [("tea".to_owned(), 15)]
+    );
+}
+
+#[tokio::test]
+async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
+    let cluster = cluster();
+    write(&cluster, &["a a"]);
+    process(&cluster, &support::topology(), GroupProtocol::Streams).await;
+    cluster
+        .group_admin("test")
+        .unwrap()
+        .unwrap()
+        .delete(APP, support::PATIENCE)
+        .unwrap();
+    let (outcome, _) = command(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
+    assert!(outcome.unwrap_err().message.contains("--topic-from"));
+    succeed(&cluster, &["reset", APP, "--yes", "--topic-from", "lines=latest"]);
+    write(&cluster, &["a"]);
+    process(&cluster, &support::topology(), GroupProtocol::Streams).await;
+    assert_eq!(counts(&cluster)["a"], 1);
+}
+
+#[tokio::test]
+async fn a_reset_is_a_way_out_of_lost_offsets_and_changelogs() {
+    let losses: [fn(&MemoryCluster); 2] = [
+        |cluster| {
+            cluster
+                .group_admin("test")
+                .unwrap()
+                .unwrap()
+                .delete(APP, support::PATIENCE)
+                .unwrap()
+        },
+        |cluster| {
+            let mut admin = cluster.admin("test").unwrap();
+            admin
+                .delete_topics(&internal_topics(cluster), support::PATIENCE)
+                .unwrap();
+        },
+    ];
+    for lose in losses {
+        let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+        write(&cluster, &["a a"]);
+        count(&cluster, dir.path()).await;
+        lose(&cluster);
+        // The state directory stays, as it does on other machines.
+        succeed(&cluster, &["reset", APP, "--yes"]);
+        write(&cluster, &["a"]);
+        count(&cluster, dir.path()).await;
+        assert_eq!(counts(&cluster)["a"], 3);
+    }
+}
+
+#[tokio::test]
+async fn a_reset_is_a_way_out_of_an_offset_that_retention_has_passed() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    write(&cluster, &["a a"]);
+    count(&cluster, dir.path()).await;
+    write(&cluster, &["a"]);
+    let first = millstream::cluster::TopicPartition {
+        topic: "lines".into(),
+        partition: 0,
+    };
+    cluster
+        .admin("test")
+        .unwrap()
+        .delete_records(&[(first, 2)], support::PATIENCE)
+        .unwrap();
+    let text = succeed(&cluster, &["reset", APP, "--yes"]);
+    assert!(text.contains("warning: the oldest records of lines"), "{text}");
+    write(&cluster, &["a"]);
+    count(&cluster, dir.path()).await;
+    assert_eq!(counts(&cluster)["a"], 1);
 }

@@ -10,9 +10,8 @@ pub mod faulty;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use clap::Parser;
 use millstream::{cluster::Cluster, prelude::*};
-use millstream_cli::{Arguments, Exit, Failure, Terminal, run};
+use millstream_cli::{Exit, Failure, Invocation, Terminal};
 
 pub const PATIENCE: Duration = Duration::from_secs(30);
 pub const APP: &str = "count";
@@ -71,10 +70,10 @@ pub fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
 
 /// What a command comes to, and what it has said. Nobody can be asked.
 pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
-    let arguments = Arguments::try_parse_from([&["millstream"], arguments].concat()).unwrap();
+    let invocation = Invocation::try_parse_from([&["millstream"], arguments].concat()).unwrap();
     let mut out = Vec::new();
-    let mut terminal = Terminal::unattended(&mut out, arguments.json);
-    let outcome = run(cluster, &arguments.command, &mut terminal);
+    let mut terminal = Terminal::unattended(&mut out, invocation.json());
+    let outcome = invocation.run_on(cluster, &mut terminal);
     (outcome, String::from_utf8(out).unwrap())
 }
 

@@ -11,9 +11,10 @@ use std::{
 use millstream_state::{Headers, RecordContext, SourceRecord, StateError, TaskState, UpdateContext};
 
 use super::{
-    Around, BoxError, Cancellable, Collector, DropReason, DroppedRecords, ErrorContext, Handlers, OutgoingRecord,
-    ProcessError, ProcessErrorKind, ProcessResult, PunctuationType, RawRecord, Response, SinkTopic, TaskEnvironment,
+    Around, BoxError, Cancellable, Collector, DropReason, DroppedRecords, ErrorContext, Handlers, ProcessError,
+    ProcessErrorKind, ProcessResult, PunctuationType, RawRecord, Response, TaskEnvironment,
     dropped::DropCounters,
+    effects::{Effects, Letter},
     error::{Asked, Input, with_causes},
     punctuation::{PunctuationQueue, Punctuator},
     wrapper::around_punctuator,
@@ -35,6 +36,7 @@ pub struct TaskContext {
     stream_time: Cell<i64>,
     wall_clock_ms: Cell<i64>,
     dropped: DropCounters,
+    pub(crate) effects: Effects,
     commit_requested: Cell<bool>,
     /// Time of the record in the processor that runs now, for the updates of its stores.
     current_time: Cell<i64>,
@@ -114,6 +116,7 @@ impl TaskContext {
             stream_time: Cell::new(-1),
             wall_clock_ms: Cell::new(environment.wall_clock_ms),
             dropped: DropCounters::default(),
+            effects: Effects::default(),
             commit_requested: Cell::new(false),
             current_time: Cell::new(-1),
             current_headers: RefCell::new(Headers::new()),
@@ -226,6 +229,8 @@ impl TaskContext {
 
     /// Returns the record that is processed, for updates of stores.
     pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
+        // Every store update needs this or `current_context`.
+        self.effects.note();
         CurrentRecord {
             context: self,
             timestamp,
@@ -260,6 +265,7 @@ impl TaskContext {
         self.current_time.get()
     }
     pub(crate) fn current_context(&self) -> RecordContext {
+        self.effects.note();
         self.record_context(self.current_time.get(), &self.current_headers.borrow())
     }
 
@@ -314,7 +320,9 @@ impl TaskContext {
         let saved_topic = self.topic.replace(topic);
         let (saved_partition, saved_offset) = (self.partition.replace(partition), self.offset.replace(offset));
         let saved_source = self.source.replace(source);
+        let in_source_record = self.effects.in_source_record.replace(false);
         let result = f();
+        self.effects.in_source_record.set(in_source_record);
         self.topic.replace(saved_topic);
         self.partition.set(saved_partition);
         self.offset.set(saved_offset);
@@ -479,17 +487,14 @@ impl TaskContext {
         headers.add("__streams.errors.topic", context.topic.map(str::as_bytes));
         text("__streams.errors.partition", &context.partition.to_string());
         text("__streams.errors.offset", &context.offset.to_string());
-        self.collector
-            .send(OutgoingRecord {
-                topic: SinkTopic::Dynamic(topic),
-                partition: None,
-                partition_key: None,
-                key: context.source_key,
-                value: context.source_value,
-                timestamp: context.timestamp,
-                headers: &headers,
-            })
-            .map_err(|e| ProcessError::caused(ProcessErrorKind::Production, &error.node, e))
+        let letter = Letter {
+            topic: topic.clone(),
+            node: error.node.clone(),
+            source: self.source.borrow().clone(),
+            timestamp: context.timestamp,
+            headers,
+        };
+        self.effects.submit(&*self.collector, letter)
     }
 
     /// Makes the error of a failed store: no handler is asked, the task stops.

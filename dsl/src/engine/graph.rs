@@ -114,7 +114,15 @@ impl TaskGraph {
         // A record inside a record does not happen (the owner queues what loops back), so the headers can be reused.
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
-        entry.port.process(&self.context, record, timestamp, &headers)
+        let process = || entry.port.process(&self.context, record, timestamp, &headers);
+        self.context.effects.track(self.context.collector(), process)
+    }
+    /// Makes dead letters say whether they can be replayed. Otherwise, as in the test driver, they have exactly the
+    /// headers and the place among the outputs that Kafka Streams gives them.
+    #[doc(hidden)]
+    pub fn track_effects(&self) {
+        let has_letters = self.context.handlers().dead_letter_topic.is_some();
+        self.context.effects.enabled.set(has_letters);
     }
     /// Sets the partition of the records that follow, where they are of several (global stores).
     pub fn set_partition(&self, partition: i32) {

@@ -2,6 +2,7 @@
 mod collector;
 mod context;
 mod dropped;
+mod effects;
 mod environment;
 mod error;
 pub(crate) mod factory;

@@ -13,7 +13,10 @@ struct ForEach<F> {
 impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<F> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         match cx.try_call(&self.name, || (self.function)(record.key, record.value)) {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                cx.effects.note();
+                Ok(())
+            }
             Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
         }
     }

@@ -272,7 +272,8 @@ impl<K, V> Sink<K, V> {
                 timestamp: record.timestamp,
                 headers: record.headers,
             });
-            sent.or_else(|error| self.not_produced(cx, name, error, record))
+            sent.map(|()| cx.effects.note())
+                .or_else(|error| self.not_produced(cx, name, error, record))
         };
         match chosen {
             None => one(None),

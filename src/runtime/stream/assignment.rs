@@ -365,6 +365,7 @@ impl StreamThread {
         };
         let graph = self.cx.topology.build_task(id.subtopology, environment);
         let graph = graph.map_err(|error| not_built(*error, name))?;
+        graph.track_effects();
         let mut task = Task::new(TaskParts {
             id,
             graph,

@@ -1,0 +1,71 @@
+//! Reasons why replaying a dead letter could do damage.
+use millstream::state::Headers;
+
+use crate::invocation::ReplayOptions;
+
+/// Set by the library: what became of the source record.
+pub(super) const REPLAY_HEADER: &str = "millstream.replay";
+/// Set by the library on a letter that was too large to be written in full.
+const OMITTED_HEADER: &str = "millstream.payload.omitted";
+
+/// A reason to skip a letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hazard {
+    NoSourceRecord,
+    PayloadOmitted,
+    HadEffects,
+    TaskFailed,
+    /// The letter was written by an earlier version or by Kafka Streams.
+    Unknown,
+}
+
+impl Hazard {
+    /// None: the letter is safe to replay. `is_empty`: it has neither key nor value.
+    pub(super) fn of(headers: &Headers, is_empty: bool) -> Option<Self> {
+        if headers.last(OMITTED_HEADER).is_some() {
+            return Some(Self::PayloadOmitted);
+        }
+        let header = headers.last(REPLAY_HEADER);
+        match header.as_ref().and_then(|header| header.value.as_deref()) {
+            Some(b"safe") => None,
+            Some(b"had-effects") => Some(Self::HadEffects),
+            Some(b"task-failed") => Some(Self::TaskFailed),
+            Some(b"no-source-record") => Some(Self::NoSourceRecord),
+            _ if is_empty => Some(Self::NoSourceRecord),
+            _ => Some(Self::Unknown),
+        }
+    }
+
+    pub(super) fn is_accepted(self, options: ReplayOptions) -> bool {
+        match self {
+            // An empty record in its place could delete a row.
+            Self::NoSourceRecord | Self::PayloadOmitted => false,
+            Self::HadEffects | Self::TaskFailed => options.force,
+            Self::Unknown => options.force || options.include_unknown,
+        }
+    }
+
+    /// The name in JSON output.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::NoSourceRecord => "no_source_record",
+            Self::PayloadOmitted => "payload_omitted",
+            Self::HadEffects => "had_effects",
+            Self::TaskFailed => "task_failed",
+            Self::Unknown => "effects_unknown",
+        }
+    }
+
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Self::NoSourceRecord => "the letter holds no source record, so there is nothing to send",
+            Self::PayloadOmitted => "the payload was omitted as too large; copy the record from its source offset",
+            Self::HadEffects => "the record already had effects on state or output; --force repeats them",
+            Self::TaskFailed => "the task stopped and reads the record again on restart; --force sends it anyway",
+            Self::Unknown => {
+                "the letter does not say whether the record changed state or output (it is from an earlier version \
+                 or from Kafka Streams); --include-unknown sends it"
+            }
+        }
+    }
+}

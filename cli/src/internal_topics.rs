@@ -1,0 +1,23 @@
+//! Recognizes the internal topics of an application by their names.
+
+/// Whether the name is that of a changelog, repartition or foreign-key subscription topic of the application.
+pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
+    let name = topic.strip_prefix(application).filter(|name| name.starts_with('-'));
+    name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))
+}
+
+pub(crate) fn is_changelog(topic: &str) -> bool {
+    topic.ends_with("-changelog")
+}
+
+/// A foreign-key join has two topics, named after the join or, if it has no name, numbered.
+fn is_subscription(topic: &str) -> bool {
+    let Some(name) = topic.strip_suffix("-topic") else {
+        return false;
+    };
+    let unnumbered = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    name.ends_with("-subscription-registration")
+        || name.ends_with("-subscription-response")
+        || unnumbered.ends_with("-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-")
+        || unnumbered.ends_with("-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-")
+}

@@ -1,0 +1,112 @@
+//! Records in each dead letter whether its source record can be replayed without repeating work.
+//!
+//! A record that fails in one branch may still reach a store or a sink in a later one. Its letters are therefore held
+//! until it has passed through the whole sub-topology.
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
+
+use millstream_state::{Headers, SourceRecord};
+
+use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic};
+
+/// Read by `millstream dead-letters replay`.
+const REPLAY_HEADER: &str = "millstream.replay";
+
+/// A dead letter that has not been written yet.
+pub(super) struct Letter {
+    pub(super) topic: Arc<str>,
+    /// The operator that failed.
+    pub(super) node: Arc<str>,
+    pub(super) source: Option<Rc<SourceRecord>>,
+    pub(super) timestamp: i64,
+    pub(super) headers: Headers,
+}
+
+impl Letter {
+    fn send_as(self, verdict: &str, collector: &dyn Collector) -> ProcessResult {
+        self.headers.add(REPLAY_HEADER, Some(verdict.as_bytes()));
+        self.send(collector)
+    }
+
+    fn send(self, collector: &dyn Collector) -> ProcessResult {
+        let source = self.source.unwrap_or_default();
+        let letter = OutgoingRecord {
+            topic: SinkTopic::Dynamic(&self.topic),
+            partition: None,
+            partition_key: None,
+            key: source.key.as_deref(),
+            value: source.value.as_deref(),
+            timestamp: self.timestamp,
+            headers: &self.headers,
+        };
+        collector
+            .send(letter)
+            .map_err(|e| ProcessError::caused(ProcessErrorKind::Production, &self.node, e))
+    }
+}
+
+/// Tracks whether the current source record has reached a store, a sink or a `for_each`.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(super) enabled: Cell<bool>,
+    /// False in a punctuation, and for updates that leave a cache or a buffer.
+    pub(super) in_source_record: Cell<bool>,
+    seen: Cell<bool>,
+    held: RefCell<Vec<Letter>>,
+}
+
+impl Effects {
+    #[inline]
+    pub(crate) fn note(&self) {
+        self.seen.set(true);
+    }
+
+    /// Processes one source record, then writes its dead letters.
+    #[inline]
+    pub(super) fn track(&self, collector: &dyn Collector, process: impl FnOnce() -> ProcessResult) -> ProcessResult {
+        if !self.enabled.get() {
+            return process();
+        }
+        self.seen.set(false);
+        self.in_source_record.set(true);
+        let result = process();
+        self.in_source_record.set(false);
+        if self.held.borrow().is_empty() {
+            return result;
+        }
+        self.release(collector, result)
+    }
+
+    #[cold]
+    fn release(&self, collector: &dyn Collector, result: ProcessResult) -> ProcessResult {
+        let verdict = match result {
+            Err(_) => "task-failed",
+            Ok(()) if self.seen.get() => "had-effects",
+            Ok(()) => "safe",
+        };
+        let sent = self
+            .held
+            .take()
+            .into_iter()
+            .try_for_each(|letter| letter.send_as(verdict, collector));
+        result.and(sent)
+    }
+
+    /// Writes the letter as soon as the effects of its record are known.
+    pub(super) fn submit(&self, collector: &dyn Collector, letter: Letter) -> ProcessResult {
+        if !self.enabled.get() {
+            letter.send(collector)
+        } else if self.in_source_record.get() {
+            self.held.borrow_mut().push(letter);
+            Ok(())
+        } else if letter.source.is_some() {
+            // It comes out of a store, so it has been written to one.
+            letter.send_as("had-effects", collector)
+        } else {
+            letter.send_as("no-source-record", collector)
+        }
+    }
+}
