@@ -35,7 +35,8 @@ pub enum ErrorKind {
     /// Another process, or another application in this one, uses the state directory: stop it or choose another directory.
     #[doc(alias = "LockException")]
     StateLocked,
-    /// The state directory cannot be used: check permissions and free space.
+    /// The state directory cannot be used: check permissions and free space. Or a stored row cannot be deserialized:
+    /// see [`Error::advice`].
     State,
     /// The changelog of a store holds less than what has been written to it: the topic was deleted, created again or cut off. Bring
     /// it back from a copy; or give the state up: reset the application's offsets and delete its state directories.
@@ -176,6 +177,11 @@ impl Error {
 
     pub(crate) fn operator(mut self, operator: impl Into<Arc<str>>) -> Self {
         self.context.operator.get_or_insert(operator.into());
+        self
+    }
+
+    pub(crate) fn store(mut self, store: impl Into<Arc<str>>) -> Self {
+        self.context.store.get_or_insert(store.into());
         self
     }
 

@@ -285,3 +285,34 @@ async fn a_join_of_topics_whose_producers_disagree_is_told_of() {
         told[0]
     );
 }
+
+#[tokio::test]
+async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
+    log::keep();
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["photos", "thumbnails"], 1).unwrap();
+    cluster
+        .write("photos", StringSerde, I64Serde, [("a", 0), ("b", 1), ("c", 0)])
+        .unwrap();
+    let builder = StreamsBuilder::new();
+    let photos = builder.stream::<String, i64>("photos");
+    // A full batch begins the transaction.
+    photos.map_values(|_| "x".repeat(300_000)).to("thumbnails");
+    let resize = |_: &String, size: &i64| std::thread::sleep(millis(1_500) * u32::try_from(*size).unwrap());
+    photos.peek_with(resize, "resize").to("thumbnails");
+    let dir = tempfile::tempdir().unwrap();
+    let app = KafkaStreams::builder("photos")
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .transaction_timeout(seconds(1))
+        .state_dir(dir.path());
+    let _app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    let place = "task 0_0, operator resize, topic photos, partition 0, offset 1";
+    let start = Instant::now();
+    while !log::kept()
+        .lines()
+        .any(|line| line.contains("WARN") && line.contains(place))
+    {
+        assert!(start.elapsed() < seconds(20), "no warning names the work");
+        tokio::time::sleep(millis(100)).await;
+    }
+}

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use millstream::cluster::kafka::Client;
 use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
 use millstream::{Error, ErrorKind};
@@ -142,10 +143,84 @@ fn a_record_nobody_can_read(server: &KafkaServer, runtime: &Runtime) {
     runtime.block_on(repaired.close(CloseOptions::default())).unwrap();
 }
 
+/// Stores bytes in a table whose changelog takes 10,000 bytes, and writes the length of each row to `<id>-out`.
+fn limited_table(id: &str, topic_codec: &str) -> Topology {
+    let builder = StreamsBuilder::new();
+    let store = Materialized::<String, Vec<u8>>::named("rows")
+        .topic_config("max.message.bytes", "10000")
+        .topic_config("compression.type", topic_codec);
+    let rows = builder.stream::<String, Vec<u8>>("sizes").to_table_with(store);
+    rows.map_values(|row| row.len() as i64)
+        .to_stream()
+        .to(format!("{id}-out").as_str());
+    builder.build().unwrap()
+}
+
+fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runtime) {
+    let observer = server.observer().unwrap();
+    observer
+        .create_topic_with("sizes", 1, &[("max.message.bytes", "2000000")])
+        .unwrap();
+    let random = std::iter::successors(Some(1_u64), |n| {
+        Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
+    });
+    let random: Vec<u8> = random.map(|n| (n >> 56) as u8).take(20_000).collect();
+    // With a key of four bytes, a value of 9,924 bytes makes an uncompressed batch of exactly 10,000.
+    let records = [
+        NewRecord::new("fits", vec![0; 9_924]),
+        NewRecord::new("over", vec![0; 9_925]),
+        NewRecord::new("random", random),
+        NewRecord::new("zeros", vec![0; 50_000]),
+        NewRecord::new("huge", vec![0; 1_200_000]),
+        NewRecord::new("last", [0]),
+    ];
+    observer.produce("sizes", &records).unwrap();
+    let (plain, compressed) = (&["fits", "last"][..], &["fits", "over", "zeros", "last"][..]);
+    for (id, client, codec, topic_codec, expected) in [
+        ("native", Client::Native, "none", "producer", plain),
+        ("native-lz4", Client::Native, "lz4", "producer", compressed),
+        ("recompressed", Client::Native, "lz4", "uncompressed", plain),
+        ("rdkafka", Client::Rdkafka, "none", "producer", plain),
+        ("rdkafka-lz4", Client::Rdkafka, "lz4", "producer", compressed),
+    ] {
+        let (out, dead, dir) = (format!("{id}-out"), format!("{id}-dead"), tempfile::tempdir().unwrap());
+        observer.create_topic(&out, 1).unwrap();
+        observer
+            .create_topic_with(&dead, 1, &[("max.message.bytes", "10000")])
+            .unwrap();
+        let handlers = Handlers {
+            production: Arc::new(LogAndContinue),
+            dead_letter_topic: Some(dead.as_str().into()),
+            ..Handlers::default()
+        };
+        let app = app(server, id, &dir)
+            .client(client)
+            .property("compression.type", codec)
+            .handlers(handlers);
+        let app = runtime.block_on(app.start(limited_table(id, topic_codec))).unwrap();
+        let caught_up = runtime.block_on(app.until_caught_up(LIMIT * 2));
+        assert!(caught_up.is_ok(), "{id}: {caught_up:?}");
+        runtime.block_on(app.close(CloseOptions::default())).unwrap();
+        until_written(&observer, &out, expected);
+        let changelog = observer.read_committed(&format!("{id}-rows-changelog")).unwrap();
+        assert!(changelog.iter().all(|row| expected.contains(&row.key_text())), "{id}");
+        let letters = observer.read_committed(&dead).unwrap();
+        assert_eq!(letters.len(), records.len() - expected.len(), "{id}");
+        for letter in letters {
+            let says_so = letter
+                .headers
+                .iter()
+                .any(|(name, _)| name == "millstream.payload.omitted");
+            assert_eq!(letter.value.is_none(), says_so, "{id}");
+        }
+    }
+}
+
 #[test]
 fn every_bad_input_is_an_error_that_says_where_and_what_to_do() {
     let server = KafkaServer::start(1).unwrap();
     let runtime = Runtime::new().unwrap();
+    rows_and_dead_letters_that_are_too_large(&server, &runtime);
     a_missing_topic(&server, &runtime);
     a_record_nobody_can_read(&server, &runtime);
     a_topic_that_goes_away(&server, &runtime);

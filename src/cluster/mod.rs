@@ -22,6 +22,7 @@ pub mod rdkafka {
     pub use super::kafka::KafkaCluster;
 }
 mod read_failures;
+mod record_size;
 mod refused;
 mod reserved;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use millstream_state::Headers;
 #[doc(hidden)]
 pub use read_failures::ReadFailures;
 pub use read_failures::UnreadablePartition;
+pub use record_size::RecordSize;
 pub use refused::{RecordPrint, RefusedRecord};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -331,6 +333,12 @@ pub trait Producer: Send {
     }
     /// What can be known here of a record that brokers refuse is an error of the class `Refused`.
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent>;
+    /// Measures a record without sending it. Fails with `Refused` if `send` would reject it for its size. May return `None`
+    /// if the size is certainly not `above` so many bytes. The default estimates by key, value and headers.
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        let _ = above;
+        Ok(Some(RecordSize::Estimated(record.payload_bytes())))
+    }
     /// Asked after an error of any other call: the records that brokers have refused for what they are, if they are the
     /// reason of the error. Their input is processed again, and they are left out or sent alone then. Gives each once.
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

@@ -43,7 +43,7 @@ use crate::{
     metrics::counters::Metrics,
     queries::{places::Places, views::Views},
     state::StateEngine,
-    task::{KnownCounts, Output, ProducerFactory},
+    task::{KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits},
 };
 
 /// Called with the error a stream thread ended with.
@@ -426,7 +426,13 @@ impl ThreadMaker {
             &b.config.application_id,
             waker.clone(),
         )?;
-        let output = Output::new(self.producer_factory(), b.config.exactly_once(), self.room_waiter())?;
+        let limits = SizeLimits::new(self.limit_lookup(), b.config.handlers.dead_letter_topic.clone());
+        let output = Output::new(
+            self.producer_factory(),
+            b.config.exactly_once(),
+            self.room_waiter(),
+            limits,
+        )?;
         let output = output.sharing(b.counts.clone());
         let link = self.join();
         let cx = ThreadContext {
@@ -446,6 +452,23 @@ impl ThreadMaker {
             sources: b.sources.clone(),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
+    }
+
+    /// Blocks the stream thread briefly, like the lookup of a sink's partitions. Only large records need it.
+    fn limit_lookup(&self) -> LimitLookup {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        let (cluster, client_id) = (self.b.cluster.clone(), format!("{}-admin", self.name));
+        let mut admin = None;
+        Box::new(move |topic| {
+            if admin.is_none() {
+                admin = cluster.admin(&client_id).ok();
+            }
+            let found = admin
+                .as_mut()?
+                .topic_setting(&[topic.to_owned()], "max.message.bytes", TIMEOUT);
+            let found = found.inspect_err(|error| tracing::debug!(topic, %error, "could not read max.message.bytes"));
+            found.ok()?.pop()??.parse().ok()
+        })
     }
 
     fn producer_factory(&self) -> ProducerFactory {

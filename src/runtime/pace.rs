@@ -2,7 +2,10 @@
 //! each record would cost a good part of what a fast record costs, so a thread reads one only when somebody has ticked.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -14,6 +17,14 @@ pub(crate) trait Pace: Send + Sync {
     /// the start of the clock.
     fn look(&self, seen: &mut u64) -> Option<Duration>;
 
+    /// Returns the exact time since the start of the clock. Too expensive for each record.
+    fn now(&self) -> Duration;
+
+    /// Returns the time of the last tick in milliseconds, if there are ticks.
+    fn coarse_ms(&self) -> Option<&Arc<AtomicU64>> {
+        None
+    }
+
     /// Some time has passed.
     fn tick(&self) {}
 }
@@ -21,6 +32,7 @@ pub(crate) trait Pace: Send + Sync {
 /// In real time: who looks after the threads ticks.
 pub(crate) struct Ticks {
     count: AtomicU64,
+    coarse_ms: Arc<AtomicU64>,
     clock: Clock,
 }
 
@@ -28,6 +40,7 @@ impl Ticks {
     pub(crate) fn new(clock: Clock) -> Self {
         Self {
             count: AtomicU64::new(1),
+            coarse_ms: Arc::default(),
             clock,
         }
     }
@@ -43,7 +56,16 @@ impl Pace for Ticks {
         Some(self.clock.now().elapsed)
     }
 
+    fn now(&self) -> Duration {
+        self.clock.now().elapsed
+    }
+
+    fn coarse_ms(&self) -> Option<&Arc<AtomicU64>> {
+        Some(&self.coarse_ms)
+    }
+
     fn tick(&self) {
+        self.coarse_ms.store(self.now().as_millis() as u64, Relaxed);
         self.count.fetch_add(1, Relaxed);
     }
 }

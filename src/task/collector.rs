@@ -15,7 +15,7 @@ use super::{
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId},
     dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic},
-    state::{ChangeLogger, Headers, StateError, StoreIndex},
+    state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
 
 /// A topic written to, found once per producer.
@@ -119,13 +119,42 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
-            self.output.send(&target.name, &outgoing)
+            self.output.send_to_sink(&target.name, &outgoing)
         })
     }
 
     fn partition_count(&self, topic: SinkTopic<'_>) -> Result<i32, CollectorError> {
         self.with_target(topic, |target| {
             Ok(self.output.resolve(&target.resolved, &target.name)?.partitions)
+        })
+    }
+}
+
+impl TaskCollector {
+    #[inline]
+    fn changelog_record<'a>(
+        &self,
+        (store, target): (StoreIndex, &Target),
+        key: &'a [u8],
+        value: Option<&'a [u8]>,
+        timestamp: Option<i64>,
+        headers: Option<&'a Headers>,
+    ) -> Result<ProducerRecord<'a>, StateError> {
+        let before = target.resolved.get();
+        let topic = self.output.resolve(&target.resolved, &target.name);
+        let topic = topic.map_err(|e| log_error(&target.name, e))?;
+        if before != Some(topic) {
+            self.output
+                .register_changelog(topic, self.task.partition, self.task, store);
+        }
+        Ok(ProducerRecord {
+            topic: topic.handle,
+            // A changelog has a partition per task; the key does not decide.
+            partition: self.task.partition,
+            key: Some(key),
+            value,
+            timestamp,
+            headers: headers.filter(|h| !h.is_empty()),
         })
     }
 }
@@ -142,25 +171,34 @@ impl ChangeLogger for TaskCollector {
         let Some(Some(target)) = self.changelogs.get(store.0 as usize) else {
             return Ok(());
         };
-        let before = target.resolved.get();
-        let write = || {
-            let topic = self.output.resolve(&target.resolved, &target.name)?;
-            if before != Some(topic) {
-                self.output
-                    .register_changelog(topic, self.task.partition, self.task, store);
-            }
-            let outgoing = ProducerRecord {
-                topic: topic.handle,
-                // A changelog has a partition per task; the key does not decide.
-                partition: self.task.partition,
-                key: Some(key),
-                value,
-                timestamp,
-                headers: headers.filter(|h| !h.is_empty()),
-            };
-            self.output.send(&target.name, &outgoing)
+        let record = self.changelog_record((store, target), key, value, timestamp, headers)?;
+        self.output
+            .send(&target.name, &record)
+            .map_err(|e| log_error(&target.name, e))
+    }
+
+    fn admit(
+        &self,
+        store: StoreIndex,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: Option<i64>,
+        headers: Option<&Headers>,
+    ) -> Result<Admission, StateError> {
+        let Some(Some(target)) = self.changelogs.get(store.0 as usize) else {
+            return Ok(Admission::Accepted);
         };
-        write().map_err(|e| log_error(&target.name, e))
+        let record = self.changelog_record((store, target), key, value, timestamp, headers)?;
+        if record.payload_bytes() <= Admission::UNCHECKED_BYTES {
+            return Ok(Admission::Accepted);
+        }
+        match self.output.admit(&target.name, &record) {
+            Ok(false) => Ok(Admission::Accepted),
+            Ok(true) => Ok(Admission::Logged),
+            // A missing partition is not the fault of this update.
+            Err(e) if e.class == ErrorClass::Refused && !e.is_unknown_topic() => Ok(Admission::Rejected(e.message)),
+            Err(e) => Err(log_error(&target.name, e)),
+        }
     }
 }
 

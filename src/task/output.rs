@@ -10,13 +10,13 @@ use std::{
 
 use rustc_hash::FxHashMap;
 
-use super::KnownCounts;
+use super::{KnownCounts, SizeLimits};
 use crate::{
     cluster::{
         ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, Result, Sent, Step, TaskId,
         TopicHandle,
     },
-    state::StoreIndex,
+    state::{Admission, StoreIndex},
 };
 
 use super::refusals::{Refusals, Verdict};
@@ -52,6 +52,7 @@ pub(crate) struct Output {
     acknowledged: RefCell<FxHashMap<(TaskId, StoreIndex), i64>>,
     sent: Cell<u64>,
     refusals: Refusals,
+    limits: RefCell<SizeLimits>,
     counts: Arc<KnownCounts>,
 }
 
@@ -60,6 +61,7 @@ impl Output {
         factory: ProducerFactory,
         exactly_once: bool,
         wait_for_room: Box<dyn FnMut() -> bool>,
+        limits: SizeLimits,
     ) -> Result<Self> {
         let output = Self {
             producer: RefCell::new(None),
@@ -73,6 +75,7 @@ impl Output {
             acknowledged: RefCell::default(),
             sent: Cell::new(0),
             refusals: Refusals::default(),
+            limits: RefCell::new(limits),
             counts: Arc::default(),
         };
         output.renew()?;
@@ -153,6 +156,33 @@ impl Output {
             .insert((topic.handle, partition), (task, store));
     }
 
+    /// [`send`](Self::send) for a record that has not been [admitted](Self::admit) yet.
+    pub(super) fn send_to_sink(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        let is_large = record.payload_bytes() > Admission::UNCHECKED_BYTES;
+        if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.admit(topic, record)? {
+            return Ok(());
+        }
+        self.send(topic, record)
+    }
+
+    /// Fails with `Refused` if the record is too large. Returns whether it has been written to find that out.
+    pub(super) fn admit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
+        if !self.refusals.is_empty()
+            && let Verdict::Refused(error) = self.refusals.look_up(topic, record)
+        {
+            return Err(error);
+        }
+        let Some(size) = self.with(|p| self.limits.borrow_mut().check(topic, record, p))? else {
+            return Ok(false);
+        };
+        self.ensure_begun()?;
+        self.drain()?;
+        self.limits.borrow_mut().begin_probe(size);
+        let sent = self.queue(record).and_then(|()| self.drain());
+        self.limits.borrow_mut().end_probe(topic, sent.is_ok());
+        sent.map(|()| true)
+    }
+
     /// An error of the class `Refused` is about this record only.
     pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         self.ensure_begun()?;
@@ -218,7 +248,12 @@ impl Output {
             return error;
         }
         let refused = self.with(|p| Ok(p.take_refused())).unwrap_or_default();
-        if self.refusals.learn(refused) {
+        let too_large = refused
+            .first()
+            .filter(|_| error.code == ClusterError::MESSAGE_TOO_LARGE);
+        if too_large.is_some_and(|record| self.limits.borrow_mut().learn(&record.partition.topic))
+            || self.refusals.learn(refused)
+        {
             tracing::warn!(%error, "records were refused: their input is processed again, and the production handler is asked");
             error.class = ErrorClass::AbortTransaction;
         }
@@ -278,6 +313,7 @@ impl Output {
         let step = self.noting(self.with(|p| p.poll_flush()))?;
         if matches!(step, Step::Done(())) && !self.exactly_once {
             self.refusals.forget();
+            self.limits.borrow_mut().committed();
         }
         Ok(step)
     }
@@ -286,6 +322,7 @@ impl Output {
         let step = self.noting(self.with(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
             self.refusals.forget();
+            self.limits.borrow_mut().committed();
             self.in_transaction.set(false);
         }
         Ok(step)

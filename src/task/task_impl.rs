@@ -261,7 +261,7 @@ impl Task {
         &mut self,
         max: usize,
         now: Duration,
-        goes_on: impl FnMut() -> bool,
+        goes_on: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
         match self.inputs.len() {
             0 => Ok((0, None)),
@@ -271,14 +271,14 @@ impl Task {
     }
 
     /// The common case without any choice: straight through the batch.
-    fn process_single(&mut self, max: usize, mut goes_on: impl FnMut() -> bool) -> Result<usize> {
+    fn process_single(&mut self, max: usize, mut goes_on: impl FnMut(&TaskGraph) -> bool) -> Result<usize> {
         let mut done = 0;
         while done < max {
             if !step(&mut self.inputs, 0, &self.graph, &self.name)? {
                 break;
             }
             done += 1;
-            if !goes_on() {
+            if !goes_on(&self.graph) {
                 break;
             }
         }
@@ -290,7 +290,7 @@ impl Task {
         &mut self,
         max: usize,
         now: Duration,
-        mut goes_on: impl FnMut() -> bool,
+        mut goes_on: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
         let mut done = 0;
         match readiness(&mut self.inputs, self.max_task_idle, now) {
@@ -313,7 +313,7 @@ impl Task {
             {
                 break;
             }
-            if !goes_on() {
+            if !goes_on(&self.graph) {
                 break;
             }
         }
@@ -330,30 +330,29 @@ impl Task {
         Ok(())
     }
 
-    /// Sets the clock and runs punctuations that are due.
-    pub(crate) fn punctuate(&mut self, wall_ms: i64) -> Result<()> {
-        let ran = self.graph.advance_wall_clock(wall_ms).map_err(|e| self.failure(*e))?;
+    /// Sets the clock and runs punctuations that are due, as long as `has_time`, which is asked after each.
+    pub(crate) fn punctuate(&mut self, wall_ms: i64, mut has_time: impl FnMut() -> bool) -> Result<()> {
+        let ran = self
+            .graph
+            .advance_wall_clock_while(wall_ms, &mut has_time)
+            .map_err(|e| self.failure(*e))?;
         self.dirty |= ran;
         Ok(())
     }
 
-    fn failure(&self, error: ProcessError) -> Error {
+    pub(crate) fn failure(&self, error: ProcessError) -> Error {
         process_error(error).task(self.name.clone())
     }
 
-    /// A record cache over its budget is emptied before its time.
-    pub(crate) fn relieve_caches(&mut self) -> Result<()> {
-        if self.dirty && self.graph.state().cache_is_full() {
-            self.graph.flush_caches().map_err(|e| self.failure(*e))?;
-        }
-        Ok(())
+    /// Whether anything has happened since the last commit.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
-    /// First part of a commit: everything the caches hold is forwarded and sent.
-    pub(crate) fn flush_caches(&mut self) -> Result<()> {
+    /// Everything the caches hold is forwarded and sent.
+    pub(crate) fn flush_caches(&self) -> Result<()> {
         if self.dirty {
             self.graph.flush_caches().map_err(|e| self.failure(*e))?;
-            fail_point!("commit.caches_flushed");
         }
         Ok(())
     }
@@ -563,7 +562,6 @@ fn process_error(error: ProcessError) -> Error {
         ProcessErrorKind::UnknownChild | ProcessErrorKind::StoreNotConnected => ErrorKind::Topology,
         _ => ErrorKind::Processing,
     };
-    Error::new(kind, error.message.clone())
-        .operator(error.node.clone())
-        .caused_by(error)
+    let located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    super::with_store(located.caused_by(error))
 }

@@ -14,6 +14,11 @@ pub(super) struct SlowFunctions {
 }
 
 impl Pace for SlowFunctions {
+    fn now(&self) -> Duration {
+        let world = lock(&self.world);
+        Duration::from_micros((world.now_us + world.blocked_us).saturating_sub(self.started_us))
+    }
+
     fn look(&self, _seen: &mut u64) -> Option<Duration> {
         let mut world = lock(&self.world);
         let cost_us = world.cost_of_a_record(self.instance);

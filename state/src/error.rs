@@ -94,6 +94,14 @@ pub enum StateError {
     /// The changelog did not take a write.
     #[error("the changelog refused a write: {0}")]
     Changelog(String),
+    /// The changelog does not accept an update, usually because of its size. The store is unchanged and usable.
+    #[error("the changelog of store {store} does not accept the update: {reason}")]
+    UpdateRejected {
+        /// Name of the store.
+        store: String,
+        /// The limit that the update exceeds.
+        reason: String,
+    },
 }
 
 /// Result of stores.

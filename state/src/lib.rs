@@ -25,7 +25,8 @@ pub use rows::{
     window_list::{ListedRow, WindowList},
 };
 pub use spec::{
-    ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind, StoreSpec,
+    Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind,
+    StoreSpec,
 };
 pub use stores::{
     core::CachedUpdate,

@@ -137,6 +137,39 @@ pub trait ChangeLogger {
         timestamp: Option<i64>,
         headers: Option<&Headers>,
     ) -> Result<()>;
+
+    /// Decides whether [`log`](Self::log) will accept a change. Stores call it before they apply the change, unless the
+    /// change has no headers and at most [`Admission::UNCHECKED_BYTES`]. By default every change is accepted.
+    ///
+    /// # Errors
+    /// When the changelog cannot be written.
+    fn admit(
+        &self,
+        _store: StoreIndex,
+        _key: &[u8],
+        _value: Option<&[u8]>,
+        _timestamp: Option<i64>,
+        _headers: Option<&Headers>,
+    ) -> Result<Admission> {
+        Ok(Admission::Accepted)
+    }
+}
+
+/// The result of [`ChangeLogger::admit`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Admission {
+    /// The change can be logged.
+    Accepted,
+    /// The logger has written the change, because it had no other way to find out.
+    Logged,
+    /// The change cannot be logged, for this reason.
+    Rejected(String),
+}
+
+impl Admission {
+    /// Changes up to this size are assumed to fit into every changelog, which keeps the check off the hot path.
+    pub const UNCHECKED_BYTES: usize = 512;
 }
 
 /// No changelog: for stores that are filled from elsewhere, and whoever needs none.

@@ -9,6 +9,7 @@ mod http;
 mod internal_topics;
 mod json_errors;
 mod log_identity;
+mod long_work;
 mod memory_cluster;
 mod metrics;
 mod missing_topics;
@@ -25,6 +26,7 @@ mod source_tables;
 mod standbys;
 mod startup;
 mod state_directory;
+mod store_faults;
 mod stream_threads;
 #[path = "../support/mod.rs"]
 mod support;

@@ -58,6 +58,9 @@ impl CollectorError {
     pub fn refused(error: impl Into<BoxError>) -> Self {
         Self(Box::new(Refusal(error.into())))
     }
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.0.is::<Refusal>()
+    }
     /// The error, and whether only its record is refused.
     pub(crate) fn sorted(self) -> (BoxError, bool) {
         match self.0.downcast::<Refusal>() {

@@ -13,6 +13,7 @@ use millstream_state::{Headers, RecordContext, SourceRecord, StateError, TaskSta
 use super::{
     Around, BoxError, Cancellable, Collector, DropReason, DroppedRecords, ErrorContext, Handlers, ProcessError,
     ProcessErrorKind, ProcessResult, PunctuationType, RawRecord, Response, TaskEnvironment,
+    call_timer::CallTimer,
     dropped::DropCounters,
     effects::{Effects, Letter},
     error::{Asked, Input, with_causes},
@@ -56,6 +57,7 @@ pub struct TaskContext {
     /// What runs around operators, for what they schedule.
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
     pub(super) shared: super::shared::SharedObjects,
+    pub(super) timer: CallTimer,
 }
 
 /// The record that is processed: what stores keep of it is copied only when they do.
@@ -129,6 +131,7 @@ impl TaskContext {
             wall_punctuations: PunctuationQueue::default(),
             wrapped: RefCell::default(),
             shared: super::shared::SharedObjects::default(),
+            timer: CallTimer::default(),
         }
     }
 
@@ -352,11 +355,11 @@ impl TaskContext {
     pub(crate) fn punctuate_stream_time(&self) -> Result<bool, Box<ProcessError>> {
         match self.stream_time.get() {
             ..0 => Ok(false),
-            now => self.stream_punctuations.run(self, now),
+            now => self.stream_punctuations.run(self, now, &mut || true),
         }
     }
-    pub(crate) fn punctuate_wall_clock(&self) -> Result<bool, Box<ProcessError>> {
-        self.wall_punctuations.run(self, self.wall_clock_ms.get())
+    pub(crate) fn punctuate_wall_clock(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
+        self.wall_punctuations.run(self, self.wall_clock_ms.get(), has_time)
     }
     pub(crate) fn next_wall_clock_punctuation(&self) -> Option<i64> {
         self.wall_punctuations.next_due()
@@ -365,9 +368,14 @@ impl TaskContext {
     /// Calls a function of the user; a panic becomes an error of the operator.
     #[inline]
     pub fn call<T>(&self, node: &Arc<str>, f: impl FnOnce() -> T) -> Result<T, Box<ProcessError>> {
+        let start_ms = self.timer.now_ms();
         // What the closure captures is either the record (by shared reference) or the user's own `Fn`, which other
         // records may call again: a broken invariant in there is the user's, exactly as after an exception in Java.
-        catch_unwind(AssertUnwindSafe(f)).map_err(|payload| ProcessError::panicked(node, &*payload))
+        let result = catch_unwind(AssertUnwindSafe(f));
+        if self.timer.now_ms() != start_ms {
+            self.timer.note(self, node, start_ms);
+        }
+        result.map_err(|payload| ProcessError::panicked(node, &*payload))
     }
     /// Calls a fallible function of the user; an error or a panic becomes an error of the operator.
     #[inline]
@@ -382,9 +390,18 @@ impl TaskContext {
 
     /// What an operator ends with when it has met an error: what was wrong with the record goes to the processing handler,
     /// unless the error comes from behind the operator, where handlers have been asked. A failed store stops the task
-    /// whatever a handler says.
+    /// whatever a handler says. A store that has rejected an update is intact, so the production handler decides.
     #[cold]
-    pub(crate) fn operator_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
+    pub(crate) fn operator_failed(
+        &self,
+        mut error: Box<ProcessError>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        if error.asked == Asked::NotYet && is_rejected_update(&error) {
+            (error.kind, error.asked) = (ProcessErrorKind::Production, Asked::Yes);
+            return self.production_failed(error, timestamp, headers);
+        }
         if error.asked != Asked::NotYet || error.kind == ProcessErrorKind::Store {
             return Err(error);
         }
@@ -513,6 +530,11 @@ fn keep(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
             buffer.extend_from_slice(bytes);
         }
     }
+}
+
+fn is_rejected_update(error: &ProcessError) -> bool {
+    let mut causes = std::iter::successors(error.source(), |&error| error.source());
+    causes.any(|cause| matches!(cause.downcast_ref(), Some(StateError::UpdateRejected { .. })))
 }
 
 /// Whether a serde lacked something that no record is to blame for. Nobody may give a record up for that.

@@ -10,7 +10,7 @@ use std::{
 
 use millstream_state::{Headers, SourceRecord};
 
-use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic};
+use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic, dead_letter};
 
 /// Read by `millstream dead-letters replay`.
 const REPLAY_HEADER: &str = "millstream.replay";
@@ -42,8 +42,7 @@ impl Letter {
             timestamp: self.timestamp,
             headers: &self.headers,
         };
-        collector
-            .send(letter)
+        dead_letter::send(collector, letter)
             .map_err(|e| ProcessError::caused(ProcessErrorKind::Production, &self.node, e))
     }
 }

@@ -50,7 +50,7 @@ pub(crate) enum Asked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProcessErrorKind {
-    /// Bytes of a source topic or store could not be read as the declared type.
+    /// Bytes of a source topic could not be read as the declared type.
     Deserialization,
     /// A key or value could not be written.
     Serialization,
@@ -60,7 +60,7 @@ pub enum ProcessErrorKind {
     Panic,
     /// A record has a negative timestamp.
     InvalidTimestamp,
-    /// A state store failed.
+    /// A state store failed, or holds a row that cannot be deserialized.
     Store,
     /// A processor asked a store for something that cannot be.
     InvalidArgument,

@@ -17,6 +17,8 @@ pub struct AnyPort {
     edge: Box<dyn Any>,
     /// Knows the types.
     wrap: Wrap,
+    /// The operator is a sink, or passes records to sinks without calling a user function.
+    pub(crate) only_writes: bool,
 }
 impl AnyPort {
     /// The edge with something around its operator.
@@ -51,6 +53,7 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
     let port: StreamPort<K, V> = Rc::new(receiver);
     AnyPort {
         edge: Box::new(port),
+        only_writes: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<StreamPort<K, V>>()?.clone();
             let name = name.clone();
@@ -63,6 +66,7 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
     let port: TablePort<K, V> = Rc::new(receiver);
     AnyPort {
         edge: Box::new(port),
+        only_writes: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<TablePort<K, V>>()?.clone();
             let name = name.clone();
@@ -80,6 +84,7 @@ pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 pub(crate) struct Hooks {
     pub(crate) init: Vec<Hook>,
     pub(crate) flush: Vec<Hook>,
+    pub(crate) caches: Vec<super::TableCache>,
     pub(crate) close: Vec<Hook>,
     pub(crate) metadata: Vec<MetadataHook>,
 }

@@ -142,8 +142,17 @@ impl TaskGraph {
     }
     /// Sets the clock operators see and runs due wall-clock punctuations.
     pub fn advance_wall_clock(&self, now_ms: i64) -> Result<bool, Box<ProcessError>> {
+        self.advance_wall_clock_while(now_ms, &mut || true)
+    }
+    /// The same, as long as `has_time`, which is called after each punctuation. The others stay due.
+    #[doc(hidden)]
+    pub fn advance_wall_clock_while(
+        &self,
+        now_ms: i64,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
         self.context.set_wall_clock(now_ms);
-        self.context.punctuate_wall_clock()
+        self.context.punctuate_wall_clock(has_time)
     }
     /// Tells when the next wall-clock punctuation is due.
     pub fn next_wall_clock_punctuation(&self) -> Option<i64> {

@@ -97,7 +97,8 @@ pub trait ProcessingHandler: Send + Sync {
     fn on_processing_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
 }
 /// Decides about records that cannot be written. Kafka Streams: `ProductionExceptionHandler`. Where it answers
-/// [`Response::Fail`], the [`ProcessingHandler`] is asked as well.
+/// [`Response::Fail`], the [`ProcessingHandler`] is asked as well. It alone decides about an update of a store that is too
+/// large for the changelog.
 pub trait ProductionHandler: Send + Sync {
     /// Decides about one record, which is then left out or stops the task.
     ///
@@ -178,6 +179,7 @@ pub struct Handlers {
     /// For records that cannot be written.
     pub production: Arc<dyn ProductionHandler>,
     /// Failed records go here with their source bytes and `__streams.errors.*` headers, whatever the handler answers.
+    /// A letter that is too large lacks the parts that its header `millstream.payload.omitted` lists.
     pub dead_letter_topic: Option<Arc<str>>,
     /// Keep a copy of each source record's bytes, so that `ErrorContext` shows them to the processing handler.
     /// Implied by `dead_letter_topic`.

@@ -1,6 +1,9 @@
 //! How records move through a task: typed edges, the context of a task, the graph built from a topology, handlers.
+mod caches;
+mod call_timer;
 mod collector;
 mod context;
+mod dead_letter;
 mod dropped;
 mod effects;
 mod environment;
@@ -20,6 +23,7 @@ mod wrapper;
 
 // Names that were here first; their homes are above this module.
 pub use crate::topology::{StoreDefinition, Subtopology, Topology};
+pub use caches::TableCache;
 pub use collector::{Collector, CollectorError, OutgoingRecord, SinkIndex, SinkTopic};
 pub use context::TaskContext;
 pub use dropped::{DropReason, DroppedRecords};

@@ -81,14 +81,28 @@ impl PunctuationQueue {
     /// Runs what is due at `now`, earliest first; a punctuator may schedule and cancel. A cancelled one keeps its place
     /// until its time comes, as in Kafka Streams, where that decides the order of others.
     #[inline]
-    pub(crate) fn run(&self, cx: &TaskContext, now: i64) -> Result<bool, Box<super::ProcessError>> {
+    pub(crate) fn run(
+        &self,
+        cx: &TaskContext,
+        now: i64,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<super::ProcessError>> {
         // Asked after every record.
         let is_due = self.entries.borrow().first().is_some_and(|due| due <= now);
-        if is_due { self.run_due(cx, now) } else { Ok(false) }
+        if is_due {
+            self.run_due(cx, now, has_time)
+        } else {
+            Ok(false)
+        }
     }
 
     #[inline(never)]
-    fn run_due(&self, cx: &TaskContext, now: i64) -> Result<bool, Box<super::ProcessError>> {
+    fn run_due(
+        &self,
+        cx: &TaskContext,
+        now: i64,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<super::ProcessError>> {
         let mut ran = false;
         while let Some((due, entry)) = self.pop(now) {
             if entry.cancelled.get() {
@@ -99,6 +113,9 @@ impl PunctuationQueue {
             cx.punctuating(now, || (entry.punctuator)(cx, now))?;
             if let Some(next) = entry.next_due(due, now).filter(|_| !entry.cancelled.get()) {
                 self.entries.borrow_mut().push(next, entry);
+            }
+            if !has_time() {
+                break;
             }
         }
         Ok(ran)

@@ -170,8 +170,9 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             .map_err(|e| faults::store(&self.join.node, e))
     }
     fn emit(&self, cx: &TaskContext, row: &Waited<'_>) -> ProcessResult {
-        let read = |error| faults::read(&self.join.node, error);
-        let key = self.waiting.key.deserialize(row.key).map_err(read)?;
+        let read = |error| faults::row::<V>(&self.join.node, self.buffer.name(), error);
+        let key = self.waiting.key.deserialize(row.key);
+        let key = key.map_err(|e| faults::row::<K>(&self.join.node, self.buffer.name(), e))?;
         let value = self.waiting.value.deserialize(row.value).map_err(read)?;
         let record = Record {
             key: &key,

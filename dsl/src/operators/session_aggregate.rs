@@ -150,6 +150,20 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             result = cx.try_call(&self.node, || (self.merge)(record.key, result, value))?;
         }
         let context = cx.update_context(record.timestamp, record.headers);
+        let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result));
+        let updated = new.and_then(|new| {
+            let written = new
+                .as_ref()
+                .map_or(Ok(false), |value| write(&*self.plan.value, value, buffer));
+            Ok((new, written.map_err(|e| faults::write("value", &self.node, e))?))
+        });
+        // If the changelog rejects the merged session, the sessions that it replaces must stay.
+        if let Ok((_, true)) = &updated {
+            let admitted = self
+                .store
+                .admit(key, session.start, session.end, Some(buffer), &context);
+            admitted.map_err(|e| faults::store(&self.node, e))?;
+        }
         if session.start != session.end || session.start != record.timestamp {
             for row in found.rows() {
                 let (start, end) = row.session();
@@ -164,15 +178,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
                 self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
             }
         }
-        let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result))?;
-        let bytes = match new.as_ref() {
-            None => None,
-            Some(value) => {
-                let some =
-                    write(&*self.plan.value, value, buffer).map_err(|e| faults::write("value", &self.node, e))?;
-                some.then_some(buffer.as_slice())
-            }
-        };
+        let (new, has_bytes) = updated?;
+        let bytes = has_bytes.then_some(buffer.as_slice());
         let kept = self
             .store
             .put(key, session.start, session.end, bytes, &context)
@@ -187,7 +194,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         self.plan
             .value
             .deserialize(bytes)
-            .map_err(|e| faults::read(&self.node, e))
+            .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
     }
 
     /// Forwards an update at once, unless it waits in the cache or for the end of the session.
@@ -213,7 +220,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             .plan
             .key
             .deserialize(key)
-            .map_err(|e| faults::read(&self.node, e))?;
+            .map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
         let (key, timestamp) = (&Windowed { key, window }, window.end);
         let change = Change {
             key,

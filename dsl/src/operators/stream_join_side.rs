@@ -165,7 +165,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             if let Some((waiting, context)) = &waiting {
                 waiting.met((time, plan.side.other(), key), context, met)?;
             }
-            read_into(&*plan.other_value, Some(value), &mut read.other).map_err(|e| faults::read(&self.node, e))?;
+            read_into(&*plan.other_value, Some(value), &mut read.other)
+                .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
             self.forward(cx, record, read.other.as_ref(), record.timestamp.max(time))?;
         }
         if !(alone && plan.outer) {
@@ -254,7 +255,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             let mut last = None;
             for (row_key, row) in list.iter() {
                 last = Some(row_key);
-                let place = split_row(row_key).map_err(|e| faults::read(&self.node, e))?;
+                let place = split_row(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
                 self.time.earliest.set(place.time);
                 self.time.empty.set(false);
                 if left_open && right_open {
@@ -268,7 +269,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     *is_open = true;
                     rows_from.get_or_insert(place.time);
                     // Kafka Streams meets each value of a row, and ends at the first one behind both.
-                    if left_open && right_open && count(row).map_err(|e| faults::read(&self.node, e))? > 1 {
+                    let fault = |e| faults::row::<V>(&self.node, waiting.store.name(), e);
+                    if left_open && right_open && count(row).map_err(fault)? > 1 {
                         break 'all;
                     }
                     continue;
@@ -298,8 +300,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         Read { key, own, other }: &mut Read<K, V, VO>,
     ) -> ProcessResult {
         let plan = &*self.plan;
-        let fault = |e| faults::read(&self.node, e);
-        read_into(&*plan.key, Some(place.key), key).map_err(fault)?;
+        let store = plan.waiting_store.as_deref().unwrap_or_default();
+        let fault = |e| faults::row::<V>(&self.node, store, e);
+        read_into(&*plan.key, Some(place.key), key).map_err(|e| faults::row::<K>(&self.node, store, e))?;
         let Some(key) = key else { return Ok(()) };
         for value in values(row).map_err(fault)? {
             let value = Some(value.map_err(fault)?);
@@ -307,7 +310,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 read_into(&*plan.value, value, own).map_err(fault)?;
                 (own.as_ref(), None)
             } else {
-                read_into(&*plan.other_value, value, other).map_err(fault)?;
+                read_into(&*plan.other_value, value, other).map_err(|e| faults::row::<VO>(&self.node, store, e))?;
                 (None, other.as_ref())
             };
             let result = cx.try_call(&self.node, || (plan.joiner)(key, alone.0, alone.1))?;

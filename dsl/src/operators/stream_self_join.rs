@@ -125,7 +125,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let (before, after) = (plan.windows.before_ms, plan.windows.after_ms);
         self.fetch(key, record.timestamp, (before, after), others)?;
         for (time, value) in others.iter() {
-            read_into(&*plan.other_value, Some(value), right).map_err(|e| faults::read(&self.node, e))?;
+            read_into(&*plan.other_value, Some(value), right)
+                .map_err(|e| faults::row::<VO>(&self.node, self.store.name(), e))?;
             let Some(other) = right else { continue };
             let result = self.call(cx, record.key, record.value, other)?;
             self.forward(cx, record, &result, record.timestamp.max(time))?;
@@ -138,7 +139,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
                 itself_is_out = true;
                 self.forward(cx, record, &with_itself, record.timestamp)?;
             }
-            read_into(&*plan.value, Some(value), left).map_err(|e| faults::read(&self.node, e))?;
+            read_into(&*plan.value, Some(value), left)
+                .map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))?;
             let Some(other) = left else { continue };
             let result = self.call(cx, record.key, other, as_other)?;
             self.forward(cx, record, &result, record.timestamp.max(time))?;

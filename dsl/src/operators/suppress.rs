@@ -163,8 +163,9 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             // Nobody has heard of this window: it need not be deleted.
             return Ok(());
         }
-        let read = |error| faults::read(&self.node, error);
-        let key = self.serdes.key.deserialize(row.key).map_err(read)?;
+        let read = |error| faults::row::<V>(&self.node, self.buffer.name(), error);
+        let key = self.serdes.key.deserialize(row.key);
+        let key = key.map_err(|e| faults::row::<K>(&self.node, self.buffer.name(), e))?;
         let value = |bytes: Option<&[u8]>| bytes.map(|bytes| self.serdes.value.deserialize(bytes)).transpose();
         let (new, old) = (value(row.new).map_err(read)?, value(row.old).map_err(read)?);
         let change = Change {
@@ -200,7 +201,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
             // Its time is not known: the update that brought it is gone.
             Some(true) => match self.serdes.value.deserialize(old) {
                 Ok(value) => Ok(Some((value, -1))),
-                Err(error) => Err(faults::read(&self.node, error)),
+                Err(error) => Err(faults::row::<V>(&self.node, self.buffer.name(), error)),
             },
         }
     }

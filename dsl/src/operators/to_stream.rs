@@ -70,10 +70,12 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
         let name = self.next_name(&named.into(), "KTABLE-TOSTREAM-");
         let factory = factory(|scope| {
             let owned: Arc<dyn Fn(&V) -> V + Send + Sync> = Arc::new(V::clone);
-            Ok(table_port(ToStream::<K, V> {
+            let mut port = table_port(ToStream::<K, V> {
                 children: scope.children()?,
                 owned,
-            }))
+            });
+            port.only_writes = scope.children_only_write();
+            Ok(port)
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());

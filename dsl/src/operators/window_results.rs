@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.plan
             .value
             .deserialize(bytes)
-            .map_err(|e| faults::read(&self.node, e))
+            .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
     }
     /// Whether results leave with the record that makes them.
     fn at_update(&self) -> bool {
@@ -245,7 +245,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         };
         if !self.last_is_current.get() {
             let read = self.plan.key.deserialize_into(bytes, &mut last.key);
-            read.map_err(|e| faults::read(&self.node, e))?;
+            read.map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
         }
         last.window = window;
         Ok(last)
@@ -253,7 +253,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     /// The windowed key owns its key, so it is read from the key's bytes.
     fn windowed(&self, key: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
         let key = self.plan.key.deserialize(key);
-        let key = key.map_err(|e| faults::read(&self.node, e))?;
+        let key = key.map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
         Ok(Windowed { key, window })
     }
     fn forward(

@@ -319,7 +319,11 @@ fn sort(name: &Arc<str>, error: BoxError) -> ForwardError {
         Ok(error) => return *error,
         Err(error) => error,
     };
-    let kind = if error.is::<StateError>() {
+    // A processor may have wrapped the failure of its store in a custom error.
+    let outermost: &(dyn std::error::Error + 'static) = &*error;
+    let mut causes = std::iter::successors(Some(outermost), |&error| error.source());
+    let is_of_store = |failure: &StoreFailure| failure.kind() == ProcessErrorKind::Store;
+    let kind = if causes.any(|cause| cause.is::<StateError>() || cause.downcast_ref().is_some_and(is_of_store)) {
         ProcessErrorKind::Store
     } else if let Some(failure) = error.downcast_ref::<StoreFailure>() {
         failure.kind()

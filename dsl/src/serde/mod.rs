@@ -47,6 +47,12 @@ enum Fault {
 }
 
 impl SerdeError {
+    /// Adds that the bytes are those of a stored row, and the type that was expected.
+    pub(crate) fn of_stored<T>(mut self) -> Self {
+        let expected = std::any::type_name::<T>();
+        self.message = format!("a stored row cannot be deserialized as `{expected}`: {}", self.message);
+        self
+    }
     /// Makes an error with a sentence, which goes to logs: it must not hold the payload.
     ///
     /// ```

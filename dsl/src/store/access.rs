@@ -148,7 +148,7 @@ pub enum StoreFailure {
         #[source]
         error: SerdeError,
     },
-    /// A row could not be read as the declared types.
+    /// A row could not be read as the declared types. The input is not at fault: no handler is asked, and the task stops.
     #[error("store {store}: {error}")]
     Deserialize {
         /// The store.
@@ -171,7 +171,7 @@ pub enum StoreFailure {
         /// Milliseconds since the epoch.
         time: i64,
     },
-    /// The state itself failed; the task stops.
+    /// The state itself failed; the task stops. The production handler decides about [`StateError::UpdateRejected`].
     #[error("store {store}: {error}")]
     State {
         /// The store.
@@ -185,10 +185,11 @@ impl StoreFailure {
     pub(crate) fn kind(&self) -> ProcessErrorKind {
         match self {
             Self::Serialize { .. } => ProcessErrorKind::Serialization,
-            Self::Deserialize { .. } => ProcessErrorKind::Deserialization,
+            // An unavailable schema registry says nothing about the row.
+            Self::Deserialize { error, .. } if error.is_unavailable() => ProcessErrorKind::Deserialization,
             Self::NullKey { .. } => ProcessErrorKind::NullKey,
             Self::NegativeTime { .. } => ProcessErrorKind::InvalidArgument,
-            Self::State { .. } => ProcessErrorKind::Store,
+            Self::Deserialize { .. } | Self::State { .. } => ProcessErrorKind::Store,
         }
     }
 }
@@ -346,13 +347,13 @@ impl<K, V, S> Typed<K, V, S> {
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<K, StoreFailure> {
         read(&*self.serdes.key, Some(bytes)).map_err(|error| StoreFailure::Deserialize {
             store: self.name.clone(),
-            error,
+            error: error.of_stored::<K>(),
         })
     }
     pub(crate) fn value(&self, bytes: &[u8]) -> Result<V, StoreFailure> {
         read(&*self.serdes.value, Some(bytes)).map_err(|error| StoreFailure::Deserialize {
             store: self.name.clone(),
-            error,
+            error: error.of_stored::<V>(),
         })
     }
     pub(crate) fn bytes(&self, key: Option<&K>) -> Result<Option<Vec<u8>>, StoreFailure> {

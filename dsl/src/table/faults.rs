@@ -6,6 +6,7 @@ use millstream_state::StateError;
 use crate::{
     engine::{ProcessError, ProcessErrorKind},
     serde::SerdeError,
+    store::StoreFailure,
 };
 
 /// What can end a walk over rows of a store that are handed on one by one.
@@ -34,7 +35,14 @@ impl Failed {
 pub(crate) fn store(node: &Arc<str>, error: StateError) -> Box<ProcessError> {
     ProcessError::caused(ProcessErrorKind::Store, node, error)
 }
-/// A row could not be read.
+/// A row of `store` cannot be deserialized as `T`.
+#[cold]
+pub(crate) fn row<T>(node: &Arc<str>, store: &str, error: SerdeError) -> Box<ProcessError> {
+    let (store, error) = (store.into(), error.of_stored::<T>());
+    let failure = StoreFailure::Deserialize { store, error };
+    ProcessError::caused(failure.kind(), node, failure)
+}
+/// A part of the input record could not be read.
 #[cold]
 pub(crate) fn read(node: &Arc<str>, error: SerdeError) -> Box<ProcessError> {
     ProcessError::caused(ProcessErrorKind::Deserialization, node, error)

@@ -5,7 +5,7 @@ use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, Su
 
 use crate::{
     engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext},
-    serde::{Serde, SharedSerde, write},
+    serde::{SharedSerde, write},
     window::{Window, Windowed},
 };
 
@@ -98,6 +98,7 @@ struct Buffers {
 struct Getter<S, K, V> {
     node: Arc<str>,
     store: S,
+    store_name: Arc<str>,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     buffers: RefCell<Buffers>,
@@ -122,7 +123,9 @@ impl<S, K, V> Getter<S, K, V> {
             }
         };
         let found = find(bytes, value_buffer).map_err(|e| faults::store(&self.node, e))?;
-        decode(&self.node, &*self.value, found, value_buffer)
+        let row = found.map(|timestamp| Ok((self.value.deserialize(value_buffer)?, timestamp)));
+        row.transpose()
+            .map_err(|e| faults::row::<V>(&self.node, &self.store_name, e))
     }
 }
 impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
@@ -142,18 +145,6 @@ impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
     }
 }
 
-/// The row that was found, if one was, with its timestamp.
-fn decode<V>(
-    node: &Arc<str>,
-    serde: &dyn Serde<V>,
-    found: Option<i64>,
-    bytes: &[u8],
-) -> Result<RowOf<V>, Box<ProcessError>> {
-    found
-        .map(|timestamp| Ok((serde.deserialize(bytes).map_err(|e| faults::read(node, e))?, timestamp)))
-        .transpose()
-}
-
 type FindStore<S> = fn(&NodeScope<'_>, &Arc<str>) -> Result<S, Box<ProcessError>>;
 
 fn view_of<S: 'static, Row, K: 'static, V: 'static>(
@@ -170,6 +161,7 @@ where
             Ok(Rc::new(Getter {
                 node: scope.name().clone(),
                 store: find(scope, &name)?,
+                store_name: name.clone(),
                 key: key.clone(),
                 value: value.clone(),
                 buffers: RefCell::default(),

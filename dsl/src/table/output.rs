@@ -20,6 +20,7 @@ type DecodeKey<K> = Box<dyn for<'a> Fn(&'a [u8]) -> Result<(K, Option<&'a [u8]>)
 /// The operators behind a table, and how cached rows become updates.
 pub(crate) struct Forwarder<K, V> {
     pub(crate) node: Arc<str>,
+    store: Arc<str>,
     pub(crate) children: TableChildren<K, V>,
     pub(crate) send_old: bool,
     value: SharedSerde<V>,
@@ -71,11 +72,12 @@ impl<K, V> Forwarder<K, V> {
         if update.new.is_none() && update.old.is_none() {
             return Ok(());
         }
-        let (key, key_bytes) = (self.decode_key)(update.key).map_err(|e| faults::read(&self.node, e))?;
+        let (key, key_bytes) =
+            (self.decode_key)(update.key).map_err(|e| faults::row::<K>(&self.node, &self.store, e))?;
         let decode = |row: Option<(&[u8], i64)>| {
             row.map(|(bytes, _)| self.value.deserialize(bytes))
                 .transpose()
-                .map_err(|e| faults::read(&self.node, e))
+                .map_err(|e| faults::row::<V>(&self.node, &self.store, e))
         };
         let new = decode(update.new)?;
         let old = if self.send_old { decode(update.old)? } else { None };
@@ -166,6 +168,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
         let key = self.key.clone();
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
+            store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
@@ -175,7 +178,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
         });
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
-            scope.on_flush(move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
         }
         let rows = Rows {
             node: scope.name().clone(),
@@ -212,12 +215,14 @@ impl<K, V> Rows<K, V> {
     }
     #[inline]
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<V, Box<ProcessError>> {
-        self.value.deserialize(bytes).map_err(|e| faults::read(&self.node, e))
+        self.value
+            .deserialize(bytes)
+            .map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
     }
     /// [`decode`](Self::decode), in the place of a value that is not needed any more.
     #[inline]
     pub(crate) fn decode_into(&self, bytes: &[u8], value: &mut Option<V>) -> Result<(), Box<ProcessError>> {
-        read_into(&*self.value, Some(bytes), value).map_err(|e| faults::read(&self.node, e))
+        read_into(&*self.value, Some(bytes), value).map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
     }
     /// Writes a row, or deletes it. One that is too old for its history is counted as dropped: it must not be forwarded.
     #[inline]
@@ -396,6 +401,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         let (key, size_ms) = (self.key.clone(), self.size_ms);
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
+            store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
@@ -405,14 +411,16 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         });
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
-            scope.on_flush(move |cx| match strategy {
-                EmitStrategy::OnWindowUpdate => forwarder.flush(cx, |f| store.flush_cache(f)),
-                EmitStrategy::OnWindowClose => {
+            match strategy {
+                EmitStrategy::OnWindowUpdate => {
+                    scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+                }
+                EmitStrategy::OnWindowClose => scope.on_flush(move |cx| {
                     let expired = store.log_cache().map_err(|e| faults::store(&forwarder.node, e))?;
                     (0..expired).for_each(|_| cx.count_dropped_as(DropReason::Late));
                     Ok(())
-                }
-            });
+                }),
+            }
         }
         Ok((store, forwarder))
     }
@@ -432,6 +440,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         let key = SessionWindowedSerde::new(self.key.clone());
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
+            store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
@@ -441,7 +450,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         });
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
-            scope.on_flush(move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
         }
         Ok((store, forwarder))
     }

@@ -2,7 +2,7 @@
 use std::rc::Rc;
 
 use crate::engine::Upcoming;
-use millstream_state::{CachedUpdate, KeyValueStore, Result, UpdateContext, VersionedStore};
+use millstream_state::{CachedUpdate, KeyValueStore, Result, StoreIndex, UpdateContext, VersionedStore};
 
 /// What became of an update that was written to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,12 @@ const IS_NEWEST: i64 = -1;
 const NOT_PUT: i64 = i64::MIN;
 
 impl TableStore {
+    pub(crate) fn index(&self) -> StoreIndex {
+        match self {
+            Self::Plain(store) => store.index(),
+            Self::Versioned(store) => store.index(),
+        }
+    }
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Plain(store) => store.name(),

@@ -101,6 +101,7 @@ pub(super) fn build(
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
                 let mut port = factory.instantiate(&mut scope)?;
+                port.only_writes |= matches!(node.kind, NodeKind::Sink { .. });
                 let wrapper = data.wrapper.as_ref().filter(|_| node.is_processor());
                 if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
                     context.wrap(&node.name, around.clone());
@@ -143,6 +144,7 @@ fn in_order(per_node: Vec<Hooks>) -> Hooks {
     for hooks in per_node {
         all.init.extend(hooks.init);
         all.flush.extend(hooks.flush);
+        all.caches.extend(hooks.caches);
         all.close.extend(hooks.close);
         all.metadata.extend(hooks.metadata);
     }

@@ -1,5 +1,5 @@
 //! Bytes that cannot be read or written in the middle of a topology: at a repartition topic, at a store, at the row of
-//! another operator. The operator that met them is named, and its handler decides.
+//! another operator. The operator that met them is named, and its handler decides, except about a stored row.
 use millstream_dsl::{engine::ProcessErrorKind, serde::SerdeError, testing::Runner};
 
 use super::*;
@@ -32,7 +32,8 @@ fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
     let topology = builder.build().map_err(|e| format!("{what}: {e}"))?;
     let kind = match value {
         "bad" => ProcessErrorKind::Serialization,
-        _ => ProcessErrorKind::Deserialization,
+        _ if node.ends_with("-source") => ProcessErrorKind::Deserialization,
+        _ => ProcessErrorKind::Store,
     };
     let runner = Runner::new(&topology)?;
     runner.pipe_at("in", text("k"), text("good"), 1)?;
@@ -49,6 +50,11 @@ fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
         ..continuing()
     };
     let runner = Runner::with(&topology, handlers, 0)?;
+    if kind == ProcessErrorKind::Store {
+        let error = (1..4).find_map(|time| runner.pipe_at("in", text("k"), text(value), time).err());
+        assert_eq!(error.map(|error| error.kind), Some(kind), "{what}");
+        return Ok(());
+    }
     for time in 1..4 {
         runner
             .pipe_at("in", text("k"), text(value), time)

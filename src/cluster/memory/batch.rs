@@ -159,10 +159,19 @@ impl Batch {
     /// Bytes of key and value of the largest record.
     pub(super) fn largest_record(&self) -> usize {
         let length = |len: u32| if len == NULL { 0 } else { len as usize };
+        let headers = |slot: &Slot| -> usize {
+            let all = self
+                .headers
+                .get(slot.headers as usize)
+                .into_iter()
+                .flat_map(|headers| &headers.0);
+            all.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len))
+                .sum()
+        };
         let sizes = self
             .slots
             .iter()
-            .map(|slot| length(slot.key_len) + length(slot.value_len));
+            .map(|slot| length(slot.key_len) + length(slot.value_len) + headers(slot));
         sizes.max().unwrap_or_default()
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use super::{
     super::{
         ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordPrint,
-        RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+        RecordSize, RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
     },
     batch::Batch,
     dispatch::{MemoryCluster, RequestKind, partition},
@@ -370,11 +370,7 @@ impl Producer for MemoryProducer {
             self.usable()?;
             self.open_transaction()?;
         }
-        let size = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
-        if size > MAX_RECORD_BYTES {
-            let error = Code::MessageTooLarge.error(format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"));
-            return Err(error.of_class(ErrorClass::Refused));
-        }
+        self.measure(record, usize::MAX)?;
         let (topic, partition) = self.slot(record).map_err(|e| e.of_class(ErrorClass::Refused))?;
         let timestamp = record.timestamp.unwrap_or_else(|| self.link.cluster.now_ms());
         let batch = &mut self.topics[topic].partitions[partition].batch;
@@ -384,6 +380,15 @@ impl Producer for MemoryProducer {
             self.remember(outcome)?;
         }
         Ok(Sent::Queued)
+    }
+
+    fn measure(&mut self, record: &ProducerRecord<'_>, _above: usize) -> Result<Option<RecordSize>> {
+        let size = record.payload_bytes();
+        if size > MAX_RECORD_BYTES {
+            let error = Code::MessageTooLarge.error(format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"));
+            return Err(error.of_class(ErrorClass::Refused));
+        }
+        Ok(Some(RecordSize::Exact(size)))
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     cluster::{
-        ClusterError, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RefusedRecord, Result,
-        Sent, Step, TopicHandle, TopicPartition, Waker,
+        ClusterError, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
+        RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker, record_size::RecordSizer,
     },
     failpoint::fail_point,
 };
@@ -46,6 +46,7 @@ pub(super) struct RdProducer {
     partition_counts: FxHashMap<u32, i32>,
     since_served: u32,
     was_full: bool,
+    sizer: RecordSizer,
     offsets_timeout_ms: i32,
     /// Of the transaction that is being committed.
     offsets_sent: bool,
@@ -65,6 +66,7 @@ impl RdProducer {
             partition_counts: FxHashMap::default(),
             since_served: 0,
             was_full: false,
+            sizer: RecordSizer::librdkafka(settings),
             offsets_sent: false,
             offsets_calls: None,
             offsets_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -240,6 +242,10 @@ impl Producer for RdProducer {
                 Err(cluster_error(Call::Send, error, &what, Some(partition)))
             }
         }
+    }
+
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        self.sizer.measure(record, above)
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

@@ -388,10 +388,12 @@ impl StreamThread {
 }
 
 fn not_built(error: ProcessError, task: Arc<str>) -> Error {
-    Error::new(ErrorKind::Topology, error.message.clone())
-        .operator(error.node.clone())
-        .task(task)
-        .caused_by(error)
+    let kind = match error.kind {
+        crate::dsl::engine::ProcessErrorKind::Store => ErrorKind::State,
+        _ => ErrorKind::Topology,
+    };
+    let located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    crate::task::with_store(located.task(task).caused_by(error))
 }
 
 pub(super) fn lost() -> crate::cluster::ClusterError {

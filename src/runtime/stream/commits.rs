@@ -8,6 +8,7 @@ use crate::{
     cluster::{ClusterError, ErrorClass, TaskId, TaskLists},
     commit::{Attempt, CommitStep, Outcome},
     error::{Error, Result},
+    failpoint::fail_point,
     metrics::counters::add,
     mutants::{Mutant, planted},
     runtime::{Next, updater::Command},
@@ -63,7 +64,11 @@ impl StreamThread {
         self.commits_wanted = self.cx.stop.commits_wanted();
         let mut offsets = Vec::new();
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-            task.flush_caches()?;
+            if task.is_dirty() {
+                self.caches.begin_turn(task);
+                self.caches.flush_all(task)?;
+                fail_point!("commit.caches_flushed");
+            }
             offsets.extend(task.offsets_to_commit(signed));
             if planted(Mutant::StateBeforeTransaction) {
                 task.write_state_early()?;
@@ -121,6 +126,7 @@ impl StreamThread {
     fn settle(&mut self, outcome: Outcome, now: Now) -> Result<()> {
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
         self.notes.commit = tracing::Span::none();
+        let long_work = self.take_long_work();
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
@@ -141,13 +147,35 @@ impl StreamThread {
                 }
                 self.output.forget_positions();
             }
-            Outcome::Aborted(e) | Outcome::Migrated(e) => self.undone(e, now)?,
+            Outcome::Aborted(mut e) | Outcome::Migrated(mut e) => {
+                if let Some(work) = long_work {
+                    e.message = format!("{}; {work}", e.message);
+                    tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
+                }
+                self.undone(e, now)?;
+            }
             Outcome::Failed(e) => return Err(e.into()),
         }
         if let Purpose::Revoke(lists) = std::mem::replace(&mut self.purpose, Purpose::Regular) {
             self.give_back(&lists);
         }
         Ok(())
+    }
+
+    /// Describes work since the last commit that took long enough to be the reason for an abort.
+    fn take_long_work(&mut self) -> Option<String> {
+        let (step, timeout) = (
+            std::mem::take(&mut self.longest_step),
+            self.cx.config.transaction_timeout,
+        );
+        let tasks = self.slots.values().filter_map(Slot::running);
+        let (call, place) = tasks.filter_map(|task| task.graph().take_longest_call()).max()?;
+        (self.cx.config.exactly_once() && step >= timeout / 2).then(|| {
+            format!(
+                "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({place}); \
+                 do less for one record or punctuation, or raise transaction_timeout ({timeout:?})"
+            )
+        })
     }
 
     /// Nothing took effect: every task starts again from what is committed. Whether it is still ours, the next heartbeat says.

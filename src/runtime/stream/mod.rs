@@ -2,6 +2,7 @@
 
 mod assignment;
 mod backfill;
+mod cache_budget;
 mod commits;
 mod expiry;
 mod fetch;
@@ -27,6 +28,7 @@ pub(crate) use stop::StopFlags;
 pub use stop::UncaughtAction;
 use {
     assignment::{Asking, lost},
+    cache_budget::CacheBudget,
     commits::Purpose,
     offsets::OffsetClient,
     slot::Slot,
@@ -118,6 +120,9 @@ pub(crate) struct StreamThread {
     resume_at: Duration,
     /// The task at which time was up in the last round.
     worked_last: Option<TaskId>,
+    caches: CacheBudget,
+    /// The longest step since the last commit or abort.
+    longest_step: Duration,
     /// Since when it has been stopping.
     leaving: Option<Duration>,
     failing: Option<Failing>,
@@ -171,6 +176,8 @@ impl StreamThread {
             signature: first_signature(&cx, now),
             resume_at: Duration::ZERO,
             worked_last: None,
+            caches: CacheBudget::new(&cx.config, cx.pace.clone()),
+            longest_step: Duration::ZERO,
             leaving: None,
             failing: None,
             ended: None,
@@ -190,7 +197,9 @@ impl StreamThread {
         if self.failing.is_some() {
             return self.step_failing(now);
         }
-        match self.try_step(now) {
+        let result = self.try_step(now);
+        self.longest_step = self.longest_step.max(self.cx.pace.now().saturating_sub(now.elapsed));
+        match result {
             Ok(next) => next,
             Err(error) => {
                 self.on_error(error, now);
@@ -331,7 +340,7 @@ impl StreamThread {
         let mut at = now.elapsed + self.cx.config.poll_interval;
         at = work.map_or(at, |w| w.min(at));
         for task in self.slots.values().filter_map(Slot::running) {
-            if let Some(due) = task.next_punctuation() {
+            if let Some(due) = task.next_punctuation().filter(|_| !self.cx.stop.is_paused()) {
                 let wait = u64::try_from(due.saturating_sub(now.wall_ms)).unwrap_or(0);
                 at = at.min(now.elapsed + Duration::from_millis(wait));
             }

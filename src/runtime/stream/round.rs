@@ -6,7 +6,7 @@ use super::StopFlags;
 use crate::{clock::Now, runtime::pace::Pace};
 
 /// As long as it takes, the record in hand on top of it. Far below a commit interval, far above what looking around costs.
-const LONGEST: Duration = Duration::from_millis(20);
+pub(super) const LONGEST: Duration = Duration::from_millis(20);
 
 /// One round of a stream thread.
 pub(super) struct Round<'a> {
@@ -34,9 +34,19 @@ impl<'a> Round<'a> {
     /// Asked after each record: whether there is time for another one.
     pub(super) fn goes_on(&mut self) -> bool {
         if let Some(at) = self.pace.look(&mut self.seen) {
-            self.at = at;
-            self.is_over |= at >= self.ends_at || self.stop.requested();
+            self.advance(at);
         }
         !self.is_over
+    }
+
+    /// The same after a punctuation or a part of a cache flush.
+    pub(super) fn has_time(&mut self) -> bool {
+        self.advance(self.pace.now());
+        !self.is_over
+    }
+
+    fn advance(&mut self, at: Duration) {
+        self.at = self.at.max(at);
+        self.is_over |= at >= self.ends_at || self.stop.requested();
     }
 }

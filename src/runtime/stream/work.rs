@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{BATCH, StreamThread, fetch::fetch, round::Round};
+use super::{BATCH, StreamThread, cache_budget::cached_updates, fetch::fetch, round::Round, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, TaskId},
@@ -36,6 +36,7 @@ impl StreamThread {
         let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (0, DroppedRecords::default());
+        self.caches.begin_round(self.slots.values().filter_map(Slot::running));
         for part in order(self.worked_last.take()) {
             for (id, slot) in self.slots.range_mut::<TaskId, _>(part) {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
@@ -49,18 +50,27 @@ impl StreamThread {
                     continue;
                 }
                 fetch(task, self.consumer.as_mut(), &self.cx, now.elapsed, &mut work)?;
-                let (records, wake_at) = task.process(BATCH, now.elapsed, || round.goes_on())?;
-                work.any |= records > 0;
+                if let Some(clock) = self.cx.pace.coarse_ms() {
+                    task.graph().time_calls(clock);
+                }
+                self.caches.begin_turn(task);
+                let (is_blocked, limit) = (self.caches.blocks(task), self.caches.limit(task));
+                let batch = if is_blocked { 0 } else { BATCH };
+                let (records, wake_at) = task.process(batch, now.elapsed, |graph| {
+                    round.goes_on() && limit.is_none_or(|limit| cached_updates(graph) < limit)
+                })?;
+                work.any |= records > 0 || is_blocked;
                 processed += records as u64;
                 if let Some(at) = wake_at {
                     work.wake_by(at);
                 }
-                task.punctuate(now.wall_ms)?;
-                task.relieve_caches()?;
+                task.punctuate(now.wall_ms, || round.has_time())?;
+                self.caches.relieve(task, &mut round)?;
                 self.commit_requested |= task.graph().take_commit_request();
                 dropped.add(&task.newly_dropped());
                 if round.is_over {
                     self.worked_last = Some(*id);
+                    work.any = true;
                 }
             }
         }

@@ -4,7 +4,7 @@ use super::{offsets, restores};
 use crate::{
     cluster::{
         Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord,
-        RecordBatch, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
+        RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
     },
     dsl::engine::RawRecord,
     mutants::{Mutant, planted},
@@ -27,6 +27,10 @@ impl Producer for MistakenProducer {
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         self.0.send(record)
+    }
+
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        self.0.measure(record, above)
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

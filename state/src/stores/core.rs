@@ -15,7 +15,8 @@ use crate::stores::lru::Recency;
 use crate::task::committed::SharedDatabase;
 use crate::task::global::Watch;
 use crate::{
-    ChangeLogger, Headers, LoggedHeaders, RecordContext, Result, StateError, StoreIndex, StoreSpec, UpdateContext,
+    Admission, ChangeLogger, Headers, LoggedHeaders, RecordContext, Result, StateError, StoreIndex, StoreSpec,
+    UpdateContext,
 };
 
 /// An update that leaves the record cache.
@@ -115,6 +116,10 @@ pub(crate) struct Core {
     cached: bool,
     cache_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
+    /// The changelog may hold updates that still wait in the record cache, so it must get every deletion.
+    logged_ahead: Cell<bool>,
+    /// The next flush takes at most so many updates.
+    pub(crate) flush_limit: Cell<Option<usize>>,
     /// Where row keys are composed, so that a put allocates nothing but its row. Taken while it is in use.
     key_buffer: Cell<Vec<u8>>,
     /// How often the overlay was dropped: what a store derives from its rows is then out of date.
@@ -163,6 +168,8 @@ impl Core {
             cached_segments: CachedSegments::default(),
             key_buffer: Cell::default(),
             life: Cell::new(0),
+            logged_ahead: Cell::new(false),
+            flush_limit: Cell::new(None),
             watch: None,
             read_only: false,
             spec,
@@ -398,21 +405,68 @@ impl Core {
         if !self.spec.logging {
             return Ok(());
         }
+        self.as_logged(value, headers, |value, headers| {
+            self.logger.log(self.index, key, value, Some(timestamp), headers)
+        })
+    }
+
+    /// Lends the value and headers of the changelog record of a row.
+    #[inline]
+    fn as_logged<T>(
+        &self,
+        value: Option<&[u8]>,
+        headers: &Headers,
+        f: impl FnOnce(Option<&[u8]>, Option<&Headers>) -> Result<T>,
+    ) -> Result<T> {
         let wanted = match (self.spec.logged_headers, value) {
-            (LoggedHeaders::Kept, Some(row)) => return self.log_kept(key, row, timestamp),
+            (LoggedHeaders::Kept, Some(row)) => {
+                let (headers, value) = split_headers(row).ok_or_else(|| self.malformed())?;
+                return f(Some(value), Some(&headers));
+            }
             (LoggedHeaders::Never, _) => false,
             (LoggedHeaders::OfDeletions | LoggedHeaders::Kept, _) => value.is_none(),
             (LoggedHeaders::Always, _) => true,
         };
-        self.logger
-            .log(self.index, key, value, Some(timestamp), wanted.then_some(headers))
+        f(value, wanted.then_some(headers))
     }
 
-    /// The changelog has the headers of a row as those of the record.
-    fn log_kept(&self, key: &[u8], row: &[u8], timestamp: i64) -> Result<()> {
-        let (headers, value) = split_headers(row).ok_or_else(|| self.malformed())?;
-        self.logger
-            .log(self.index, key, Some(value), Some(timestamp), Some(&headers))
+    /// Whether an update is large enough to need [`admit`](Self::admit).
+    #[inline]
+    pub(crate) fn needs_admission(&self, key: &[u8], value: Option<&[u8]>, context: &dyn UpdateContext) -> bool {
+        let is_large = key.len() + value.map_or(0, <[u8]>::len) > Admission::UNCHECKED_BYTES;
+        let logs_headers = self.spec.logged_headers == LoggedHeaders::Always || value.is_none();
+        (is_large || (logs_headers && !context.headers().is_empty())) && self.spec.logging
+    }
+
+    /// Fails if [`log`](Self::log) would reject the update. Must precede every change to the store, so that store and
+    /// changelog stay equal. Returns whether the update has been logged already.
+    #[inline(never)]
+    pub(crate) fn admit(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, headers: &Headers) -> Result<bool> {
+        self.as_logged(value, headers, |value, headers| {
+            self.admitted(self.logger.admit(self.index, key, value, Some(timestamp), headers)?)
+        })
+    }
+
+    /// The same for [`log_untimed`](Self::log_untimed).
+    pub(crate) fn admit_untimed(&self, key: &[u8], value: &[u8], headers: Option<&Headers>) -> Result<bool> {
+        if !self.spec.logging || key.len() + value.len() <= Admission::UNCHECKED_BYTES {
+            return Ok(false);
+        }
+        self.admitted(self.logger.admit(self.index, key, Some(value), None, headers)?)
+    }
+
+    fn admitted(&self, admission: Admission) -> Result<bool> {
+        match admission {
+            Admission::Accepted => Ok(false),
+            Admission::Logged => {
+                self.logged_ahead.set(true);
+                Ok(true)
+            }
+            Admission::Rejected(reason) => {
+                let store = self.spec.name.to_string();
+                Err(StateError::UpdateRejected { store, reason })
+            }
+        }
     }
 
     /// Reads a row and gives its timestamp and the headers it keeps; `out` is its value.
@@ -485,7 +539,7 @@ impl Core {
         let mut expired = 0;
         let order = self.table.borrow().waiting_order();
         let (mut row_key, mut value) = (Vec::new(), Vec::new());
-        for position in order {
+        for position in order.into_iter().take(self.flush_limit.take().unwrap_or(usize::MAX)) {
             let Some(update) = self.table.borrow_mut().take_waiting(position) else {
                 continue;
             };
@@ -493,6 +547,10 @@ impl Core {
             let new = timestamp.map(|timestamp| (value.as_slice(), timestamp));
             let old = update.old().filter(|_| beneath.shows(&row_key));
             if f.is_some() && new.is_none() && old.is_none() {
+                if self.logged_ahead.get() {
+                    let context = &update.context;
+                    self.log(beneath.logged(&row_key), None, context.timestamp, &context.headers)?;
+                }
                 continue;
             }
             let context = &update.context;
@@ -567,6 +625,7 @@ impl Core {
         self.committed_observed.set(self.observed.get());
         self.tell_new_segments();
         if !self.has_pending() {
+            self.logged_ahead.set(false);
             self.cached_segments.clear();
         }
         self.database.recency(self.index, Recency::committed);

@@ -76,6 +76,16 @@ impl KeyValueStore {
     /// `context` is that of the record being processed (its timestamp is logged for plain stores and for deletes).
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<()> {
         self.core.check_writable()?;
+        let logged_at = || {
+            if self.timestamped && value.is_some() {
+                timestamp
+            } else {
+                context.timestamp()
+            }
+        };
+        if self.core.needs_admission(key, value, context) {
+            self.core.admit(key, value, logged_at(), context.headers())?;
+        }
         let row_timestamp = if self.core.spec.kind.is_timestamped() {
             timestamp
         } else {
@@ -88,12 +98,7 @@ impl KeyValueStore {
         if let Some(max) = self.max_entries {
             self.evict(max, key, value.is_some(), context)?;
         }
-        let logged = if self.timestamped && value.is_some() {
-            timestamp
-        } else {
-            context.timestamp()
-        };
-        self.core.log(key, value, logged, context.headers())
+        self.core.log(key, value, logged_at(), context.headers())
     }
 
     /// A row of an LRU store was written or deleted; others may have to go. Kafka Streams does so beneath the record

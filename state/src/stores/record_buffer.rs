@@ -72,9 +72,7 @@ impl RecordBuffer {
             return Ok(false);
         }
         let earliest = self.earliest()?;
-        self.core.observe(time);
         let number = self.core.row_sequence.get().wrapping_add(1) & i32::MAX;
-        self.core.row_sequence.set(number);
         let mut buffers = self.buffers.borrow_mut();
         let (row_key, row) = &mut *buffers;
         row_start(time, row_key);
@@ -86,7 +84,11 @@ impl RecordBuffer {
             ..Values::default()
         };
         encode(&context.to_record_context(), values, 0, row);
-        self.core.log_untimed(row_key, Some(row), None)?;
+        if !self.core.admit_untimed(row_key, row, None)? {
+            self.core.log_untimed(row_key, Some(row), None)?;
+        }
+        self.core.observe(time);
+        self.core.row_sequence.set(number);
         self.core.put(row_key, Some(row), -1)?;
         self.set_earliest(earliest.min(time));
         Ok(true)

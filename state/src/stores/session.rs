@@ -213,7 +213,7 @@ impl SessionStore {
         value: Option<&[u8]>,
         context: &dyn UpdateContext,
     ) -> Result<bool> {
-        self.core.check_writable()?;
+        self.admit(key, start, end, value, context)?;
         if self.core.is_cached() {
             self.core.cached_segments.add(self.segments.id(end));
             self.with_row_key(key, start, end, |row_key| {
@@ -231,6 +231,31 @@ impl SessionStore {
             self.core.log(logged, value, context.timestamp(), context.headers())
         })?;
         Ok(segment.is_some())
+    }
+
+    /// Checks that the changelog accepts a session, before the sessions that it replaces are removed. On success the caller
+    /// must [`put`](Self::put) it.
+    ///
+    /// # Errors
+    /// Those of `put`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn admit(
+        &self,
+        key: &[u8],
+        start: i64,
+        end: i64,
+        value: Option<&[u8]>,
+        context: &dyn UpdateContext,
+    ) -> Result<()> {
+        self.core.check_writable()?;
+        if self.core.needs_admission(key, value, context) {
+            self.with_row_key(key, start, end, |row_key| {
+                let logged = row_key.get(PREFIX_BYTES..).unwrap_or_default();
+                self.core.admit(logged, value, context.timestamp(), context.headers())
+            })?;
+        }
+        Ok(())
     }
 
     fn with_row_key<R>(&self, key: &[u8], start: i64, end: i64, f: impl FnOnce(&mut [u8]) -> R) -> R {

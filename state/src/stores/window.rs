@@ -169,6 +169,8 @@ impl WindowStore {
         context: &dyn UpdateContext,
     ) -> Result<bool> {
         self.core.check_writable()?;
+        let is_logged =
+            self.core.needs_admission(key, value, context) && self.admit(key, value, (start, timestamp), context)?;
         if self.retain_duplicates && value.is_none() && self.core.spec.backend == StoreBackend::Persistent {
             // Deleting one of several duplicates means nothing, not even that time has passed: only the changelog hears
             // of it. (Kafka Streams' store in memory does take its time.)
@@ -205,9 +207,30 @@ impl WindowStore {
             if let Some(number) = logged.last_chunk_mut() {
                 *number = self.next(&self.core.log_sequence).to_be_bytes();
             }
+            if is_logged {
+                return Ok(());
+            }
             self.core.log(logged, value, logged_at, context.headers())
         })?;
         Ok(true)
+    }
+
+    /// See [`Core::admit`].
+    fn admit(
+        &self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        (start, timestamp): (i64, i64),
+        context: &dyn UpdateContext,
+    ) -> Result<bool> {
+        let has_timestamp = self.core.spec.kind.is_timestamped() && timestamp >= 0 && value.is_some();
+        let logged_at = if has_timestamp { timestamp } else { context.timestamp() };
+        // Advances a copy: a rejected update uses no sequence number.
+        let sequence = self.next(&self.core.log_sequence.clone());
+        self.with_row_key(key, start, sequence, |row_key| {
+            let logged = row_key.get(PREFIX_BYTES..).unwrap_or_default();
+            self.core.admit(logged, value, logged_at, context.headers())
+        })
     }
 
     fn log(

@@ -296,6 +296,21 @@ impl TaskState {
         self.inner.cores.iter().any(|core| core.cache_is_full())
     }
 
+    /// Returns the number of updates in the record cache of a store.
+    #[doc(hidden)]
+    pub fn cached_updates(&self, store: StoreIndex) -> usize {
+        let core = self.inner.cores.get(store.0 as usize);
+        core.map_or(0, |core| core.table.borrow().waiting_updates())
+    }
+
+    /// Limits the next flush of a store's record cache to its least recently updated rows.
+    #[doc(hidden)]
+    pub fn limit_next_flush(&self, store: StoreIndex, updates: usize) {
+        if let Some(core) = self.inner.cores.get(store.0 as usize) {
+            core.flush_limit.set(Some(updates));
+        }
+    }
+
     /// Makes everything committed durable.
     ///
     /// # Errors

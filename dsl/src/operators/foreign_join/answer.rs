@@ -196,7 +196,11 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
             let row = row.map_err(|e| faults::store(&self.node, e))?;
             let read = SubscriptionSerde.deserialize_into(&row.value, subscription);
             if let Err(error) = read {
-                cx.operator_failed(faults::read(&self.node, error), change.timestamp, change.headers)?;
+                cx.operator_failed(
+                    faults::row::<Subscription>(&self.node, self.store.name(), error),
+                    change.timestamp,
+                    change.headers,
+                )?;
                 continue;
             }
             answer.hash = subscription.hash;

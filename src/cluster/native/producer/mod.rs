@@ -27,9 +27,10 @@ use transaction::{Ended, Transaction};
 
 use super::{alarm::Alarm, brokers::Brokers};
 use crate::cluster::{
-    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RefusedRecord,
-    Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
+    RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
     connection::{Shared, codes::RetryBudget},
+    record_size::RecordSizer,
 };
 
 /// How long a topic's partitions are waited for.
@@ -58,6 +59,7 @@ pub(in crate::cluster) struct NativeProducer {
     identify_at: Instant,
     /// Largest record, for the error that says so.
     request_bytes: usize,
+    sizer: RecordSizer,
     check_delivery_at: Instant,
     /// Partitions that the coordinator is being told about.
     adding: Vec<(u32, i32)>,
@@ -95,6 +97,7 @@ impl NativeProducer {
             identifying: false,
             identify_at: now,
             request_bytes: limits.request_bytes,
+            sizer: RecordSizer::native(limits.request_bytes, limits.codec, limits.level),
             check_delivery_at: now,
             adding: Vec::new(),
             ended: None,
@@ -250,6 +253,10 @@ impl Producer for NativeProducer {
             }
             refused => Err(self.refused(record, refused)),
         }
+    }
+
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        self.sizer.measure(record, above)
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

@@ -391,6 +391,10 @@ impl Table {
         self.waiting.is_empty()
     }
 
+    pub(crate) fn waiting_updates(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting.bytes()
     }

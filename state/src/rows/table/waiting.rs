@@ -182,6 +182,10 @@ impl WaitingList {
         self.bytes = 0;
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.waiting
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting == 0
     }

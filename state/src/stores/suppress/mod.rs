@@ -222,6 +222,7 @@ impl SuppressBuffer {
         let values = Values { prior, old, new };
         let context = context.to_record_context();
         encode(&context, values, time, after);
+        self.core.admit_untimed(key, after, Some(&self.format))?;
         counted.totals.bytes += values.size_with(key, &context);
         counted.earliest = counted.earliest.min(time);
         {

@@ -121,6 +121,9 @@ impl VersionedStore {
     /// Of the database or the changelog.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<i64> {
         self.core.check_writable()?;
+        if self.core.needs_admission(key, value, context) {
+            self.core.admit(key, value, timestamp, context.headers())?;
+        }
         let observed = self.core.observe(timestamp);
         let valid_to = if timestamp < self.retention.oldest(observed) {
             NOT_PUT

@@ -1,0 +1,63 @@
+//! Record caches whose updates go to downstream operators. The runtime flushes them one by one to measure that work.
+use std::rc::Rc;
+
+use millstream_state::StoreIndex;
+
+use super::{NodeScope, ProcessResult, TaskContext, TaskGraph, factory::Hook};
+
+/// The record cache of a table.
+#[doc(hidden)]
+pub struct TableCache {
+    store: StoreIndex,
+    context: Rc<TaskContext>,
+    flush: Hook,
+    only_writes: bool,
+}
+
+impl TableCache {
+    /// Returns the number of updates that wait.
+    pub fn updates(&self) -> usize {
+        self.context.state().cached_updates(self.store)
+    }
+
+    /// Whether the updates go to sinks only, so that they are cheap.
+    pub fn only_writes(&self) -> bool {
+        self.only_writes
+    }
+
+    /// Logs and forwards at most so many updates, those of the least recently updated rows.
+    pub fn flush(&self, updates: usize) -> ProcessResult {
+        self.context.state().limit_next_flush(self.store, updates);
+        (self.flush)(&self.context)
+    }
+}
+
+impl NodeScope<'_> {
+    /// [`on_flush`](Self::on_flush) for a function that forwards the record cache of `store`.
+    pub(crate) fn on_cache_flush(
+        &mut self,
+        store: StoreIndex,
+        f: impl Fn(&TaskContext) -> ProcessResult + Clone + 'static,
+    ) {
+        let cache = TableCache {
+            store,
+            context: self.context.clone(),
+            flush: Box::new(f.clone()),
+            only_writes: self.children_only_write(),
+        };
+        self.hooks.caches.push(cache);
+        self.on_flush(f);
+    }
+
+    pub(crate) fn children_only_write(&self) -> bool {
+        self.children.iter().all(|(_, port)| port.only_writes)
+    }
+}
+
+impl TaskGraph {
+    /// Returns the record caches of tables, upstream ones first.
+    #[doc(hidden)]
+    pub fn table_caches(&self) -> &[TableCache] {
+        &self.hooks.caches
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds the longest call of a user function, so that work which outlasts a transaction can be named.
+//!
+//! The time comes from a counter that another thread advances: reading a clock would cost more than most calls.
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use super::{TaskContext, TaskGraph};
+
+#[derive(Default)]
+pub(super) struct CallTimer {
+    clock_ms: OnceCell<Arc<AtomicU64>>,
+    longest_ms: Cell<u64>,
+    place: RefCell<Option<String>>,
+}
+
+impl CallTimer {
+    #[inline]
+    pub(super) fn now_ms(&self) -> u64 {
+        self.clock_ms.get().map_or(0, |clock| clock.load(Relaxed))
+    }
+
+    /// Notes a call during which the clock has advanced.
+    #[cold]
+    pub(super) fn note(&self, cx: &TaskContext, node: &str, start_ms: u64) {
+        let took_ms = self.now_ms().saturating_sub(start_ms);
+        // The call of a processor includes the calls downstream. It replaces one only if most of the time was spent elsewhere.
+        if took_ms / 2 <= self.longest_ms.get() {
+            return;
+        }
+        let input = match cx.topic() {
+            Some(topic) => format!("topic {topic}, partition {}, offset {}", cx.partition(), cx.offset()),
+            None => "in a punctuation".to_owned(),
+        };
+        self.longest_ms.set(took_ms);
+        self.place
+            .replace(Some(format!("task {}, operator {node}, {input}", cx.task_id())));
+    }
+}
+
+impl TaskGraph {
+    /// Times the calls of user functions with a counter of milliseconds.
+    #[doc(hidden)]
+    pub fn time_calls(&self, clock_ms: &Arc<AtomicU64>) {
+        self.context.timer.clock_ms.get_or_init(|| clock_ms.clone());
+    }
+
+    /// Returns the duration and place of the longest call of a user function, and resets it.
+    #[doc(hidden)]
+    pub fn take_longest_call(&self) -> Option<(Duration, String)> {
+        let timer = &self.context.timer;
+        Some((Duration::from_millis(timer.longest_ms.take()), timer.place.take()?))
+    }
+}

@@ -1,0 +1,52 @@
+//! Writes a dead letter, and omits parts of it if the topic does not accept the whole.
+use millstream_state::Headers;
+
+use super::{Collector, CollectorError, OutgoingRecord};
+
+/// Lists the parts of the source record that a dead letter lacks.
+const OMITTED: &str = "millstream.payload.omitted";
+/// Headers that describe the failure, and not the source record, begin with one of these.
+const OWN_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
+/// The longest topic name fits.
+const SHORT_HEADER_BYTES: usize = 249;
+
+/// Every form of the letter has the topic, partition and offset of its source record.
+pub(super) fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
+    let send = |key, value, headers: &Headers| {
+        collector.send(OutgoingRecord {
+            key,
+            value,
+            headers,
+            ..letter
+        })
+    };
+    let mut result = send(letter.key, letter.value, letter.headers);
+    if let Err(error) = &result
+        && error.is_refusal()
+    {
+        tracing::warn!(%error, "a dead letter was rejected; writing it without its payload");
+        let headers = letter.headers.clone();
+        headers.add(OMITTED, Some(b"value"));
+        result = send(letter.key, None, &headers);
+    }
+    if result.as_ref().is_err_and(CollectorError::is_refusal) {
+        let headers = shortened(letter.headers);
+        headers.add(OMITTED, Some(b"key,value,headers"));
+        // A compacted topic needs a key.
+        result = send(letter.key.map(|_| &[][..]), None, &headers);
+    }
+    result
+}
+
+/// Keeps the beginning of the headers that describe the failure.
+fn shortened(all: &Headers) -> Headers {
+    let kept = Headers::new();
+    all.for_each(|name, value| {
+        if OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            let start = value.map(|value| String::from_utf8_lossy(value.get(..SHORT_HEADER_BYTES).unwrap_or(value)));
+            kept.remove(name);
+            kept.add(name, start.as_deref().map(str::as_bytes));
+        }
+    });
+    kept
+}

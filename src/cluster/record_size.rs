@@ -1,0 +1,108 @@
+//! The size of a record as producers and brokers count it.
+use super::{
+    ClusterError, ErrorClass, ProducerRecord, Result,
+    native::batch::{
+        compression::{Codec, Compressor},
+        encode::{Builder, RECORD_OVERHEAD, headers_length},
+    },
+};
+
+const BATCH_HEADER_BYTES: usize = 61;
+
+/// The size of a batch with one record after compression, which a broker compares with `max.message.bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RecordSize {
+    /// The number of bytes.
+    Exact(usize),
+    /// An estimate, which is not compared with the limit of the topic.
+    Estimated(usize),
+}
+
+impl ProducerRecord<'_> {
+    /// Returns the bytes of key, value and headers.
+    #[inline]
+    pub(crate) fn payload_bytes(&self) -> usize {
+        let mut bytes = self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len);
+        if let Some(headers) = self.headers {
+            headers.for_each(|name, value| bytes += name.len() + value.map_or(0, <[u8]>::len));
+        }
+        bytes
+    }
+}
+
+impl ClusterError {
+    pub(crate) const MESSAGE_TOO_LARGE: i32 = 10;
+
+    /// Rejects one record. The producer remains usable.
+    pub(crate) fn too_large(bytes: usize, limit: &str) -> Self {
+        Self {
+            class: ErrorClass::Refused,
+            code: Self::MESSAGE_TOO_LARGE,
+            message: format!("a record of {bytes} bytes exceeds {limit} (MESSAGE_TOO_LARGE)"),
+            partition: None,
+        }
+    }
+}
+
+/// Implements [`Producer::measure`](super::Producer::measure) for the clients of real brokers.
+pub(super) struct RecordSizer {
+    request_bytes: usize,
+    codec: Codec,
+    level: Option<i32>,
+    is_exact: bool,
+}
+
+impl RecordSizer {
+    pub(super) fn native(request_bytes: usize, codec: Codec, level: Option<i32>) -> Self {
+        Self {
+            request_bytes,
+            codec,
+            level,
+            is_exact: true,
+        }
+    }
+
+    /// librdkafka has other compressors than the native client, so compressed sizes are estimates.
+    #[cfg(feature = "rdkafka")]
+    pub(super) fn librdkafka(settings: &[(String, String)]) -> Self {
+        let last = |names: &[&str]| {
+            let found = settings.iter().rfind(|(name, _)| names.contains(&name.as_str()));
+            found.map(|(_, value)| value.trim())
+        };
+        let codec = last(&["compression.type", "compression.codec"]).unwrap_or("none");
+        Self {
+            request_bytes: last(&["message.max.bytes"])
+                .and_then(|bytes| bytes.parse().ok())
+                .unwrap_or(usize::MAX),
+            codec: Codec::named(codec).unwrap_or_default(),
+            level: None,
+            is_exact: codec == "none",
+        }
+    }
+
+    pub(super) fn measure(&self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        let bytes = record.key.map_or(0, <[u8]>::len)
+            + record.value.map_or(0, <[u8]>::len)
+            + record.headers.map_or(0, headers_length)
+            + RECORD_OVERHEAD;
+        if bytes > self.request_bytes {
+            return Err(ClusterError::too_large(
+                bytes,
+                &format!("max.request.size, {} bytes", self.request_bytes),
+            ));
+        }
+        if bytes + BATCH_HEADER_BYTES <= above {
+            return Ok(None);
+        }
+        let mut batch = Builder::new(Vec::new());
+        batch.push(0, record.key, record.value, record.headers);
+        let sealed = batch.seal(&mut Compressor::new(self.codec, self.level), &mut Vec::new());
+        let size = if self.is_exact {
+            RecordSize::Exact
+        } else {
+            RecordSize::Estimated
+        };
+        Ok(Some(size(sealed.bytes.len())))
+    }
+}

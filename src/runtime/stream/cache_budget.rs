@@ -1,0 +1,249 @@
+//! Bounds the downstream work that waits in the record caches of a thread.
+//!
+//! A commit needs empty caches, so it cannot interrupt their flush. Instead, each flush is timed, and the caches hold no more
+//! updates than can be flushed within a part of the transaction timeout. Beyond that the oldest updates leave round by round,
+//! like records. Cheap work never reaches the budget. A cache that fills before its first flush is sampled.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    BATCH,
+    round::{LONGEST, Round},
+};
+use crate::{
+    config::StreamsConfig,
+    dsl::engine::{TableCache, TaskGraph},
+    error::Result,
+    runtime::pace::Pace,
+    task::Task,
+};
+
+/// A cache of unknown cost gives up one update for every so many that wait in its sub-topology.
+const UPDATES_PER_SAMPLE: usize = 64;
+/// After so many flushed updates the cost counts as known.
+const SAMPLES: usize = 32;
+/// Earlier measurements weigh at most as much as so many updates.
+const HISTORY: usize = 1024;
+/// With room for so many updates, the caches are checked after a batch and not after each record.
+const AMPLE_ROOM: usize = 64 * BATCH;
+
+/// Measurements of one cache, shared by the tasks of a sub-topology. They outlive an abort.
+#[derive(Clone, Default)]
+struct Cost {
+    /// Updates flushed so far.
+    flushed: usize,
+    /// The number of updates that the averages stand for.
+    weight: usize,
+    /// Average seconds to flush one update.
+    own: f64,
+    /// Average number of updates that one update adds to each cache of the task.
+    spills: Vec<f64>,
+    /// `own`, and the cost of `spills`.
+    total: f64,
+    /// Updates in this cache in all tasks.
+    waiting: usize,
+}
+
+impl Cost {
+    fn record(&mut self, updates: usize, seconds: f64, spills: &[usize], budget: f64) {
+        // The very first update pays for metadata and connections. A long flush shows that the averages are outdated.
+        if self.flushed == 1 || seconds > budget {
+            self.weight = 0;
+        }
+        let (old, all) = (self.weight as f64, (self.weight + updates) as f64);
+        self.own = (self.own * old + seconds) / all;
+        self.spills.resize(spills.len(), 0.0);
+        for (average, added) in self.spills.iter_mut().zip(spills) {
+            *average = (*average * old + *added as f64) / all;
+        }
+        self.weight = (self.weight + updates).min(HISTORY);
+        self.flushed = self.flushed.saturating_add(updates);
+    }
+
+    /// Returns the number of waiting updates at which the next sample is due.
+    fn next_sample(&self, cache: &TableCache) -> Option<usize> {
+        (self.flushed < SAMPLES && !cache.only_writes()).then(|| (self.flushed + 1) * UPDATES_PER_SAMPLE)
+    }
+}
+
+/// The budget of one thread. After [`begin_turn`](Self::begin_turn), all calls must be for that task.
+pub(super) struct CacheBudget {
+    seconds: f64,
+    pace: Arc<dyn Pace>,
+    /// By sub-topology, in the order of [`TaskGraph::table_caches`].
+    costs: BTreeMap<u32, Vec<Cost>>,
+    /// The current task's part of [`Cost::waiting`].
+    counted: Vec<usize>,
+}
+
+impl CacheBudget {
+    pub(super) fn new(config: &StreamsConfig, pace: Arc<dyn Pace>) -> Self {
+        let mut available = config.transaction_timeout;
+        if config.exactly_once() {
+            available = available.saturating_sub(config.effective_commit_interval());
+        }
+        Self {
+            // A smaller share would cost deduplication where it saves most. The rest is for a cache that overflows just before
+            // the commit, and for the commit itself.
+            seconds: (available / 3).max(LONGEST).as_secs_f64(),
+            pace,
+            costs: BTreeMap::new(),
+            counted: Vec::new(),
+        }
+    }
+
+    pub(super) fn begin_round<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>) {
+        self.costs.values_mut().flatten().for_each(|cost| cost.waiting = 0);
+        for task in tasks.filter(|task| task.is_dirty()) {
+            self.counted.clear();
+            self.recount(task);
+        }
+    }
+
+    pub(super) fn begin_turn(&mut self, task: &Task) {
+        self.counted.clear();
+        self.counted
+            .extend(task.graph().table_caches().iter().map(TableCache::updates));
+        self.recount(task);
+    }
+
+    fn recount(&mut self, task: &Task) {
+        let caches = task.graph().table_caches();
+        let costs = self.costs.entry(task.id().subtopology).or_default();
+        costs.resize_with(caches.len(), Cost::default);
+        self.counted.resize(caches.len(), 0);
+        for ((cache, cost), counted) in caches.iter().zip(costs).zip(&mut self.counted) {
+            let before = std::mem::replace(counted, cache.updates());
+            cost.waiting = cost.waiting.saturating_sub(before) + *counted;
+        }
+    }
+
+    fn caches<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = (&'a TableCache, &'a Cost)> {
+        task.graph()
+            .table_caches()
+            .iter()
+            .zip(self.costs.get(&task.id().subtopology).into_iter().flatten())
+    }
+
+    /// Negative if the budget is exceeded.
+    fn seconds_left(&self) -> f64 {
+        self.seconds
+            - self
+                .costs
+                .values()
+                .flatten()
+                .map(|cost| cost.waiting as f64 * cost.total)
+                .sum::<f64>()
+    }
+
+    /// Whether the task has to flush before it takes more records.
+    pub(super) fn blocks(&self, task: &Task) -> bool {
+        cached_updates(task.graph()) > 0 && task.is_dirty() && self.seconds_left() < 0.0
+    }
+
+    /// Returns the number of [`cached_updates`] at which the task has to end its batch, if it may get there.
+    pub(super) fn limit(&self, task: &Task) -> Option<usize> {
+        let left = self.seconds_left().max(0.0);
+        let room = self.caches(task).map(|(cache, cost)| match cost.next_sample(cache) {
+            Some(_) => affordable(left, cost).min(UPDATES_PER_SAMPLE),
+            None => affordable(left, cost),
+        });
+        room.min()
+            .filter(|room| *room < AMPLE_ROOM)
+            .map(|room| cached_updates(task.graph()) + room)
+    }
+
+    /// Flushes samples, and what exceeds the budget of time or memory.
+    pub(super) fn relieve(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
+        if !task.is_dirty() {
+            return Ok(());
+        }
+        self.recount(task);
+        if task.graph().state().cache_is_full() {
+            self.flush_all(task)?;
+            round.has_time();
+        }
+        while let Some((index, updates)) = self.next_flush(task) {
+            self.flush(task, index, updates)?;
+            if !round.has_time() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses a cache and a number of its updates.
+    fn next_flush(&self, task: &Task) -> Option<(usize, usize)> {
+        let waiting: usize = self.caches(task).map(|(_, cost)| cost.waiting).sum();
+        let filled = || {
+            self.caches(task)
+                .enumerate()
+                .filter(|(_, (cache, _))| cache.updates() > 0)
+        };
+        let sampled = filled().find(|(_, (cache, cost))| cost.next_sample(cache).is_some_and(|at| waiting >= at));
+        if let Some((index, _)) = sampled {
+            return Some((index, 1));
+        }
+        let work = |(cache, cost): (&TableCache, &Cost)| cache.updates() as f64 * cost.total;
+        let (index, (_, cost)) = filled().max_by(|a, b| work(a.1).total_cmp(&work(b.1)))?;
+        // The estimate is trusted for no more updates than it was measured on.
+        (self.seconds_left() < 0.0).then(|| (index, affordable(LONGEST.as_secs_f64(), cost).min(cost.flushed + 1)))
+    }
+
+    /// Empties all caches of the task.
+    pub(super) fn flush_all(&mut self, task: &Task) -> Result<()> {
+        for index in 0..task.graph().table_caches().len() {
+            self.flush(task, index, usize::MAX)?;
+        }
+        task.flush_caches()
+    }
+
+    fn flush(&mut self, task: &Task, index: usize, most: usize) -> Result<()> {
+        let Some(cache) = task
+            .graph()
+            .table_caches()
+            .get(index)
+            .filter(|cache| cache.updates() > 0)
+        else {
+            return Ok(());
+        };
+        let (held, mut spills, start) = (cache.updates(), self.counted.clone(), self.pace.now());
+        let result = cache.flush(most);
+        let seconds = self.pace.now().saturating_sub(start).as_secs_f64();
+        self.recount(task);
+        for (before, after) in spills.iter_mut().zip(&self.counted) {
+            *before = after.saturating_sub(*before);
+        }
+        // A flush that has failed because its transaction timed out is the most important one to learn from.
+        let updates = match &result {
+            Ok(()) => held.min(most),
+            Err(_) => held.saturating_sub(cache.updates()).max(1),
+        };
+        let costs = self.costs.entry(task.id().subtopology).or_default();
+        if let Some(cost) = costs.get_mut(index) {
+            cost.record(updates, seconds, &spills, self.seconds);
+        }
+        add_up(costs);
+        result.map_err(|error| task.failure(*error))
+    }
+}
+
+/// Computes [`Cost::total`], downstream caches first.
+fn add_up(costs: &mut [Cost]) {
+    for index in (0..costs.len()).rev() {
+        if let Some([cost, downstream @ ..]) = costs.get_mut(index..) {
+            let spills = cost.spills.iter().skip(index + 1).zip(downstream);
+            cost.total = cost.own + spills.map(|(updates, cost)| updates * cost.total).sum::<f64>();
+        }
+    }
+}
+
+/// Returns how many updates can be flushed in this time, and at least one.
+fn affordable(seconds: f64, cost: &Cost) -> usize {
+    ((seconds / cost.total) as usize).max(1)
+}
+
+/// Returns the number of updates in the caches of a task's tables.
+pub(super) fn cached_updates(graph: &TaskGraph) -> usize {
+    graph.table_caches().iter().map(TableCache::updates).sum()
+}

@@ -1,0 +1,199 @@
+//! Cache flushes and punctuations do not starve commits, and a paused instance sleeps.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    collections::BTreeSet,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use millstream::prelude::*;
+use tempfile::{TempDir, tempdir};
+
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Returns a cluster whose topic `in` has `updates` records for each of `keys` keys.
+fn cluster(partitions: i32, keys: usize, updates: usize) -> MemoryCluster {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["in", "out"], partitions).unwrap();
+    let records = (0..keys * updates).map(|n| (format!("key {}", n % keys), 1));
+    cluster.write("in", StringSerde, I64Serde, records).unwrap();
+    cluster
+}
+
+fn app(dir: &TempDir) -> KafkaStreamsBuilder {
+    KafkaStreams::builder("shop").state_dir(dir.path())
+}
+
+fn transactional(dir: &TempDir) -> KafkaStreamsBuilder {
+    app(dir)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .transaction_timeout(seconds(2))
+}
+
+fn results(cluster: &MemoryCluster) -> Vec<String> {
+    let records = cluster.read("out", StringSerde, BytesSerde).unwrap();
+    records.into_iter().map(|(key, _)| key).collect()
+}
+
+async fn wait(mut done: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !done() {
+        assert!(start.elapsed() < TIMEOUT, "timed out");
+        tokio::time::sleep(millis(100)).await;
+    }
+}
+
+/// Counts, and calls a slow service for each result. Its responses fill batches, which begins the transaction.
+fn slow_after_cache(second_cache: bool) -> Topology {
+    let builder = StreamsBuilder::new();
+    let mut counts = builder.stream::<String, i64>("in").group_by_key().count();
+    if second_cache {
+        counts = counts.filter_with(|_, _| true, Materialized::named("second"));
+    }
+    let service = |_: &Option<i64>| {
+        sleep(millis(10));
+        "x".repeat(80_000)
+    };
+    counts.to_stream().map_values(service).to("out");
+    builder.build().unwrap()
+}
+
+async fn assert_commits_everything(partitions: i32, topology: Topology) {
+    let (cluster, dir) = (cluster(partitions, 400, 1), tempdir().unwrap());
+    let app = transactional(&dir).commit_interval(millis(500));
+    let _app = app.start_on(cluster.clone(), topology).await.unwrap();
+    wait(|| cluster.committed_offsets("shop").iter().map(|o| o.offset).sum::<i64>() == 400).await;
+    assert_eq!(results(&cluster).len(), 400);
+}
+
+#[tokio::test]
+async fn a_slow_function_after_a_record_cache_gets_its_results_committed() {
+    assert_commits_everything(1, slow_after_cache(false)).await;
+}
+
+#[tokio::test]
+async fn chained_caches_of_many_tasks_share_one_budget() {
+    assert_commits_everything(8, slow_after_cache(true)).await;
+}
+
+#[tokio::test]
+async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
+    let (cluster, dir) = (cluster(1, 6_000, 1), tempdir().unwrap());
+    let app = app(&dir)
+        .start_on(cluster.clone(), slow_after_cache(false))
+        .await
+        .unwrap();
+    wait(|| app.metrics().records_processed > 100).await;
+    tokio::time::sleep(millis(500)).await;
+    app.close(CloseOptions::default().timeout(seconds(15))).await.unwrap();
+    assert_eq!(
+        cluster.committed_offsets("shop")[0].offset,
+        results(&cluster).len() as i64
+    );
+}
+
+#[tokio::test]
+async fn cheap_work_is_still_deduplicated() {
+    // The cost of a function is measured on a few early results.
+    for (with_function, most) in [(false, 1_000), (true, 1_050)] {
+        let builder = StreamsBuilder::new();
+        let mut counts = builder.stream::<String, i64>("in").group_by_key().count().to_stream();
+        if with_function {
+            counts = counts.filter(|_, _| true);
+        }
+        counts.to("out");
+        let (cluster, dir) = (cluster(2, 1_000, 5), tempdir().unwrap());
+        let app = app(&dir).commit_interval(minutes(10));
+        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+        wait(|| app.metrics().records_processed == 5_000).await;
+        app.close(CloseOptions::default()).await.unwrap();
+        let results = results(&cluster).len();
+        assert!((1_000..=most).contains(&results), "{results}");
+    }
+}
+
+/// Has several wall-clock schedules. Each run takes a while and writes a large record with the task as key.
+#[derive(Clone, Copy)]
+struct Reports {
+    schedules: usize,
+    every: Duration,
+    work: fn(),
+}
+
+impl Processor<String, i64, String, String> for Reports {
+    fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
+        for _ in 0..self.schedules {
+            ctx.schedule(self.every, PunctuationType::WallClock)?;
+        }
+        Ok(())
+    }
+
+    fn process(
+        &mut self,
+        _: &ProcessorContext<'_, String, String>,
+        _: Record<'_, String, i64>,
+    ) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    fn punctuate(&mut self, ctx: &ProcessorContext<'_, String, String>, run: Punctuation) -> Result<(), BoxError> {
+        (self.work)();
+        let (task, report) = (ctx.task_id().to_owned(), "x".repeat(300_000));
+        Ok(ctx.forward(Record::new(&task, &report, run.timestamp, ctx.no_headers()))?)
+    }
+}
+
+fn reports(schedules: usize, every: Duration, work: fn()) -> Topology {
+    let builder = StreamsBuilder::new();
+    builder
+        .stream::<String, i64>("in")
+        .process(move || Reports { schedules, every, work })
+        .to("out");
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn punctuations_of_many_tasks_need_not_fit_into_one_transaction() {
+    let (cluster, dir) = (cluster(16, 0, 0), tempdir().unwrap());
+    let topology = reports(1, seconds(1), || sleep(millis(300)));
+    let _app = transactional(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    wait(|| BTreeSet::from_iter(results(&cluster)).len() == 16).await;
+}
+
+#[tokio::test]
+async fn punctuations_of_one_task_need_not_fit_into_one_transaction() {
+    let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
+    let topology = reports(12, millis(200), || sleep(millis(300)));
+    let _app = transactional(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    wait(|| results(&cluster).len() >= 3).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_paused_instance_with_an_overdue_punctuation_sleeps() {
+    static THREAD: std::sync::OnceLock<std::path::PathBuf> = std::sync::OnceLock::new();
+    let topology = reports(1, millis(100), || {
+        THREAD.get_or_init(|| std::fs::canonicalize("/proc/thread-self/status").unwrap());
+    });
+    let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
+    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    wait(|| THREAD.get().is_some()).await;
+    app.handle().pause().unwrap();
+    tokio::time::sleep(millis(300)).await;
+    let waits = || -> u64 {
+        let status = std::fs::read_to_string(THREAD.get().unwrap()).unwrap();
+        let count = status
+            .lines()
+            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        count.unwrap().trim().parse().unwrap()
+    };
+    let start = waits();
+    tokio::time::sleep(seconds(1)).await;
+    // A thread that spins waits either never or thousands of times.
+    let waits = waits() - start;
+    assert!((1..200).contains(&waits), "{waits} waits in a second");
+    let before = results(&cluster).len();
+    app.handle().resume().unwrap();
+    wait(|| results(&cluster).len() > before).await;
+}

@@ -1,0 +1,354 @@
+//! Rows and dead letters that are too large for their topics, and stored rows that no longer deserialize.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use millstream::{
+    ErrorKind,
+    cluster::{Cluster, ErrorClass, ProducerRecord},
+    dsl::serde::SerdeError,
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::plain_producer;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+fn cluster(partitions: i32) -> MemoryCluster {
+    let cluster = MemoryCluster::new();
+    cluster
+        .create_topics(&["in", "other", "out", "dead"], partitions)
+        .unwrap();
+    cluster
+}
+
+fn lenient(dir: &TempDir) -> KafkaStreamsBuilder {
+    let handlers = Handlers {
+        deserialization: Arc::new(LogAndContinue),
+        processing: Arc::new(LogAndContinue),
+        production: Arc::new(LogAndContinue),
+        dead_letter_topic: Some("dead".into()),
+        ..Handlers::default()
+    };
+    KafkaStreams::builder("shop").state_dir(dir.path()).handlers(handlers)
+}
+
+/// Processes all input and closes. Returns the number of aborts.
+async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> millstream::Result<u64> {
+    let app = app.start_on(cluster.clone(), topology).await?;
+    app.until_caught_up(TIMEOUT).await?;
+    let aborts = app.metrics().aborts;
+    app.close(CloseOptions::default()).await?;
+    Ok(aborts)
+}
+
+/// Writes records of one key, each given by the length of its value and its timestamp.
+fn write(cluster: &MemoryCluster, topic: &str, key: &str, records: &[(usize, i64)]) {
+    let mut writer = cluster.writer(topic, StringSerde, StringSerde).unwrap();
+    for (length, time) in records {
+        writer.send_at(key, "x".repeat(*length), *time).unwrap();
+    }
+    writer.flush().unwrap();
+}
+
+fn set_limit(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
+    let mut admin = cluster.admin("operator").unwrap();
+    for topic in admin
+        .topics(TIMEOUT)
+        .unwrap()
+        .iter()
+        .filter(|topic| topic.ends_with(suffix))
+    {
+        let limit = [("max.message.bytes".to_owned(), bytes.to_string())];
+        admin.set_topic_configs(topic, &limit, TIMEOUT).unwrap();
+    }
+}
+
+fn latest(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
+    cluster
+        .read("out", StringSerde, I64Serde)
+        .unwrap()
+        .into_iter()
+        .collect()
+}
+
+/// Returns the value of one header in each dead letter.
+fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String>> {
+    use millstream::cluster::{ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition, Waker};
+    struct Polling;
+    impl Waker for Polling {
+        fn wake(&self) {}
+    }
+    let config = ConsumerConfig {
+        client_id: "test".into(),
+        isolation: Isolation::ReadCommitted,
+    };
+    let mut consumer = cluster.consumer(&config, Arc::new(Polling)).unwrap();
+    let partition = TopicPartition {
+        topic: "dead".into(),
+        partition: 0,
+    };
+    consumer.assign(&partition, StartOffset::Earliest).unwrap();
+    let (mut found, headers) = (Vec::new(), Headers::new());
+    while let Fetched::Records(records) = consumer.fetch(&partition, 1_000).unwrap() {
+        for index in 0..records.len() {
+            records.get(index).headers.read_into(&headers);
+            let value = headers.last(name).and_then(|header| header.value);
+            found.push(value.map(|value| String::from_utf8_lossy(&value).into_owned()));
+        }
+    }
+    found
+}
+
+/// The serde of stored values. It cannot deserialize them after the application has `changed` their type.
+#[derive(Clone, Copy)]
+struct Stored {
+    changed: bool,
+}
+
+impl Serde<String> for Stored {
+    fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        StringSerde.serialize(value, out)
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<String, SerdeError> {
+        if self.changed {
+            return Err(SerdeError::new("missing field `country`"));
+        }
+        StringSerde.deserialize(bytes)
+    }
+}
+
+struct Append;
+
+impl Processor<String, String, String, String> for Append {
+    fn process(
+        &mut self,
+        ctx: &ProcessorContext<'_, String, String>,
+        record: Record<'_, String, String>,
+    ) -> Result<(), BoxError> {
+        let store: KeyValueStore<String, String> = ctx.store("processor")?;
+        let list = store.get(record.key)?.unwrap_or_default() + record.value;
+        store.put(record.key, &list)?;
+        Ok(ctx.forward(record.with_value(&list))?)
+    }
+}
+
+/// Each kind of store, with its last result in `every_store_rejects_...`.
+const KINDS: [(&str, i64); 9] = [
+    ("plain", 611),
+    ("lru", 611),
+    ("versioned", 611),
+    ("window", 611),
+    ("session", 611),
+    ("processor", 611),
+    ("suppress", 1),
+    ("grace", 10),
+    ("join", 1),
+];
+
+/// Stores the values of `in` in these kinds of stores. Writes the lengths of results to `out`, with the kind as key.
+fn stores(kinds: &[&'static str], changed: bool) -> Topology {
+    fn updates<K: 'static>(table: &KTable<K, String>) -> KStream<String, String> {
+        let present = table.to_stream().filter(|_, list| list.is_some());
+        present.map(|_, list| (String::new(), list.clone().unwrap()))
+    }
+    let builder = StreamsBuilder::new();
+    let (input, other) = (
+        builder.stream::<String, String>("in"),
+        builder.stream::<String, String>("other"),
+    );
+    let (grouped, serde) = (input.group_by_key(), Stored { changed });
+    for &kind in kinds {
+        let store = Materialized::<String, String>::named(kind).with(StringSerde, serde);
+        let results = match kind {
+            "plain" => updates(&grouped.reduce_with(|a, b| format!("{a}{b}"), store)),
+            "lru" => updates(&grouped.reduce_with(|a, b| format!("{a}{b}"), store.lru(5))),
+            "versioned" => updates(&grouped.reduce_with(|a, b| format!("{a}{b}"), store.versioned(hours(1)))),
+            "window" => updates(
+                &grouped
+                    .windowed_by(TimeWindows::of(hours(1)))
+                    .reduce_with(|a, b| format!("{a}{b}"), store),
+            ),
+            "session" => updates(
+                &grouped
+                    .windowed_by(SessionWindows::of(hours(1)))
+                    .reduce_with(|a, b| format!("{a}{b}"), store),
+            ),
+            "processor" => {
+                let store = Store::<String, String>::key_value(kind).with(StringSerde, serde);
+                input.process_with(|| Append, Processing::new().with_store(store.caching(true)))
+            }
+            "suppress" => {
+                let rule = Suppressed::until_time_limit(millis(50), BufferConfig::unbounded()).named(kind);
+                // The table has no changelog and does not survive a restart, so only the buffer can fail.
+                updates(
+                    &input
+                        .to_table_with(store.lru(1).logging(false).caching(false))
+                        .suppress(rule),
+                )
+            }
+            "grace" => {
+                let table = other.to_table_with(Materialized::<String, String>::named("rows").versioned(hours(1)));
+                let joined = Joined::named(kind).with(StringSerde, serde).grace(millis(50));
+                input.left_join_with(&table, |_, value, _| value.clone(), joined)
+            }
+            _ => {
+                let joined = StreamJoined::named(kind).with(StringSerde, serde, serde);
+                input.try_join_stream_with(
+                    &other,
+                    |_, value, _| Ok::<_, BoxError>(value.clone()),
+                    JoinWindows::of(hours(1)),
+                    joined,
+                )
+            }
+        };
+        results
+            .map(move |_, list| (kind.to_owned(), list.len() as i64))
+            .to("out");
+    }
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn every_store_rejects_an_update_that_exceeds_the_limit_of_its_changelog() {
+    let kinds = KINDS.map(|(kind, _)| kind);
+    for (cache_bytes, guarantee) in [
+        (0, ProcessingGuarantee::ExactlyOnce),
+        (10 << 20, ProcessingGuarantee::AtLeastOnce),
+    ] {
+        let (cluster, first, second) = (cluster(1), tempdir().unwrap(), tempdir().unwrap());
+        let app = |dir| {
+            lenient(dir)
+                .record_cache_bytes(cache_bytes)
+                .processing_guarantee(guarantee)
+        };
+        write(&cluster, "in", "ann", &[(600, 1)]);
+        run(app(&first), &cluster, stores(&kinds, false)).await.unwrap();
+        set_limit(&cluster, "-changelog", 2_000);
+        write(&cluster, "in", "ann", &[(3_000, 2), (10, 3)]);
+        let aborts = run(app(&first), &cluster, stores(&kinds, false)).await.unwrap();
+        assert_eq!(aborts, 0);
+        let offsets = dead_letter_headers(&cluster, "__streams.errors.offset");
+        let rejected = offsets.iter().filter(|offset| offset.as_deref() == Some("1"));
+        assert_eq!(rejected.count(), KINDS.len(), "{offsets:?}");
+
+        // Another directory: the state comes from the changelogs.
+        write(&cluster, "in", "ann", &[(1, 100)]);
+        write(&cluster, "other", "ann", &[(1, 101)]);
+        run(app(&second), &cluster, stores(&kinds, false)).await.unwrap();
+        assert_eq!(
+            latest(&cluster),
+            KINDS.map(|(kind, length)| (kind.to_owned(), length)).into()
+        );
+        let results = cluster.read("out", StringSerde, I64Serde).unwrap();
+        assert!(results.iter().all(|(_, length)| *length <= 611), "{results:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_row_that_outgrows_the_producer_stops_the_application_only_if_the_handler_says_so() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    write(&cluster, "in", "robot", &[(400_000, 1); 3]);
+    write(&cluster, "in", "ann", &[(5, 2)]);
+    let app = || lenient(&dir).processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let strict = app().handlers(Handlers::default());
+    let error = run(strict, &cluster, stores(&["plain"], false)).await.unwrap_err();
+    let place = (error.context().store.as_deref(), error.context().offset);
+    assert_eq!(
+        (error.kind(), place),
+        (ErrorKind::Production, (Some("plain"), Some(2))),
+        "{error}"
+    );
+    run(app(), &cluster, stores(&["plain"], false)).await.unwrap();
+    assert_eq!(latest(&cluster)["plain"], 5);
+}
+
+#[tokio::test]
+async fn a_limit_that_changes_while_the_application_runs_is_followed() {
+    let (cluster, dir) = (cluster(8), tempdir().unwrap());
+    let app = lenient(&dir).processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let app = app.start_on(cluster.clone(), stores(&["plain"], false)).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
+    for (limit, records, expected) in [(100_000, 1, 600), (2_000, 40, 1_800), (100_000, 2, 3_000)] {
+        set_limit(&cluster, "-changelog", limit);
+        write(&cluster, "in", "ann", &vec![(600, 1); records]);
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        assert_eq!(latest(&cluster)["plain"], expected);
+    }
+}
+
+#[tokio::test]
+async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    set_limit(&cluster, "out", 1_000);
+    let records: Vec<_> = (0..40).map(|time| (2_000, time)).chain([(5, 40)]).collect();
+    write(&cluster, "in", "ann", &records);
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>("in").to("out");
+    assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 1);
+    assert_eq!(cluster.read("out", StringSerde, StringSerde).unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_dead_letter_that_is_too_large_says_what_it_omits() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    set_limit(&cluster, "dead", 10_000);
+    // The second record fits without the headers that a dead letter adds.
+    write(&cluster, "in", "ann", &[(3, 1), (9_990, 2), (200_000, 3)]);
+    write(&cluster, "in", &"k".repeat(20_000), &[(3, 4)]);
+    cluster.write("in", StringSerde, I64Serde, [("ben", 7)]).unwrap();
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, i64>("in").to("out");
+    assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 0);
+    assert_eq!(latest(&cluster)["ben"], 7);
+    let omitted = [None, Some("value"), Some("value"), Some("key,value,headers")];
+    assert_eq!(
+        dead_letter_headers(&cluster, "millstream.payload.omitted"),
+        omitted.map(|parts| parts.map(str::to_owned))
+    );
+    assert_eq!(
+        dead_letter_headers(&cluster, "__streams.errors.offset"),
+        [0, 1, 2, 3].map(|n| Some(n.to_string()))
+    );
+}
+
+#[test]
+fn the_in_process_producer_counts_headers() {
+    let cluster = cluster(1);
+    let mut producer = plain_producer(&cluster);
+    let headers = Headers::new();
+    headers.add("trace", Some(&vec![0; 2 << 20]));
+    let record = ProducerRecord {
+        topic: producer.topic("in").unwrap(),
+        partition: 0,
+        key: None,
+        value: None,
+        timestamp: None,
+        headers: Some(&headers),
+    };
+    assert_eq!(
+        producer.send(&record).err().map(|error| error.class),
+        Some(ErrorClass::Refused)
+    );
+}
+
+#[tokio::test]
+async fn a_row_that_no_longer_deserializes_is_a_state_error_in_every_store() {
+    for (kind, _) in KINDS {
+        let (cluster, dir) = (cluster(1), tempdir().unwrap());
+        write(&cluster, "in", "ann", &[(5, 1)]);
+        run(lenient(&dir), &cluster, stores(&[kind], false)).await.unwrap();
+        write(&cluster, "in", "ann", &[(5, 100)]);
+        write(&cluster, "other", "ann", &[(5, 101)]);
+        let error = run(lenient(&dir), &cluster, stores(&[kind], true)).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::State, "{error}");
+        let store = error.context().store.as_deref().unwrap();
+        assert!(store.to_lowercase().contains(kind), "{kind}: {error}");
+        for part in ["String", "missing field", "#[serde(default)]"] {
+            assert!(error.to_string().contains(part), "{error}");
+        }
+        assert_eq!(dead_letter_headers(&cluster, "__streams.errors.offset"), []);
+    }
+}
