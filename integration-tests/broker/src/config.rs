@@ -7,7 +7,7 @@ use super::version::Version;
 /// Settings of a cluster. `ServerConfig::new(1)` is right for most tests.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// 1 or 3.
+    /// From 1 to 3.
     pub brokers: usize,
     /// Of Apache Kafka.
     pub version: Version,
@@ -19,6 +19,9 @@ pub struct ServerConfig {
     /// Beside the first one of each broker.
     pub listeners: Vec<Listener>,
     pub(crate) properties: Vec<(String, String)>,
+    /// Index of the broker, name and value.
+    pub(crate) broker_properties: Vec<(usize, String, String)>,
+    pub(crate) disks: usize,
     pub(crate) jvm_options: Vec<String>,
     /// More arguments for `StorageTool format`.
     pub(crate) format: Vec<String>,
@@ -40,7 +43,7 @@ pub struct Listener {
 }
 
 impl ServerConfig {
-    /// A cluster of 1 or 3 brokers, each controller as well.
+    /// A cluster of 1 to 3 brokers, each a controller as well. Of two, only the first is one, so that the second may fail.
     pub fn new(brokers: usize) -> Self {
         Self {
             brokers,
@@ -50,6 +53,8 @@ impl ServerConfig {
             first_port: None,
             listeners: Vec::new(),
             properties: Vec::new(),
+            broker_properties: Vec::new(),
+            disks: 1,
             jvm_options: Vec::new(),
             format: Vec::new(),
         }
@@ -141,6 +146,21 @@ impl ServerConfig {
     #[must_use]
     pub fn property(mut self, name: &str, value: impl ToString) -> Self {
         self.properties.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Sets a property of one broker, counted from 0.
+    #[must_use]
+    pub fn broker_property(mut self, broker: usize, name: &str, value: impl ToString) -> Self {
+        self.broker_properties
+            .push((broker, name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Sets the number of `log.dirs` of each broker (default 1). The first one holds the metadata log.
+    #[must_use]
+    pub fn disks(mut self, disks: usize) -> Self {
+        self.disks = disks;
         self
     }
 

@@ -11,8 +11,9 @@ use super::jars::kafka_libs_of;
 use super::node::{Node, NodeSpec};
 use super::ports::free_ports;
 use super::process::Signal;
-use super::properties::{NodePorts, for_loopback};
+use super::properties::{NodePorts, for_loopback, log_dirs};
 use super::server::Server;
+use super::version::Version;
 use super::zookeeper::ZooKeeperSpec;
 
 const STOP_LIMIT: Duration = Duration::from_secs(30);
@@ -27,9 +28,9 @@ pub(crate) struct Prepared {
 
 /// Settings and directories of a cluster whose data directories are formatted.
 pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
-    if !matches!(config.brokers, 1 | 3) {
+    if !matches!(config.brokers, 1..=3) {
         return Err(HarnessError::Unsupported(format!(
-            "a cluster has 1 or 3 brokers, not {}",
+            "a cluster has 1 to 3 brokers, not {}",
             config.brokers
         )));
     }
@@ -55,6 +56,7 @@ pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
             jvm_options: jvm_options(config),
             format: config.format.clone(),
             has_zookeeper: zookeeper.is_some(),
+            disks: config.disks,
         };
         let properties = for_loopback(config, index, &ports, &spec.data(), zookeeper_port);
         spec.prepare(&properties, &cluster_id)?;
@@ -197,6 +199,22 @@ impl JvmCluster {
         let node = self.node(index)?;
         node.launch()?;
         node.wait_ready()
+    }
+
+    /// Restarts a broker with another version of Kafka and changed settings. A cluster with ZooKeeper keeps it.
+    pub fn upgrade_broker(&mut self, index: usize, version: Version, properties: &[(&str, &str)]) -> Result<()> {
+        let libs = kafka_libs_of(version)?;
+        self.stop_broker(index)?;
+        let spec = &mut self.node(index)?.spec;
+        spec.libs = libs;
+        spec.set(properties)?;
+        self.start_broker(index)
+    }
+
+    /// Returns the `log.dirs` of a broker.
+    pub fn log_dirs(&mut self, index: usize) -> Result<Vec<PathBuf>> {
+        let spec = &self.node(index)?.spec;
+        Ok(log_dirs(&spec.data(), spec.disks))
     }
 
     /// All that do not run, at once: alone none of them has a quorum.

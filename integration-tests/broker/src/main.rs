@@ -15,7 +15,7 @@ struct Arguments {
 enum Verb {
     /// Start brokers that go on after this command.
     Start {
-        /// 1 or 3.
+        /// From 1 to 3.
         #[arg(long, default_value_t = 1)]
         brokers: usize,
         /// Port of the first broker; the others follow.

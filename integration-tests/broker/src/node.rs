@@ -21,7 +21,7 @@ rootLogger.appenderRefs=out
 rootLogger.appenderRef.out.ref=out
 ";
 
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_secs(180);
 
 /// What a JVM broker is started with.
 #[derive(Clone, Debug)]
@@ -37,6 +37,7 @@ pub(crate) struct NodeSpec {
     pub(crate) format: Vec<String>,
     /// Its directory is not formatted.
     pub(crate) has_zookeeper: bool,
+    pub(crate) disks: usize,
 }
 
 impl NodeSpec {
@@ -95,6 +96,14 @@ impl NodeSpec {
         } else {
             Err(self.failure(format!("StorageTool ended with {status}")))
         }
+    }
+
+    /// Overrides settings from the next start on: the last line with a name counts.
+    pub(crate) fn set(&self, properties: &[(&str, &str)]) -> Result<()> {
+        let what = || "changing server.properties".to_owned();
+        let mut text = fs::read_to_string(self.properties()).context(what)?;
+        text.extend(properties.iter().map(|(name, value)| format!("{name}={value}\n")));
+        fs::write(self.properties(), text).context(what)
     }
 
     /// What runs the broker.

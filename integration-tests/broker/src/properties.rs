@@ -1,6 +1,6 @@
 //! The brokers' settings, as `server.properties`.
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::config::{Listener, ServerConfig};
 
@@ -14,8 +14,8 @@ pub(crate) struct NodePorts {
 /// What does not depend on how and where the broker runs.
 pub fn common(config: &ServerConfig) -> BTreeMap<String, String> {
     let size = config.brokers.to_string();
-    // With one broker of three gone, commits still go through: that is what such tests want to see.
-    let in_sync = (config.brokers / 2 + 1).to_string();
+    // With one broker of two or three gone, commits still go through: that is what such tests want to see.
+    let in_sync = config.brokers.div_ceil(2).to_string();
     let mut all: BTreeMap<String, String> = [
         ("process.roles", "broker,controller"),
         ("controller.listener.names", "CONTROLLER"),
@@ -66,8 +66,15 @@ pub(crate) fn for_loopback(
     let Some(own) = ports.get(index) else {
         return String::new();
     };
+    let specific = config.broker_properties.iter().filter(|(broker, ..)| *broker == index);
+    all.extend(specific.map(|(_, name, value)| (name.clone(), value.clone())));
+    let log_dirs = log_dirs(data, config.disks);
+    let log_dirs: Vec<_> = log_dirs.iter().map(|dir| dir.to_string_lossy()).collect();
+    // A quorum of two would not survive the loss of either.
+    let controllers = if ports.len() == 2 { 1 } else { ports.len() };
     let voters: Vec<String> = ports
         .iter()
+        .take(controllers)
         .enumerate()
         .map(|(i, p)| format!("{}@127.0.0.1:{}", i + 1, p.controller))
         .collect();
@@ -83,9 +90,13 @@ pub(crate) fn for_loopback(
             "listener.security.protocol.map",
             "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT".to_owned(),
         ),
-        ("log.dirs", data.display().to_string()),
+        ("log.dirs", log_dirs.join(",")),
     ] {
         all.insert(name.to_owned(), value);
+    }
+    if index >= controllers {
+        all.insert("process.roles".to_owned(), "broker".to_owned());
+        all.insert("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{}", own.client));
     }
     if let Some(port) = zookeeper {
         keep_with(port, index, own, &mut all);
@@ -95,6 +106,14 @@ pub(crate) fn for_loopback(
         add_listeners(&mut all, own, &more);
     }
     all.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
+}
+
+/// Returns the `log.dirs` of a broker whose data directory is `data`.
+pub(crate) fn log_dirs(data: &Path, disks: usize) -> Vec<PathBuf> {
+    match disks {
+        1 => vec![data.to_owned()],
+        _ => (0..disks).map(|disk| data.join(format!("disk{disk}"))).collect(),
+    }
 }
 
 /// There are no controllers among the brokers.

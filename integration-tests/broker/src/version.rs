@@ -10,6 +10,9 @@ pub const KAFKA_VERSION: &str = "4.3.1";
 pub struct Version([u16; 3]);
 
 impl Version {
+    /// A release without topic IDs, from which upgrade tests start. It is older than the versions that can be parsed.
+    pub const WITHOUT_TOPIC_IDS: Self = Self([2, 5, 1]);
+
     pub(crate) fn has_streams_groups(self) -> bool {
         self >= Self([4, 2, 0])
     }

@@ -22,13 +22,16 @@ pub(crate) struct ZooKeeperSpec {
 impl ZooKeeperSpec {
     pub(crate) fn command(&self) -> Result<Command> {
         fs::create_dir_all(&self.dir).context(|| format!("creating {}", self.dir.display()))?;
+        let settings = self.dir.join("zoo.cfg");
+        let (dir, port) = (self.dir.display(), self.port);
+        let text = format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\nforceSync=no\n");
+        fs::write(&settings, text).context(|| format!("writing {}", settings.display()))?;
         let mut java = Command::new("java");
         java.args(["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
             .args(["-Dzookeeper.admin.enableServer=false", "-cp"])
             .arg(format!("{}/*", self.libs.display()))
             .arg("org.apache.zookeeper.server.ZooKeeperServerMain")
-            .arg(self.port.to_string())
-            .arg(&self.dir)
+            .arg(settings)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());

@@ -144,13 +144,28 @@ impl Observer {
         for (key, value) in settings {
             topic = topic.set(key, value);
         }
+        self.create(&topic)
+    }
+
+    /// Creates a topic whose partitions all have these replicas (node IDs), the leader first.
+    pub fn create_topic_on(&self, name: &str, partitions: i32, replicas: &[i32]) -> Result<()> {
+        let assignment: Vec<&[i32]> = (0..partitions).map(|_| replicas).collect();
+        self.create(&NewTopic::new(
+            name,
+            partitions,
+            TopicReplication::Variable(&assignment),
+        ))
+    }
+
+    fn create(&self, topic: &NewTopic<'_>) -> Result<()> {
+        let (name, partitions) = (topic.name, topic.num_partitions);
         let options = AdminOptions::new()
             .operation_timeout(Some(LIMIT))
             .request_timeout(Some(LIMIT));
         let what = || format!("creating topic {name}");
         let answers = self
             .runtime
-            .block_on(self.admin.create_topics([&topic], &options))
+            .block_on(self.admin.create_topics([topic], &options))
             .context(what)?;
         per_topic(answers).context(what)?;
         self.wait_for_leaders(name, partitions)
