@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::TopicPartition;
+use super::{ClusterError, TopicPartition};
 
 /// How often a consumer repeats its reports.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,6 +55,17 @@ impl ReadFailures {
             error: error.to_owned(),
         };
         failures.insert(partition.clone(), failure);
+    }
+
+    /// Reports the partition that the cause of `error` names, if any. A changelog without a leader fails before it is assigned
+    /// to a consumer, when its end offset is looked up.
+    pub(crate) fn lookup_failed(&self, error: &dyn std::error::Error, lasting: Duration) {
+        if let Some(cause) = error.source().and_then(|cause| cause.downcast_ref::<ClusterError>())
+            && let Some(partition) = &cause.partition
+        {
+            let now = Instant::now();
+            self.failed(partition, &cause.message, now.checked_sub(lasting).unwrap_or(now), now);
+        }
     }
 
     pub(crate) fn recovered(&self, partition: &TopicPartition) {

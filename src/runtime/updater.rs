@@ -260,6 +260,8 @@ impl StateUpdater {
                 Ok((restoring, prepared)) => (Ok(Some(Stage::Restoring(Box::new(restoring), prepared))), Next::Again),
                 Err(e) if is_worth_waiting(&e, now.elapsed, give_up_at) => {
                     tracing::debug!(task = task_name(request.task), error = %e, "opening again soon");
+                    let waited = (now.elapsed + PATIENCE).saturating_sub(give_up_at);
+                    self.parts.metrics.board.read_failures.lookup_failed(&e, waited);
                     let retry_at = now.elapsed + BACKOFF;
                     (
                         Ok(Some(Stage::Opening { retry_at, give_up_at })),

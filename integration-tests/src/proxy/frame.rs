@@ -10,6 +10,8 @@ pub mod api {
     pub const PRODUCE: i16 = 0;
     /// Fetch.
     pub const FETCH: i16 = 1;
+    /// ListOffsets.
+    pub const LIST_OFFSETS: i16 = 2;
     /// OffsetFetch.
     pub const OFFSET_FETCH: i16 = 9;
     /// FindCoordinator.

@@ -3,7 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
     AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, EndTxnResponse, FetchResponse, FindCoordinatorResponse,
-    InitProducerIdResponse, OffsetFetchResponse, ProduceResponse, ResponseHeader, TxnOffsetCommitResponse,
+    InitProducerIdResponse, ListOffsetsResponse, OffsetFetchResponse, ProduceResponse, ResponseHeader,
+    TxnOffsetCommitResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
@@ -35,6 +36,10 @@ pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> R
                 // As a broker does it: none. Null is what librdkafka cannot read, and so takes for no answer at all.
                 p.records = Some(Bytes::new());
             });
+        }),
+        api::LIST_OFFSETS => change(answer, version, |r: &mut ListOffsetsResponse| {
+            let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
+            partitions.for_each(|p| p.error_code = code);
         }),
         api::OFFSET_FETCH => change(answer, version, |r: &mut OffsetFetchResponse| {
             r.groups.iter_mut().for_each(|g| g.error_code = code);

@@ -16,6 +16,7 @@ use millstream_test_broker::JvmCluster;
 use crate::{
     consumers::{open, read_to, recreated_topic, resume},
     counting::{Counting, PARTITIONS, until, until_in_sync, write},
+    restoring,
 };
 
 /// Index of the broker that fails. Its node ID is 2.
@@ -148,12 +149,14 @@ fn unreadable_partitions(kafka: &mut Kafka) {
     kafka.topic("unreadable", &[1, 2]);
     let mut counting = kafka.counting("unreadable", OffsetReset::Earliest);
     counting.count(20);
+    restoring::fill_changelogs(kafka, "unreadable");
     let failing = kafka.fail_fetches(56);
     counting.write(2);
     let reported = |app: &KafkaStreams| {
         let text = app.handle().metrics().unwrap().report().openmetrics();
         text.matches("millstream_partition_unreadable_seconds{").count()
     };
+    restoring::is_reported(kafka, "unreadable");
     // librdkafka does not pass this error on.
     for ((_, app), reason) in counting.apps.iter().zip(["KafkaStorageError", "ends at offset 22"]) {
         until("the stall is reported", || app.standstill().is_some());

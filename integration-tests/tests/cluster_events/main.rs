@@ -6,4 +6,5 @@
 mod consumers;
 mod counting;
 mod kraft;
+mod restoring;
 mod zookeeper;
