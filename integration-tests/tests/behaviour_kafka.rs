@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millstream::{Client, cluster::kafka::KafkaCluster};
 use millstream_integration_tests::{
-    behaviour::{ALL, TestNames},
+    behaviour::{ALL, OVER_A_NETWORK, TestNames},
     kafka::{Access, KafkaServer, ServerConfig},
 };
 
@@ -62,5 +62,5 @@ fn run_all(by: &str, cluster: &KafkaCluster, session: Duration) {
     // A cluster that outlives the test may have seen these names before.
     let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let names = |name: &str| TestNames::new(format!("{run}-{by}-{name}"), session);
-    support::run_all(ALL, cluster, names, 6);
+    support::run_all(&[OVER_A_NETWORK, ALL].concat(), cluster, names, 6);
 }

@@ -72,7 +72,8 @@ impl ReadFailures {
         self.lock().remove(partition);
     }
 
-    pub(crate) fn unreadable(&self, now: Instant) -> Vec<UnreadablePartition> {
+    /// Returns the partitions that have been failing for longer than a routine interruption.
+    pub fn unreadable(&self, now: Instant) -> Vec<UnreadablePartition> {
         let mut failures = self.lock();
         failures.retain(|_, failure| now < failure.reported + EXPIRY);
         let all = failures.iter().map(|(partition, failure)| UnreadablePartition {

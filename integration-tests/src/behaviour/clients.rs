@@ -69,21 +69,40 @@ pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -
     })
 }
 
+/// Repeats a call while it fails with `Retry`.
+pub(super) fn retried<T>(what: &str, mut call: impl FnMut() -> Result<T>) -> Result<T> {
+    finish(what, || call().map(Step::Done))
+}
+
 pub(super) fn admin(cluster: &dyn Cluster) -> Result<Box<dyn Admin>> {
     cluster.admin("behaviour")
 }
 
 /// Creates topics and waits until everybody can see them.
 pub(super) fn create(cluster: &dyn Cluster, topics: &[(String, i32)]) -> Result<()> {
-    let mut admin = admin(cluster)?;
     let info = |(name, partitions): &(String, i32)| TopicInfo {
         name: name.clone(),
         partitions: *partitions,
         replication_factor: -1,
         configs: Vec::new(),
     };
-    admin.create_topics(&topics.iter().map(info).collect::<Vec<_>>(), LIMIT)?;
-    let names: Vec<String> = topics.iter().map(|(name, _)| name.clone()).collect();
+    create_with(cluster, &topics.iter().map(info).collect::<Vec<_>>())
+}
+
+/// Deletes a topic and creates another one of the same name.
+pub(super) fn recreate(cluster: &dyn Cluster, topic: &str, partitions: i32) -> Result<()> {
+    let (mut admin, names) = (admin(cluster)?, [topic.to_owned()]);
+    admin.delete_topics(&names, LIMIT)?;
+    eventually("the topic to be deleted", || {
+        Ok(admin.partition_counts(&names, LIMIT)?.is_empty().then_some(()))
+    })?;
+    create(cluster, &[(topic.to_owned(), partitions)])
+}
+
+pub(super) fn create_with(cluster: &dyn Cluster, topics: &[TopicInfo]) -> Result<()> {
+    let mut admin = admin(cluster)?;
+    admin.create_topics(topics, LIMIT)?;
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     eventually("topics to be created", || {
         let counts = admin.partition_counts(&names, LIMIT)?;
         Ok((counts.len() == names.len()).then_some(()))
@@ -264,10 +283,5 @@ pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> R
 
 /// One request, repeated while the answer is `Retry` (the coordinator is being found, or is loading).
 pub(super) fn ask(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
-    eventually("an answer that is not Retry", || {
-        match ask_once(client, request.clone()) {
-            Err(error) if error.class == ErrorClass::Retry => Ok(None),
-            other => other.map(Some),
-        }
-    })
+    retried("a response that is not Retry", || ask_once(client, request.clone()))
 }

@@ -3,8 +3,10 @@
 //!
 //! A scenario knows nothing about the cluster it runs on but the traits. It makes its own topics, groups and ids
 //! through [`TestNames`], so that all of them can share one cluster at the same time.
+pub mod admin;
 mod clients;
 pub mod groups;
+pub mod logs;
 mod member;
 pub mod offsets;
 pub mod rebalance;
@@ -73,6 +75,12 @@ macro_rules! scenarios {
     };
 }
 
+/// Scenarios for clients that retry over a network. The in-process consumer returns every failure to its caller.
+pub const OVER_A_NETWORK: &[(&str, Scenario)] = &[(
+    "an_unreadable_partition_is_reported",
+    logs::an_unreadable_partition_is_reported,
+)];
+
 scenarios![
     records::records_arrive_in_order_with_their_offsets,
     records::an_offset_is_found_by_its_time,
@@ -86,6 +94,16 @@ scenarios![
     records::a_missing_topic_is_named,
     records::acknowledged_offsets_are_reported_once,
     records::a_waiting_consumer_is_woken,
+    admin::a_topic_is_described_until_it_is_deleted,
+    admin::topic_settings_are_changed_one_by_one,
+    admin::a_producer_refreshes_a_partition_count,
+    admin::members_and_their_endpoints_are_listed,
+    admin::a_classic_member_gets_the_leaders_assignment,
+    logs::a_consumer_knows_the_bounds_and_the_id_of_its_log,
+    logs::a_recreated_topic_is_not_continued_at_the_old_position,
+    logs::a_position_is_validated_by_its_leader_epoch,
+    logs::a_record_that_the_broker_rejects_is_named,
+    logs::a_clean_commit_leaves_the_producer_settled,
     transactions::committed_records_are_visible_and_the_end_is_behind_the_marker,
     transactions::aborted_records_are_invisible,
     transactions::an_open_transaction_holds_readers_back,

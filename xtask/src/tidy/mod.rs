@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: the sentences of the architecture, checked against the sources.
 //!
 //! Each rule looks at the files that git knows or would add, and names file and line of what breaks it.
+mod client_traits;
 mod dependencies;
 mod examples;
 mod files;
@@ -24,6 +25,7 @@ pub(crate) fn run() -> Result {
     findings.extend(text::check(&files));
     findings.extend(examples::check(&files));
     findings.extend(metrics::check(&files));
+    findings.extend(client_traits::check(&files));
     findings.extend(lean::check()?);
     for finding in &findings {
         println!("{finding}");

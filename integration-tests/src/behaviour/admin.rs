@@ -1,0 +1,136 @@
+//! Administration of topics and groups.
+use std::{slice, sync::Arc};
+
+use millstream::cluster::{
+    Cluster, GroupKind, HeartbeatRequest,
+    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, SyncGroup},
+};
+
+use super::{
+    Outcome, TestNames,
+    clients::{LIMIT, Wakes, admin, create, eventually, producer, recreate, retried},
+    member::{Member, reading, settle, tasks},
+};
+
+/// A topic is listed with its partitions until it is deleted.
+pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let topic = names.topic("t");
+    let asked = [names.topic("missing"), topic.clone()];
+    create(cluster, &[(topic.clone(), 8)])?;
+    let mut admin = admin(cluster)?;
+    assert!(admin.cluster_id(LIMIT)?.is_some_and(|id| !id.is_empty()));
+    assert!(admin.topics(LIMIT)?.contains(&topic));
+    let partitions: Vec<_> = (0..8).map(|partition| names.partition("t", partition)).collect();
+    assert_eq!(admin.partitions(&asked, LIMIT)?, partitions);
+    assert!(matches!(admin.topic_ids(&asked, LIMIT)?[..], [None, Some(_)]));
+    assert!(!admin.single_replicas(&asked, LIMIT)?.contains(&asked[0]));
+
+    admin.delete_topics(slice::from_ref(&topic), LIMIT)?;
+    eventually("the topic to be deleted", || {
+        Ok((!admin.topics(LIMIT)?.contains(&topic)).then_some(()))
+    })?;
+    assert_eq!(admin.topic_ids(&asked, LIMIT)?, [None, None]);
+    Ok(())
+}
+
+/// Changing one setting of a topic keeps the others.
+pub fn topic_settings_are_changed_one_by_one(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let topic = names.topic("t");
+    create(cluster, &[(topic.clone(), 1)])?;
+    let mut admin = admin(cluster)?;
+    let settings = [("retention.ms", "86400001"), ("max.message.bytes", "64000")];
+    for (name, value) in settings {
+        admin.set_topic_configs(&topic, &[(name.into(), value.into())], LIMIT)?;
+    }
+    for (name, value) in settings.into_iter().rev() {
+        eventually(name, || {
+            let found = admin.topic_setting(&[topic.clone(), names.topic("missing")], name, LIMIT)?;
+            Ok((found == [Some(value.to_owned()), None]).then_some(()))
+        })?;
+    }
+    Ok(())
+}
+
+/// `partition_count_now` bypasses the producer's cached metadata.
+pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let topic = names.topic("t");
+    create(cluster, &[(topic.clone(), 2)])?;
+    let mut producer = producer(cluster)?;
+    let handle = producer.topic(&topic)?;
+    assert_eq!(producer.partition_count(handle)?, 2);
+    recreate(cluster, &topic, 8)?;
+    eventually("the new partition count", || {
+        Ok((producer.partition_count_now(handle)? == 8).then_some(()))
+    })?;
+    Ok(())
+}
+
+/// Operators see a member's tasks, and members see which endpoint hosts which partitions.
+pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create(cluster, &[(names.topic("in"), 2)])?;
+    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;
+    assert_eq!(retried("members", || groups.members(&names.group(), LIMIT))?, None);
+    let mut standbys = |count: &str| {
+        let setting = [("streams.num.standby.replicas".to_owned(), count.to_owned())];
+        groups.set_configs(&names.group(), &setting, LIMIT)
+    };
+    assert!(standbys("many").is_err());
+    standbys("1")?;
+
+    let mut member = Member::new(cluster, names, "a", &reading(&[names.topic("in")]))?;
+    member.heartbeat(HeartbeatRequest {
+        user_endpoint: Some(("localhost".into(), 7_001)),
+        ..member.join_request()
+    })?;
+    settle(&mut [&mut member], &[2])?;
+    let endpoint = eventually("the member's endpoint", || {
+        member.beat()?;
+        let mut endpoints = member.client.take_endpoints().into_iter().flatten();
+        Ok(endpoints.find(|endpoint| endpoint.active.len() == 2))
+    })?;
+    assert_eq!((&*endpoint.host, endpoint.port), ("localhost", 7_001));
+
+    let mut group = groups.members(&names.group(), LIMIT)?.ok_or("no group")?;
+    assert_eq!((group.kind, group.members.len()), (GroupKind::Streams, 1));
+    group.members[0].tasks.active.sort_unstable();
+    assert_eq!(group.members[0].tasks.active, tasks(0..2));
+    Ok(())
+}
+
+/// JoinGroup, SyncGroup, Heartbeat and LeaveGroup of the only member.
+pub fn a_classic_member_gets_the_leaders_assignment(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let mut member = cluster.classic_member("behaviour", &names.group(), Arc::new(Wakes::default()))?;
+    let mut call = |request: ClassicRequest| {
+        retried("the coordinator", || {
+            member.send(request.clone());
+            eventually("a response", || member.poll().transpose())
+        })
+    };
+    let mut identity = ClassicIdentity::default();
+    let joined = eventually("the join", || {
+        let response = call(ClassicRequest::Join(JoinGroup {
+            identity: identity.clone(),
+            session_timeout_ms: 30_000,
+            rebalance_timeout_ms: 30_000,
+            protocols: vec![("stream".into(), b"subscription".to_vec())],
+        }))?;
+        match response {
+            ClassicResponse::Joined(joined) => return Ok(Some(joined)),
+            ClassicResponse::Named(id) => identity.member_id = id,
+            _ => {}
+        }
+        Ok(None)
+    })?;
+    assert_eq!(joined.leader, identity.member_id);
+    assert_eq!(joined.members[0].subscription, b"subscription");
+    identity.generation = joined.generation;
+    let synced = call(ClassicRequest::Sync(SyncGroup {
+        identity: identity.clone(),
+        protocol: joined.protocol,
+        assignments: vec![(joined.member_id, b"assignment".to_vec())],
+    }))?;
+    assert_eq!(synced, ClassicResponse::Synced(b"assignment".to_vec()));
+    assert_eq!(call(ClassicRequest::Beat(identity.clone()))?, ClassicResponse::Beaten);
+    assert_eq!(call(ClassicRequest::Leave(identity))?, ClassicResponse::Left);
+    Ok(())
+}

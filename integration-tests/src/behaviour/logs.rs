@@ -1,0 +1,153 @@
+//! What a client knows about the log behind a partition. These methods have default bodies, which would switch the runtime's checks off.
+use std::{sync::Arc, time::Instant};
+
+use millstream::cluster::{
+    Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, Isolation, ReadFailures,
+    RecordPrint, Result, StartOffset, TopicInfo, TopicPartition,
+};
+
+use super::{
+    Outcome, TestNames,
+    clients::{
+        LIMIT, Wakes, admin, consumer, create, create_with, drain, eventually, finish, flush, produce, producer,
+        recreate, retried, send, transactional,
+    },
+};
+
+/// The start, the end and the topic ID agree with what the admin client reports.
+pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let partition = names.partition("t", 5);
+    create(cluster, &[(names.topic("t"), 8)])?;
+    produce(cluster, &partition, &["a", "b", "c"])?;
+    let mut admin = admin(cluster)?;
+    admin.delete_records(&[(partition.clone(), 1)], LIMIT)?;
+    let config = ConsumerConfig {
+        client_id: "behaviour".into(),
+        isolation: Isolation::ReadCommitted,
+    };
+    let mut consumer = cluster.consumer_of(&names.group(), &config, Arc::new(Wakes::default()))?;
+    consumer.assign(&partition, StartOffset::Earliest)?;
+    drain(&mut *consumer, &partition)?;
+    assert_eq!(consumer.end(&partition), Some(3));
+    assert_eq!(retried("bounds", || consumer.bounds(&partition))?, Some((1, 3)));
+    let id = consumer.topic_id(&partition).ok_or("no topic ID")?;
+    assert_eq!(admin.topic_ids(&[names.topic("t")], LIMIT)?, [Some(id)]);
+
+    consumer.seek(&partition, 0)?;
+    let error = failure(&mut *consumer, &partition)?;
+    assert_eq!(error.code, ClusterError::OFFSET_OUT_OF_RANGE, "{error}");
+    assert_eq!(consumer.truncated_at(&partition), None);
+    Ok(())
+}
+
+/// The old position exists in the new topic, so only the ID can tell.
+pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let partition = names.partition("t", 0);
+    create(cluster, &[(names.topic("t"), 1)])?;
+    produce(cluster, &partition, &["old"; 2])?;
+    let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
+    consumer.assign(&partition, StartOffset::Earliest)?;
+    drain(&mut *consumer, &partition)?;
+    let old = consumer.topic_id(&partition).ok_or("no topic ID")?;
+
+    recreate(cluster, &partition.topic, 1)?;
+    produce(cluster, &partition, &["new"; 5])?;
+    failure(&mut *consumer, &partition)?;
+    let records = eventually("the new topic", || {
+        consumer.unassign(&partition);
+        consumer.assign(&partition, StartOffset::Earliest)?;
+        Ok(drain(&mut *consumer, &partition).ok())
+    })?;
+    assert_eq!(records.0.len(), 5);
+    assert_ne!(consumer.topic_id(&partition).ok_or("no topic ID")?, old);
+    Ok(())
+}
+
+/// A position that its leader epoch never reached means that the log has lost records.
+pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let partition = names.partition("t", 0);
+    create(cluster, &[(names.topic("t"), 1)])?;
+    produce(cluster, &partition, &["a", "b", "c"])?;
+    let mut first = consumer(cluster, Isolation::ReadCommitted)?;
+    first.assign(&partition, StartOffset::Earliest)?;
+    drain(&mut *first, &partition)?;
+    let epoch = first.leader_epoch(&partition, 2).ok_or("no leader epoch")?;
+
+    let resume = |position| -> Result<_> {
+        let mut next = consumer(cluster, Isolation::ReadCommitted)?;
+        next.assign(&partition, StartOffset::At(position))?;
+        next.validate(&partition, epoch);
+        Ok(next)
+    };
+    assert_eq!(drain(&mut *resume(2)?, &partition)?.0.len(), 1);
+    let mut ahead = resume(5)?;
+    let error = failure(&mut *ahead, &partition)?;
+    assert_eq!(error.code, ClusterError::LOG_TRUNCATED, "{error}");
+    assert_eq!(ahead.truncated_at(&partition), Some(3));
+    Ok(())
+}
+
+/// A partition that keeps failing is reported with its last error.
+pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let (partition, failures) = (names.partition("t", 0), ReadFailures::default());
+    create(cluster, &[(names.topic("t"), 1)])?;
+    let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
+    consumer.report_failures_to(failures.clone());
+    let report = eventually("a report", || {
+        consumer.unassign(&partition);
+        consumer.assign(&partition, StartOffset::At(7))?;
+        failure(&mut *consumer, &partition)?;
+        Ok(failures.unreadable(Instant::now()).pop())
+    })?;
+    assert_eq!(report.partition, partition);
+    assert!(report.last_error.to_lowercase().contains("offset"), "{report:?}");
+    Ok(())
+}
+
+/// A record above the topic's `max.message.bytes` is rejected immediately, or named afterwards.
+pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let partition = names.partition("t", 0);
+    let topic = TopicInfo {
+        name: names.topic("t"),
+        partitions: 1,
+        replication_factor: -1,
+        configs: vec![("max.message.bytes".into(), "200".into())],
+    };
+    create_with(cluster, &[topic])?;
+    let mut producer = producer(cluster)?;
+    let value: String = (0..1_000).map(|n: u32| n.to_string()).collect();
+    let sent = send(&mut *producer, &partition, "k", &value).and_then(|()| flush(&mut *producer));
+    if sent.err().ok_or("the record was written")?.class != ErrorClass::Refused {
+        let rejected: Vec<_> = producer.take_refused().iter().map(|record| record.print).collect();
+        assert_eq!(rejected, [RecordPrint::of(Some(b"k"), Some(value.as_bytes()), Some(1))]);
+    }
+    assert_eq!(producer.take_refused(), []);
+    Ok(())
+}
+
+/// After a commit without retries the producer may begin another transaction.
+pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create(cluster, &[(names.topic("t"), 1)])?;
+    // A loaded broker can cause a retry, after which the producer must be replaced.
+    Ok(eventually("a clean commit", || {
+        let mut producer = transactional(cluster, &names.transactional_id("a"), LIMIT)?;
+        producer.begin_transaction()?;
+        send(&mut *producer, &names.partition("t", 0), "k", "v")?;
+        finish("commit", || {
+            producer.poll_commit(&[], &GroupIdentity::nobody(&names.group()))
+        })?;
+        Ok(producer.is_settled().then_some(()))
+    })?)
+}
+
+/// Fetches until the consumer reports that its position is invalid. It must not deliver a record first.
+fn failure(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<ClusterError> {
+    eventually("a fetch error", || {
+        let _transient = consumer.serve();
+        let fetched = consumer.fetch(partition, 100);
+        assert!(!matches!(fetched, Ok(Fetched::Records(_))), "records were delivered");
+        Ok(fetched
+            .err()
+            .filter(|error| error.class == ErrorClass::Corrupted || error.is_unknown_topic()))
+    })
+}
