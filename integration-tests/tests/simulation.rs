@@ -14,7 +14,9 @@ use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
 use millstream_integration_tests::applications::{Application, topology};
 use millstream_integration_tests::history::{About, Event, History, Record, Tampering, check};
-use millstream_integration_tests::simulation::{Batch, CLASSIC_SEEDS, Tally, history, run_batch, run_seed, scenario};
+use millstream_integration_tests::simulation::{
+    Batch, CLASSIC_SEEDS, Tally, history, lifecycle, run_batch, run_seed, scenario,
+};
 
 /// Runs before everything else: otherwise no seed means anything.
 fn the_same_seed_does_the_same() {
@@ -84,6 +86,12 @@ fn a_thousand_seeds_lose_nothing_and_repeat_nothing() {
             application.name()
         );
     }
+}
+
+#[test]
+fn truncation_recreation_expiry_resets_and_deployments_lose_nothing_and_repeat_nothing() {
+    let tally = run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 1_000);
+    assert_eq!(tally.never_happened(), Vec::<&str>::new());
 }
 
 /// The histories of these simulations are right; with one thing made wrong they are not.

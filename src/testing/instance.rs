@@ -12,8 +12,10 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
+    dsl::engine::Topology,
     error::{Error, Result},
     metrics::{MetricsSnapshot, counters::Metrics},
+    queries::Queries,
     runtime::{
         State,
         assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
@@ -32,6 +34,10 @@ pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 
 pub(super) struct Instance {
     pub(super) index: usize,
+    /// The version of the application that it runs.
+    pub(super) topology: Topology,
+    /// An operator has stopped it, so it is not restarted.
+    pub(super) held: bool,
     pub(super) disk: MemoryDisk,
     /// What the disk once was.
     pub(super) old_disk: Option<DiskCopy>,
@@ -78,7 +84,13 @@ pub(super) enum Stepped {
 }
 
 impl Instance {
-    pub(super) fn new(index: usize, cluster: &MemoryCluster, world: &SharedWorld, start_at_us: u64) -> Self {
+    pub(super) fn new(
+        index: usize,
+        topology: &Topology,
+        cluster: &MemoryCluster,
+        world: &SharedWorld,
+        start_at_us: u64,
+    ) -> Self {
         let network = InstanceNetwork {
             instance: index,
             world: world.clone(),
@@ -87,6 +99,8 @@ impl Instance {
             index,
             disk: MemoryDisk::new(format!("instance-{index}")),
             old_disk: None,
+            topology: topology.clone(),
+            held: false,
             cluster: cluster.through(Arc::new(network)),
             world: world.clone(),
             life: Life::Down,
@@ -126,6 +140,7 @@ impl Instance {
     /// When something of it can be stepped.
     pub(super) fn ready_us(&self) -> u64 {
         let ready = match &self.life {
+            Life::Down if self.held => u64::MAX,
             Life::Down => self.start_at_us,
             Life::Starting { due_us, .. } => *due_us,
             Life::Up(machines) => machines.actors.iter().map(Actor::ready_us).min().unwrap_or(u64::MAX),
@@ -176,11 +191,11 @@ impl Instance {
         self.start_at_us = u64::MAX;
         self.life = Life::Starting {
             check: Box::new(StartupCheck::new(
-                &plan.topology,
+                &self.topology,
                 config.startup_timeout,
                 config.missing_topic_timeout,
             )?),
-            deployment: Box::new(Deployment::new(&plan.topology, config)),
+            deployment: Box::new(Deployment::new(&self.topology, config)),
             admin: self.cluster.admin("start")?,
             due_us: now_us,
             started_us: now_us,
@@ -225,9 +240,9 @@ impl Instance {
         let threads = plan.config.stream_threads;
         let blueprint = Blueprint {
             config: plan.config.clone(),
-            topology: plan.topology.clone(),
+            topology: self.topology.clone(),
             description,
-            patterns: Arc::new(Patterns::of(&plan.topology, &plan.config.application_id)?),
+            patterns: Arc::new(Patterns::of(&self.topology, &plan.config.application_id)?),
             cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),
             on_error: plan.on_error.clone(),
@@ -280,6 +295,14 @@ impl Instance {
             started_us: now_us,
             services_told: false,
         })
+    }
+
+    pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
+        let wall_ms = self.now(now_us, 0).wall_ms;
+        match &self.life {
+            Life::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.b, None, move || wall_ms))),
+            _ => None,
+        }
     }
 
     /// Nothing of it runs any more; nothing was flushed, nobody was told.

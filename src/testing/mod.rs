@@ -55,6 +55,8 @@ mod world;
 
 #[cfg(feature = "mutants")]
 pub use self::mistakes::Mistaken;
+#[doc(hidden)]
+pub use self::run::Stage;
 pub use self::{
     faults::Faults,
     observation::{Observation, Observed},

@@ -1,5 +1,9 @@
 //! One simulation from beginning to end: a stormy time, a calm one, an orderly stop, and the last look.
 
+mod stage;
+
+pub use stage::Stage;
+
 use std::{sync::Arc, time::Duration};
 
 use super::{
@@ -46,6 +50,8 @@ pub(super) struct Simulation<'a> {
     restarting: bool,
     /// Topics may not hold any more what has been overwritten.
     compacted: bool,
+    /// In a scripted simulation: the errors that instances have ended with, for the script to judge.
+    script_errors: Option<Vec<(usize, crate::Error)>>,
 }
 
 impl<'a> Simulation<'a> {
@@ -80,7 +86,15 @@ impl<'a> Simulation<'a> {
         let checker = Checker::new(&cluster, plan, &world)?;
         let instances = starts.iter().enumerate();
         let instances = instances
-            .map(|(index, at)| Instance::new(index, &cluster, &world, if index == 0 { 0 } else { *at }))
+            .map(|(index, at)| {
+                Instance::new(
+                    index,
+                    &plan.topology,
+                    &cluster,
+                    &world,
+                    if index == 0 { 0 } else { *at },
+                )
+            })
             .collect();
         Ok(Self {
             plan,
@@ -97,11 +111,17 @@ impl<'a> Simulation<'a> {
             next_look_us: 0,
             restarting: true,
             compacted: false,
+            script_errors: None,
         })
     }
 
     pub(super) fn run(mut self) -> Result<Run, Failure> {
-        match self.phases() {
+        let outcome = self.phases();
+        self.report(outcome)
+    }
+
+    fn report(self, outcome: Step<(Records, u64)>) -> Result<Run, Failure> {
+        match outcome {
             Ok((records, recovery_ms)) => {
                 let world = &mut *lock(&self.world);
                 Ok(Run {
@@ -219,7 +239,9 @@ impl<'a> Simulation<'a> {
             }
             if now >= self.next_look_us {
                 self.next_look_us = now + LOOK_EVERY_US;
-                self.checker.look()?;
+                if self.script_errors.is_none() {
+                    self.checker.look()?;
+                }
                 if done(self)? {
                     return Ok(true);
                 }
@@ -323,7 +345,7 @@ impl<'a> Simulation<'a> {
         let committed = parcel.message.kind() == RequestKind::CommitOffsets && matches!(leg, Leg::Arrive);
         world.put_back(parcel);
         drop(world);
-        if committed {
+        if committed && self.script_errors.is_none() {
             self.checker.offsets_only_grow()?;
         }
         self.pass(20);
@@ -380,7 +402,9 @@ impl<'a> Simulation<'a> {
             Ok(Stepped::Failed(error)) | Err(error) => Some(error),
         };
         if let Some(error) = error {
-            if !begins_anew_after(self.plan, &error, world.has_just_been_denied(index)) {
+            if let Some(errors) = &mut self.script_errors {
+                errors.push((index, error.clone()));
+            } else if !begins_anew_after(self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }
             world.note(&name, "failed", || error.to_string());

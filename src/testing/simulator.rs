@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     faults::Faults,
     report::{Failure, Run, SeenRecord},
-    run::{SESSION_TIMEOUT_MS, Simulation, micros},
+    run::{SESSION_TIMEOUT_MS, Simulation, Stage, micros},
 };
 use crate::{
     StreamsConfig,
@@ -255,7 +255,7 @@ impl Simulator {
     /// that were not processed long after the faults had ended, a transaction left open, committed records or offsets that
     /// changed, state that is not what its changelog says, or what a [watch](Self::watch) objected to.
     pub fn run(&self, seed: u64) -> Result<Run, Failure> {
-        self.start(seed, false)
+        self.start(seed, false)?.run()
     }
 
     /// The same with a [trace](Run::trace) of every step.
@@ -263,10 +263,21 @@ impl Simulator {
     /// # Errors
     /// As [`run`](Self::run).
     pub fn trace(&self, seed: u64) -> Result<Run, Failure> {
-        self.start(seed, true)
+        self.start(seed, true)?.run()
     }
 
-    fn start(&self, seed: u64, keep_trace: bool) -> Result<Run, Failure> {
+    /// Runs a simulation that a script drives and checks. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    pub fn script(
+        &self,
+        seed: u64,
+        keep_trace: bool,
+        script: impl FnOnce(&mut Stage<'_>) -> Result<(), String>,
+    ) -> Result<Run, Failure> {
+        self.start(seed, keep_trace)?.follow(script)
+    }
+
+    fn start(&self, seed: u64, keep_trace: bool) -> Result<Simulation<'_>, Failure> {
         let refused = |violation: String| Failure {
             seed,
             violation,
@@ -278,7 +289,7 @@ impl Simulator {
         self.plan.check().map_err(refused)?;
         #[cfg(feature = "mutants")]
         crate::mutants::plant(self.plan.mutant);
-        Simulation::new(&self.plan, seed, keep_trace).map_err(refused)?.run()
+        Simulation::new(&self.plan, seed, keep_trace).map_err(refused)
     }
 }
 

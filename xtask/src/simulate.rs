@@ -17,6 +17,9 @@ pub(crate) struct Options {
     /// In classic groups instead of streams groups. Their seeds are others.
     #[arg(long)]
     classic: bool,
+    /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
+    #[arg(long, conflicts_with_all = ["classic", "history"])]
+    lifecycle: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -67,6 +70,7 @@ pub(crate) fn run(options: &Options) -> Result {
     simulate.args(["--seeds", &options.seeds.to_string()]);
     simulate.args(["--from", &options.from.to_string()]);
     simulate.args(options.classic.then_some("--classic"));
+    simulate.args(options.lifecycle.then_some("--lifecycle"));
     simulate.args(["--threads", &options.threads.to_string()]);
     let switches = [(options.keep_going, "--keep-going"), (options.trace, "--trace")];
     simulate.args(switches.iter().filter(|(on, _)| *on).map(|(_, name)| name));

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use millstream_integration_tests::history::{History, Invariant, check};
-use millstream_integration_tests::simulation::{Batch, CLASSIC_SEEDS, Tally, history, run_batch, scenario};
+use millstream_integration_tests::simulation::{Batch, CLASSIC_SEEDS, Tally, history, lifecycle, run_batch, scenario};
 
 /// From how many seeds on every kind of event must have happened.
 const LARGE: u64 = 1_000;
@@ -23,6 +23,9 @@ struct Arguments {
     /// Add the number where seeds of classic groups begin to the first one.
     #[arg(long)]
     classic: bool,
+    /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
+    #[arg(long, conflicts_with_all = ["classic", "history"])]
+    lifecycle: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -46,6 +49,9 @@ fn main() -> ExitCode {
     if arguments.classic {
         arguments.from += CLASSIC_SEEDS;
     }
+    if arguments.lifecycle {
+        arguments.from += lifecycle::FIRST_SEED;
+    }
     if std::env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt()
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
@@ -60,6 +66,11 @@ fn main() -> ExitCode {
     }
     code(match &arguments.history {
         Some(file) if !arguments.trace => checked(file),
+        _ if arguments.trace && arguments.from >= lifecycle::FIRST_SEED => {
+            let (text, passed) = traced(arguments.from);
+            println!("{text}");
+            passed
+        }
         file if arguments.trace => trace(arguments.from, file.as_deref()),
         _ => repeats(arguments.from, arguments.seeds.min(5)) && many(&arguments),
     })
@@ -134,14 +145,26 @@ fn trace(seed: u64, file: Option<&Path>) -> bool {
     verdict_on(&history)
 }
 
+/// Returns the trace of a seed, and whether the simulation passed.
+fn traced(seed: u64) -> (String, bool) {
+    let run = match seed {
+        lifecycle::FIRST_SEED.. => lifecycle::run(seed, true),
+        _ => scenario(seed).map(|scenario| scenario.simulator.trace(seed)),
+    };
+    match run {
+        Ok(Ok(run)) => (run.trace().unwrap_or_default().to_owned(), true),
+        Ok(Err(failure)) => (
+            format!("{}FAILED: {failure}", failure.trace().unwrap_or_default()),
+            false,
+        ),
+        Err(rejected) => (rejected, false),
+    }
+}
+
 /// The same seed does the same, byte for byte; otherwise no other result means anything.
 fn repeats(from: u64, seeds: u64) -> bool {
     for seed in from..from + seeds {
-        let [first, second] = [(); 2].map(|()| match scenario(seed).map(|s| s.simulator.trace(seed)) {
-            Ok(Ok(run)) => run.trace().unwrap_or_default().to_owned(),
-            Ok(Err(failure)) => failure.trace().unwrap_or_default().to_owned(),
-            Err(refused) => refused,
-        });
+        let [first, second] = [(); 2].map(|()| traced(seed).0);
         if first != second || first.is_empty() {
             let at = first.lines().zip(second.lines()).position(|(a, b)| a != b);
             println!("FAILED: seed {seed} does not repeat itself: line {at:?}");
@@ -194,8 +217,10 @@ fn report(tally: &Tally, seconds: f64) {
         tally.virtual_ms as f64 / 3_600_000.0,
         tally.compared
     );
-    let (median, longest) = tally.recovery_ms();
-    println!("recovery after the last fault: median {median} ms, longest {longest} ms of simulated time");
+    if !tally.recoveries_ms.is_empty() {
+        let (median, longest) = tally.recovery_ms();
+        println!("recovery after the last fault: median {median} ms, longest {longest} ms of simulated time");
+    }
     println!("applications:");
     for (name, count) in &tally.scenarios {
         println!("  {count:>10}  {name}");

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{MUST_HAPPEN, Scenario, history, orderly, scenario};
+use super::{MUST_HAPPEN, Scenario, history, lifecycle, orderly, scenario};
 use crate::history::{Invariant, Report, check};
+
+const LIFECYCLE: &str = "lifecycle";
 
 /// Which seeds, and on how many threads.
 #[derive(Clone, Debug)]
@@ -72,11 +74,20 @@ impl Tally {
     /// Events that must happen in a large batch, but did not.
     pub fn never_happened(&self) -> Vec<&'static str> {
         let happened = |what: &&&str| self.happened.get(**what).is_some_and(|n| *n > 0);
-        MUST_HAPPEN.iter().filter(|what| !happened(what)).copied().collect()
+        let expected: &[&str] = if self.is_lifecycle() {
+            &lifecycle::MUST_HAPPEN
+        } else {
+            &MUST_HAPPEN[..]
+        };
+        expected.iter().filter(|what| !happened(what)).copied().collect()
     }
 
     /// Invariants for which nothing was compared.
     pub fn never_checked(&self) -> Vec<Invariant> {
+        if self.is_lifecycle() {
+            // These have a model of their own, whose checks are counted as events.
+            return Vec::new();
+        }
         let checked = |i: &&Invariant| self.checked.get(*i).is_some_and(|n| *n > 0);
         Invariant::ALL.iter().filter(|i| !checked(i)).copied().collect()
     }
@@ -89,8 +100,32 @@ impl Tally {
         (median, sorted.last().copied().unwrap_or(0))
     }
 
+    fn is_lifecycle(&self) -> bool {
+        self.scenarios.contains_key(LIFECYCLE)
+    }
+
+    fn add_lifecycle(&mut self, seed: u64) -> bool {
+        *self.scenarios.entry(LIFECYCLE.to_owned()).or_default() += 1;
+        match lifecycle::run(seed, false).and_then(|run| run.map_err(|failure| failure.to_string())) {
+            Ok(run) => {
+                self.steps += run.steps();
+                self.virtual_ms += run.virtual_ms();
+                self.compared += run.happened().get(lifecycle::RESULT_CHECKED).unwrap_or(&0);
+                merge_counts(&mut self.happened, run.happened().clone());
+                true
+            }
+            Err(violation) => {
+                self.failures.insert(seed, (LIFECYCLE.to_owned(), violation));
+                false
+            }
+        }
+    }
+
     fn add(&mut self, seed: u64) -> bool {
         self.runs += 1;
+        if seed >= lifecycle::FIRST_SEED {
+            return self.add_lifecycle(seed);
+        }
         let (name, outcome) = match scenario(seed) {
             Ok(scenario) => {
                 let outcome = run_seed(&scenario, seed, self);

@@ -5,6 +5,7 @@
 mod batch;
 mod events;
 mod input;
+pub mod lifecycle;
 mod observed;
 mod orderly;
 mod scenarios;

@@ -45,7 +45,7 @@ impl Draw {
 }
 
 /// How long a group waits for a member that does not give back what it should.
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// That of the simulated cluster.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
@@ -158,7 +158,7 @@ fn changes(seed: u64) -> bool {
 }
 
 /// Streams groups have what the cluster is configured with.
-fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys: usize) -> StreamsConfig {
+pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys: usize) -> StreamsConfig {
     match protocol {
         GroupProtocol::Classic => config
             .group_protocol(protocol)
@@ -183,6 +183,6 @@ fn nobody_is_left_behind() -> Faults {
     }
 }
 
-fn pick<T: Copy>(draw: &mut Draw, of: &[T]) -> T {
+pub(super) fn pick<T: Copy>(draw: &mut Draw, of: &[T]) -> T {
     of[draw.below(of.len() as u64) as usize]
 }

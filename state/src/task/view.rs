@@ -106,7 +106,11 @@ pub enum CommittedStore {
 impl CommittedView {
     /// Whether the task has not closed yet.
     pub fn is_open(&self) -> bool {
-        self.shown.readers.read().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.shown
+            .readers
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some()
     }
 
     /// Counts how often a store of the task has been emptied. A read during which this changes may have missed rows.

@@ -1,0 +1,175 @@
+//! The reference for a lifecycle simulation: what the source topics hold, and which records the committed results contain.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millstream::cluster::memory::MemoryCluster;
+use millstream::cluster::{
+    Cluster, Consumer, ConsumerConfig, Fetched, Isolation, OffsetToCommit, ProducerConfig, ProducerRecord, StartOffset,
+    TopicPartition, Waker,
+};
+
+use super::{Check, OUTPUT, SOURCES};
+
+/// Keys in each source topic.
+pub(super) const KEYS: u64 = 8;
+
+/// The record IDs in the row of each key, in the order of processing.
+pub(super) type Rows = BTreeMap<String, Vec<u64>>;
+
+#[derive(Default)]
+struct Log {
+    /// Key and ID, by offset.
+    records: Vec<(String, u64)>,
+    /// The last reset asked to skip the records below this offset.
+    start: usize,
+}
+
+pub(super) struct Model {
+    cluster: MemoryCluster,
+    partitions: i32,
+    results: Box<dyn Consumer>,
+    logs: BTreeMap<TopicPartition, Log>,
+    pub(super) rows: Rows,
+    next_id: u64,
+    /// The last reset asked to skip all IDs below this one.
+    first_id: u64,
+}
+
+struct NoWaker;
+
+impl Waker for NoWaker {
+    fn wake(&self) {}
+}
+
+impl Model {
+    pub(super) fn new(cluster: &MemoryCluster, partitions: i32) -> Check<Self> {
+        let config = ConsumerConfig {
+            client_id: "model".into(),
+            isolation: Isolation::ReadCommitted,
+        };
+        let mut results = cluster.consumer(&config, Arc::new(NoWaker))?;
+        results.assign(&partition(OUTPUT, 0), StartOffset::Earliest)?;
+        let logs = |topic| (0..partitions).map(move |n| (partition(topic, n), Log::default()));
+        Ok(Self {
+            cluster: cluster.clone(),
+            partitions,
+            results,
+            logs: SOURCES.into_iter().flat_map(logs).collect(),
+            rows: Rows::new(),
+            next_id: 0,
+            first_id: 0,
+        })
+    }
+
+    /// Not murmur2: the producer is another client with its own partitioner.
+    pub(super) fn partition_of(&self, number: u64) -> i32 {
+        number as i32 % self.partitions
+    }
+
+    pub(super) fn partitions(&self) -> Vec<TopicPartition> {
+        self.logs.keys().cloned().collect()
+    }
+
+    pub(super) fn write(&mut self, topic: &str, number: u64) -> Check {
+        let config = ProducerConfig {
+            client_id: "model".into(),
+            transactional_id: None,
+            transaction_timeout: Duration::from_secs(60),
+        };
+        // A new producer has no sequence numbers that a truncation could have invalidated.
+        let mut producer = self.cluster.producer(&config, Arc::new(NoWaker))?;
+        let (key, id) = (key(topic, number), self.next_id);
+        let to = partition(topic, self.partition_of(number));
+        let topic = producer.topic(topic)?;
+        producer.send(&ProducerRecord {
+            topic,
+            partition: to.partition,
+            key: Some(key.as_bytes()),
+            value: Some(id.to_string().as_bytes()),
+            timestamp: None,
+            headers: None,
+        })?;
+        producer.poll_flush()?;
+        self.next_id += 1;
+        self.logs.entry(to).or_default().records.push((key, id));
+        Ok(())
+    }
+
+    /// Notes that the cluster has lost the last records of a partition, which may or may not have been processed. Returns the new end.
+    pub(super) fn lose(&mut self, partition: &TopicPartition, records: usize) -> i64 {
+        let log = self.logs.entry(partition.clone()).or_default();
+        let end = log.records.len().saturating_sub(records);
+        log.records.truncate(end);
+        log.start = log.start.min(end);
+        end as i64
+    }
+
+    pub(super) fn reset(&mut self, to_latest: bool) {
+        self.rows.clear();
+        self.first_id = if to_latest { self.next_id } else { 0 };
+        for log in self.logs.values_mut() {
+            log.start = if to_latest { log.records.len() } else { 0 };
+        }
+    }
+
+    /// Checks that each new result adds one later record to its row. Returns the results.
+    pub(super) fn read_results(&mut self) -> Check<Vec<(String, u64)>> {
+        let mut read = Vec::new();
+        while let Fetched::Records(batch) = self.results.fetch(&partition(OUTPUT, 0), 1_000)? {
+            for record in (0..batch.len()).map(|index| batch.get(index)) {
+                let key = std::str::from_utf8(record.key.unwrap_or_default())?;
+                let new = ids(std::str::from_utf8(record.value.unwrap_or_default())?)?;
+                let row = self.rows.entry(key.to_owned()).or_default();
+                match new.split_last() {
+                    Some((id, before)) if before == row && row.last() < Some(id) && *id >= self.first_id => {
+                        read.push((key.to_owned(), *id));
+                    }
+                    _ => return Err(format!("the row of {key} went from {row:?} to {new:?}").into()),
+                }
+                *row = new;
+            }
+        }
+        Ok(read)
+    }
+
+    /// Returns the offset of the first record of each partition that is not in the state.
+    pub(super) fn positions(&self) -> Vec<OffsetToCommit> {
+        let position = |(partition, log): (&TopicPartition, &Log)| OffsetToCommit {
+            partition: partition.clone(),
+            offset: self.first_missing(log).unwrap_or(log.records.len()) as i64,
+            metadata: String::new(),
+        };
+        self.logs.iter().map(position).collect()
+    }
+
+    /// Describes a record that is in a source topic and not in the state.
+    pub(super) fn missing(&self) -> Option<String> {
+        self.logs.iter().find_map(|(TopicPartition { topic, partition }, log)| {
+            let offset = self.first_missing(log)?;
+            let record = &log.records[offset];
+            Some(format!("{record:?} at {topic}-{partition}@{offset} was not processed"))
+        })
+    }
+
+    fn first_missing(&self, log: &Log) -> Option<usize> {
+        let is_missing = |(key, id): &(String, u64)| !self.rows.get(key).is_some_and(|row| row.contains(id));
+        (log.start..log.records.len()).find(|offset| is_missing(&log.records[*offset]))
+    }
+}
+
+pub(super) fn key(topic: &str, number: u64) -> String {
+    format!("{topic}/{number}")
+}
+
+pub(super) fn ids(row: &str) -> Check<Vec<u64>> {
+    Ok(row.split(' ').map(str::parse).collect::<Result<_, _>>()?)
+}
+
+fn partition(topic: &str, partition: i32) -> TopicPartition {
+    TopicPartition {
+        topic: topic.into(),
+        partition,
+    }
+}
