@@ -16,7 +16,13 @@ const CLONE: &str = "../millstream";
 /// What the program of the README prints, among others.
 const OF_README: &str = "3 no";
 /// In the order in which they depend on each other.
-const PACKAGES: [&str; 3] = ["millstream-state", "millstream-dsl", "millstream"];
+const PACKAGES: [&str; 5] = [
+    "millstream-state",
+    "millstream-dsl",
+    "millstream",
+    "millstream-schemas",
+    "millstream-cli",
+];
 
 pub(crate) fn check() -> Result {
     let folder = std::env::temp_dir().join(format!("millstream-newcomer-{}", std::process::id()));
