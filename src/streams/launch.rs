@@ -61,6 +61,13 @@ impl KafkaStreamsBuilder {
         let known = |s: &StateMachine| s.all_joined() || over(s);
         let in_time = tokio::time::timeout(limit, app.state.until(known)).await.is_ok();
         match app.state.error() {
+            // A stream thread has joined and met a record. How soon must not decide whether the caller gets a handle.
+            Some(error)
+                if app.state.are_globals_ready()
+                    && matches!(error.kind(), ErrorKind::Processing | ErrorKind::Production) =>
+            {
+                Ok(app)
+            }
             Some(error) => {
                 app.close(CloseOptions::default().timeout(Duration::from_secs(3)))
                     .await

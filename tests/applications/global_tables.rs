@@ -353,17 +353,10 @@ async fn whoever_hears_of_the_last_state_may_start_again() {
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
     for _ in 0..20 {
-        let started = app(ProcessingGuarantee::ExactlyOnce, dir.path())
+        let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
             .start_on(world.cluster.clone(), failing())
-            .await;
-        let app = match started {
-            Ok(app) => app,
-            // It failed before every thread had joined.
-            Err(error) => {
-                assert_eq!(error.kind(), ErrorKind::Processing, "{error}");
-                continue;
-            }
-        };
+            .await
+            .unwrap();
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
         assert_eq!(app.error().unwrap().kind(), ErrorKind::Processing);

@@ -84,6 +84,8 @@ async fn a_broker_without_streams_groups() {
                 &error,
                 ErrorKind::UnsupportedBroker,
                 &[
+                    "needs Kafka 4.2 or newer with streams groups enabled",
+                    "use Apache Kafka 4.2 or newer",
                     "use Kafka 4.2 or newer with streams groups enabled",
                     "group_protocol(GroupProtocol::Classic)",
                 ],

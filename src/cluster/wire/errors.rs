@@ -116,7 +116,8 @@ pub(super) fn with_partition(mut error: ClusterError, topic: &str, partition: i3
 /// The broker does not know the protocol, or it is switched off.
 pub(super) fn no_streams_groups(found: &str) -> ClusterError {
     let message = format!(
-        "this broker offers no streams groups ({found}): choose group_protocol(GroupProtocol::Classic), which every cluster has, or \
+        "this broker offers no streams groups ({found}), and the default group protocol needs Kafka 4.2 or newer with streams groups \
+         enabled: choose group_protocol(GroupProtocol::Classic), which every cluster has, or \
          use Kafka 4.2 or newer with streams groups enabled (feature streams.version at 1 and protocol `streams` in \
          group.coordinator.rebalance.protocols)"
     );
