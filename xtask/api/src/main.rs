@@ -1,7 +1,7 @@
 //! `millstream-api BASELINE JSON ...`: is everything still there that programs could use?
 //!
-//! A baseline has a line for each public item of commit 4763476, from where on interfaces are only added to. Each pair of files is a crate:
-//! its baseline, and what rustdoc says of it as JSON.
+//! A baseline has a line for each public item of a released commit, from where on interfaces are only added to. Each pair of files is a crate:
+//! its baseline, and what rustdoc says of it as JSON. `millstream-api JSON` prints a baseline.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 use std::collections::BTreeSet;
@@ -12,6 +12,10 @@ use public_api::Builder;
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let files: Vec<String> = std::env::args().skip(1).collect();
+    if let [json] = &files[..] {
+        print!("{}", items(json)?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut count = 0;
     for pair in files.chunks_exact(2) {
         let [baseline, json] = pair else { continue };
