@@ -2,7 +2,7 @@
 
 use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
-    cluster::TopicPartition,
+    cluster::{Consumer, TopicPartition},
     dsl::engine::OffsetReset,
     error::{Error, ErrorKind, Result},
 };
@@ -42,6 +42,9 @@ pub(crate) struct SourceLog {
     pub(crate) opened_id: Option<LogId>,
     /// The ID before the topic was recreated.
     pub(crate) former_id: Option<LogId>,
+    /// A position, and the leader epoch of the record below it (KIP-320). It reveals a log that was truncated and has grown past
+    /// the position while no consumer was reading it.
+    pub(crate) epoch: Option<(i64, i32)>,
     pub(crate) kind: SourceKind,
     pub(crate) origin: Origin,
     /// The reset policy, if the topology names one.
@@ -49,6 +52,10 @@ pub(crate) struct SourceLog {
 }
 
 impl SourceLog {
+    pub(super) fn epoch_at(&self, position: i64) -> Option<i32> {
+        self.epoch.filter(|(at, _)| *at == position).map(|(_, epoch)| epoch)
+    }
+
     /// Fails unless a recreated topic may be read from its beginning.
     pub(crate) fn accept_recreation(&self, partition: &TopicPartition) -> Result<()> {
         if self.kind == SourceKind::Repartition {
@@ -113,7 +120,34 @@ impl Task {
             input.recommit = true;
             if log.origin == Origin::Recreated {
                 input.position = None;
+                input.log.epoch = None;
                 input.reset = OffsetReset::Earliest;
+            }
+        }
+    }
+
+    /// Assigns an input to the consumer at the task's position.
+    pub(crate) fn assign(&self, index: usize, consumer: &mut dyn Consumer) -> Result<()> {
+        let Some(input) = self.inputs.get(index) else {
+            return Ok(());
+        };
+        consumer.assign(&input.partition, self.start_offset(index)?)?;
+        if let Some(epoch) = input.position.and_then(|position| input.log.epoch_at(position)) {
+            consumer.validate(&input.partition, epoch);
+        }
+        Ok(())
+    }
+
+    /// Looks up the leader epochs of positions that have moved. Call it before a commit, and before a partition is unassigned.
+    pub(crate) fn update_epochs(&mut self, consumer: &dyn Consumer) {
+        for input in &mut self.inputs {
+            if let Some(position) = input
+                .position
+                .filter(|position| input.log.epoch_at(*position).is_none())
+            {
+                input.log.epoch = consumer
+                    .leader_epoch(&input.partition, position)
+                    .map(|epoch| (position, epoch));
             }
         }
     }
@@ -187,15 +221,16 @@ impl Task {
         if let Some(input) = self.inputs.get_mut(index) {
             input.log.accept_recreation(&input.partition)?;
             input.log.former_id = std::mem::replace(&mut input.log.id, id);
-            self.jump(index, 0);
+            self.jump(index, 0, None);
             self.recommit(|_| true);
         }
         Ok(())
     }
 
-    fn jump(&mut self, index: usize, offset: i64) {
+    fn jump(&mut self, index: usize, offset: i64, epoch: Option<i32>) {
         if let Some(input) = self.inputs.get_mut(index) {
             input.position = Some(offset);
+            input.log.epoch = epoch.map(|epoch| (offset, epoch));
             input.absence = None;
             input.log.origin = Origin::Chosen;
             self.logs.wants_commit = true;
@@ -216,7 +251,8 @@ impl Task {
             return Err(input.log.stop(&input.partition, &message));
         }
         warn(&input.partition, &message, end);
-        self.jump(index, end);
+        // The epoch below `end` is at most this one, which is enough to detect a further truncation.
+        self.jump(index, end, input.log.epoch_at(position));
         Ok(())
     }
 
@@ -275,7 +311,7 @@ impl Task {
             return Err(log.stop(&input.partition, &format!("{message}{hint}")));
         };
         warn(&input.partition, &message, next);
-        self.jump(index, next);
+        self.jump(index, next, None);
         Ok(())
     }
 }

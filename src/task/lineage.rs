@@ -1,7 +1,8 @@
 //! The logs that a task's offsets and state refer to, as kept in offset metadata and in the task's database.
 //!
 //! Bytes, big-endian: `cluster(4) generation(8) {topic name(4) topic ID(4) offset(8)}`. Names and IDs are hashes, and 0 is an
-//! unknown ID. In offset metadata the bytes are part of the name of a processor value, which Kafka Streams can read.
+//! unknown ID. In offset metadata the bytes are part of the name of a processor value, which Kafka Streams can read. The value
+//! itself is the leader epoch, or -1.
 
 use std::num::NonZeroU32;
 
@@ -76,6 +77,8 @@ pub(crate) struct Lineage {
     /// brokers without topic IDs.
     pub(crate) generation: i64,
     pub(crate) logs: Vec<LogPosition>,
+    /// In offset metadata: the leader epoch of the record below that offset.
+    pub(crate) leader_epoch: Option<i32>,
 }
 
 impl Lineage {
@@ -120,6 +123,7 @@ impl Lineage {
             cluster: u32::from_be_bytes(take(rest)?),
             generation: i64::from_be_bytes(take(rest)?),
             logs: Vec::new(),
+            leader_epoch: None,
         };
         while !rest.is_empty() {
             lineage.logs.push(LogPosition {
@@ -137,9 +141,10 @@ impl Lineage {
         let others = self.logs.iter().filter(|log| Some(**log) != own);
         let bytes = self.write(own.iter().chain(others).take(MAX_LOGS_IN_METADATA));
         let mut metadata = CommittedMetadata::decode(metadata);
-        metadata
-            .processors
-            .push((format!("{LINEAGE}{}", STANDARD_NO_PAD.encode(bytes)), 1));
+        metadata.processors.push((
+            format!("{LINEAGE}{}", STANDARD_NO_PAD.encode(bytes)),
+            self.leader_epoch.map_or(-1, i64::from),
+        ));
         metadata.processors.sort();
         metadata.encode()
     }
@@ -150,8 +155,9 @@ impl Lineage {
         CommittedMetadata::decode(metadata)
             .processors
             .iter()
-            .find_map(|(name, _)| {
-                let lineage = Self::from_bytes(&STANDARD_NO_PAD.decode(name.strip_prefix(LINEAGE)?).ok()?)?;
+            .find_map(|(name, epoch)| {
+                let mut lineage = Self::from_bytes(&STANDARD_NO_PAD.decode(name.strip_prefix(LINEAGE)?).ok()?)?;
+                lineage.leader_epoch = i32::try_from(*epoch).ok().filter(|epoch| *epoch >= 0);
                 let own = lineage.logs.first()?;
                 (own.name == Self::hash(topic) && own.offset == offset).then_some(lineage)
             })
@@ -167,6 +173,7 @@ mod tests {
         Lineage {
             cluster: 1,
             generation: 2,
+            leader_epoch: None,
             logs: (0..topics).map(log).collect(),
         }
     }

@@ -192,11 +192,6 @@ impl Task {
         }
     }
 
-    /// One of the partitions.
-    pub(crate) fn partition(&self, input: usize) -> Option<&TopicPartition> {
-        self.inputs.get(input).map(|i| &i.partition)
-    }
-
     /// Returns two joined sources if records with the same key turn out not to meet.
     pub(crate) fn add_records(&mut self, input: usize, records: Box<dyn RecordBatch>) -> Option<(usize, usize)> {
         let input = self.inputs.get_mut(input)?;
@@ -398,12 +393,12 @@ impl Task {
         let mut lineage = None;
         for input in &self.inputs {
             if let Some((offset, metadata)) = &input.attempted {
+                let lineage = lineage.get_or_insert_with(|| self.lineage());
+                lineage.leader_epoch = input.log.epoch_at(*offset);
                 offsets.push(OffsetToCommit {
                     partition: input.partition.clone(),
                     offset: *offset,
-                    metadata: lineage
-                        .get_or_insert_with(|| self.lineage())
-                        .added_to(metadata, &input.partition.topic),
+                    metadata: lineage.added_to(metadata, &input.partition.topic),
                 });
             }
         }

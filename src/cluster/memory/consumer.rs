@@ -136,14 +136,18 @@ impl Request for Fetch<'_> {
             .iter()
             .skip(self.seen.truncations.unwrap_or(usize::MAX));
         self.seen.truncated_at = unseen
-            .min()
             .copied()
+            .chain(
+                self.seen
+                    .truncations
+                    .map(|_| log.end_offset(Isolation::ReadUncommitted)),
+            )
+            .min()
             .filter(|end| *end < from && self.from == StartOffset::At(from));
         if let Some(end) = self.seen.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
             return Err(Code::LogTruncated.on(self.partition, message));
         }
-        self.seen.truncations = Some(log.truncations().len());
         let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
             error.message = format!(
                 "{}-{}: {}",
@@ -152,6 +156,7 @@ impl Request for Fetch<'_> {
             error.partition = Some(self.partition.clone());
             error
         })?;
+        self.seen.truncations = Some(log.truncations().len());
         if read.at_end {
             broker.wait_for_growth(self.number, self.partition);
         }
@@ -260,6 +265,17 @@ impl Consumer for MemoryConsumer {
 
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
         self.assigned.get(partition)?.seen.truncated_at
+    }
+
+    /// Each truncation begins an epoch.
+    fn leader_epoch(&self, partition: &TopicPartition, _position: i64) -> Option<i32> {
+        self.assigned.get(partition)?.seen.truncations?.try_into().ok()
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(position) = self.assigned.get_mut(partition) {
+            position.seen.truncations = leader_epoch.try_into().ok();
+        }
     }
 }
 

@@ -86,6 +86,7 @@ impl Survey<'_> {
             id: committed.and_then(|lineage| lineage.position(topic)?.id),
             opened_id: self.ids.of(topic),
             former_id: None,
+            epoch: committed.and_then(|lineage| Some((lineage.position(topic)?.offset, lineage.leader_epoch?))),
             kind: match self.subtopology.sources.get(index) {
                 Some(TopicRef::Internal(_)) => SourceKind::Repartition,
                 _ if changelogs.iter().any(|c| c.partition == input.partition) => SourceKind::Table,

@@ -148,6 +148,7 @@ impl<'a> Survey<'a> {
             cluster: self.cluster,
             generation: generation.unwrap_or(if begins { now_ms } else { 0 }),
             logs: own(changelogs).map(log).collect(),
+            leader_epoch: None,
         };
         Ok(Identified {
             starts: self.starts(inputs, &sources, opened.clone()),

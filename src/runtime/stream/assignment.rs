@@ -378,9 +378,7 @@ impl StreamThread {
         task.adopt(opened.identified.logs, opened.identified.sources);
         task.logs.coverage = self.expiry.coverage().logs;
         for input in 0..task.inputs() {
-            if let Some(partition) = task.partition(input) {
-                self.consumer.assign(partition, task.start_offset(input)?)?;
-            }
+            task.assign(input, self.consumer.as_mut())?;
         }
         self.backfills.begin(&mut task, opened.tables, &collector);
         Ok(task)

@@ -69,6 +69,7 @@ impl StreamThread {
                 self.caches.flush_all(task)?;
                 fail_point!("commit.caches_flushed");
             }
+            task.update_epochs(self.consumer.as_ref());
             offsets.extend(task.offsets_to_commit(signed));
             if planted(Mutant::StateBeforeTransaction) {
                 task.write_state_early()?;

@@ -30,7 +30,8 @@ pub(super) fn fetch(
                 work.wake_by(ask_at);
                 continue;
             }
-            ask_again(task, consumer, input)?;
+            task.assign(input, consumer)?;
+            task.asked_again(input);
         }
         let Some(partition) = task.wanting(input, config.buffered_records) else {
             continue;
@@ -40,6 +41,9 @@ pub(super) fn fetch(
             continue;
         }
         let partition = partition.clone();
+        if fetched.is_err() {
+            task.update_epochs(consumer);
+        }
         let checked = check(task, consumer, cx, (input, &partition), fetched);
         match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
@@ -103,7 +107,7 @@ fn check(
     }
     task.fetch_again(input);
     consumer.unassign(partition);
-    consumer.assign(partition, task.start_offset(input)?)?;
+    task.assign(input, consumer)?;
     Ok(Ok(Fetched::Nothing))
 }
 
@@ -152,13 +156,5 @@ fn wait_for(
             "the brokers know no such partition; it is waited for"
         );
     }
-    Ok(())
-}
-
-fn ask_again(task: &mut Task, consumer: &mut dyn Consumer, input: usize) -> Result<()> {
-    if let Some(partition) = task.partition(input) {
-        consumer.assign(partition, task.start_offset(input)?)?;
-    }
-    task.asked_again(input);
     Ok(())
 }

@@ -4,7 +4,8 @@ use super::{offsets, restores};
 use crate::{
     cluster::{
         Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord,
-        RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
+        ReadFailures, RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId,
+        TopicPartition,
     },
     dsl::engine::RawRecord,
     mutants::{Mutant, planted},
@@ -125,6 +126,18 @@ impl Consumer for MistakenConsumer {
 
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.0.topic_id(partition)
+    }
+
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        self.0.leader_epoch(partition, position)
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        self.0.validate(partition, leader_epoch);
+    }
+
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        self.0.report_failures_to(failures);
     }
 
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {

@@ -98,12 +98,20 @@ impl Model {
     }
 
     /// Notes that the cluster has lost the last records of a partition, which may or may not have been processed. Returns the new end.
-    pub(super) fn lose(&mut self, partition: &TopicPartition, records: usize) -> i64 {
+    ///
+    /// An offset that a tool has set has no leader epoch, so a truncation below it cannot be detected and is not simulated.
+    pub(super) fn truncate(&mut self, partition: &TopicPartition, records: usize) -> i64 {
         let log = self.logs.entry(partition.clone()).or_default();
-        let end = log.records.len().saturating_sub(records);
+        let end = log.records.len().saturating_sub(records).max(log.start);
         log.records.truncate(end);
-        log.start = log.start.min(end);
         end as i64
+    }
+
+    /// Notes that a topic was deleted. Returns its partitions.
+    pub(super) fn delete(&mut self, topic: &str) -> Vec<TopicPartition> {
+        let partitions: Vec<_> = (0..self.partitions).map(|n| partition(topic, n)).collect();
+        self.logs.extend(partitions.iter().map(|p| (p.clone(), Log::default())));
+        partitions
     }
 
     pub(super) fn reset(&mut self, to_latest: bool) {
@@ -142,6 +150,15 @@ impl Model {
             metadata: String::new(),
         };
         self.logs.iter().map(position).collect()
+    }
+
+    /// Returns whether only the committed offset remembers the start that a reset chose. Without it, the partition cannot be told
+    /// from that of a new application.
+    pub(super) fn looks_new(&self, partition: &TopicPartition) -> bool {
+        let is_untouched = |log: &Log| self.first_missing(log).unwrap_or(log.records.len()) == log.start;
+        self.logs
+            .get(partition)
+            .is_some_and(|log| log.start > 0 && is_untouched(log))
     }
 
     /// Describes a record that is in a source topic and not in the state.

@@ -72,7 +72,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.running_or_stopped(|this| {
             let partitions = this.model.partitions();
             let partition = &partitions[this.draw.below(partitions.len() as u64) as usize];
-            let end = this.model.lose(partition, 1 + this.draw.below(6) as usize);
+            let end = this.model.truncate(partition, 1 + this.draw.below(6) as usize);
             this.cluster.truncate(&partition.topic, partition.partition, end)?;
             this.stage.record(TRUNCATED, || format!("{partition:?} at {end}"));
             Ok(())
@@ -83,8 +83,10 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.running_or_stopped(|this| {
             let topic = pick(&mut this.draw, &SOURCES);
             this.delete_topics(|name| name == topic)?;
-            for partition in this.model.partitions().iter().filter(|p| *p.topic == *topic) {
-                this.model.lose(partition, usize::MAX);
+            let partitions = this.model.delete(topic);
+            // Brokers delete the offsets with the topic, but a commit that was in flight can bring them back.
+            if this.draw.below(2) == 0 {
+                this.cluster.expire_offsets(APPLICATION, &partitions);
             }
             this.stage.record(RECREATED, || topic.to_owned());
             for _ in 0..pick(&mut this.draw, &[0, 2, 30]) {
@@ -113,7 +115,7 @@ impl<'s, 'a> Operator<'s, 'a> {
     fn expire(&mut self) -> Check {
         self.stop_all()?;
         let mut partitions = self.model.partitions();
-        partitions.retain(|_| self.draw.below(2) == 0);
+        partitions.retain(|partition| !self.model.looks_new(partition) && self.draw.below(2) == 0);
         self.cluster.expire_offsets(APPLICATION, &partitions);
         self.stage.record(EXPIRED, || format!("{partitions:?}"));
         self.start_all();
