@@ -2,8 +2,8 @@
 use std::{sync::Arc, time::Instant};
 
 use millstream::cluster::{
-    Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, Isolation, ReadFailures,
-    RecordPrint, Result, StartOffset, TopicInfo, TopicPartition,
+    Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, Isolation, ProducerRecord,
+    ReadFailures, RecordPrint, Result, StartOffset, TopicInfo, TopicPartition,
 };
 
 use super::{
@@ -122,6 +122,30 @@ pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &
         assert_eq!(rejected, [RecordPrint::of(Some(b"k"), Some(value.as_bytes()), Some(1))]);
     }
     assert_eq!(producer.take_refused(), []);
+    Ok(())
+}
+
+/// `measure` rejects a record above the producer's own limit without sending it.
+pub fn a_record_is_measured_before_it_is_sent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create(cluster, &[(names.topic("t"), 1)])?;
+    let mut producer = producer(cluster)?;
+    let topic = producer.topic(&names.topic("t"))?;
+    let incompressible: Vec<u8> = (0..400_000_u64)
+        .flat_map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes())
+        .collect();
+    let mut measure = |bytes: usize| {
+        let record = ProducerRecord {
+            topic,
+            partition: 0,
+            key: None,
+            value: incompressible.get(..bytes),
+            timestamp: Some(1),
+            headers: None,
+        };
+        producer.measure(&record, 100).map_err(|error| error.class)
+    };
+    assert!(matches!(measure(10_000), Ok(Some(_))));
+    assert!(matches!(measure(incompressible.len()), Err(ErrorClass::Refused)));
     Ok(())
 }
 

@@ -103,6 +103,7 @@ scenarios![
     logs::a_recreated_topic_is_not_continued_at_the_old_position,
     logs::a_position_is_validated_by_its_leader_epoch,
     logs::a_record_that_the_broker_rejects_is_named,
+    logs::a_record_is_measured_before_it_is_sent,
     logs::a_clean_commit_leaves_the_producer_settled,
     transactions::committed_records_are_visible_and_the_end_is_behind_the_marker,
     transactions::aborted_records_are_invisible,
