@@ -125,9 +125,7 @@ pub(super) fn build(
             })
         })
         .collect();
-    for init in std::mem::take(&mut all.init) {
-        init(&context)?;
-    }
+    all.init.drain(..).try_for_each(|init| init(&context))?;
     Ok(TaskGraph {
         context,
         source_topics,

@@ -308,11 +308,8 @@ impl ClassicControl {
         let actions = member.membership.step(millis(now.elapsed), answer);
         // Before the news: who hears of an assignment may commit at once, who hears of a loss must not.
         let membership = &member.membership;
-        if member
-            .joining
-            .shared
-            .publish(membership.identity(), membership.is_settled())
-        {
+        let shared = &member.joining.shared;
+        if shared.publish(membership.identity(), membership.is_settled()) {
             member.joining.waker.wake();
         }
         for action in actions {
