@@ -56,6 +56,20 @@ pub trait Format: Send + Sync + 'static {
     /// # Errors
     /// When it is none of the type.
     fn read(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError>;
+    /// Appends a payload for a store or an internal topic. Default: [`write`](Self::write).
+    ///
+    /// # Errors
+    /// When the value does not fit the schema.
+    fn write_state(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.write(writer, value, out)
+    }
+    /// Reads a payload from a store or an internal topic. Default: [`read`](Self::read).
+    ///
+    /// # Errors
+    /// When it does not fit the type.
+    fn read_state(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError> {
+        self.read(reader, choice, payload)
+    }
     /// As JSON, for people.
     fn json(&self, _value: &Self::Value) -> Option<String> {
         None
@@ -82,7 +96,7 @@ enum Source {
 /// State stores and changelogs have the same bytes. [`state_subject`](Self::state_subject) describes their subject.
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
-    format: F,
+    pub(crate) format: F,
     /// None, here and in `source`: as the settings of the registry say.
     subject: Option<SubjectName>,
     state_subject: Option<String>,
@@ -175,7 +189,8 @@ impl<F: Format> SchemaSerde<F> {
         let found = if is_internal(at) {
             self.resolve(&subject, self.own_source(), false)?
         } else {
-            let latest = settings.use_latest.then_some(Source::Latest);
+            // As in Confluent's serializers, `auto.register.schemas=true` takes precedence.
+            let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(Source::Latest);
             let mut found = self.resolve(
                 &subject,
                 self.source.or(latest).unwrap_or(self.own_source()),
@@ -188,7 +203,12 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     fn subject_at(&self, at: &SerdeContext<'_>) -> String {
-        let default = &self.registry.settings().subject[usize::from(at.is_key)];
+        // Another subject may have another schema ID, which would change the keys of stores.
+        let default = if is_internal(at) {
+            &SubjectName::Topic
+        } else {
+            &self.registry.settings().subject[usize::from(at.is_key)]
+        };
         self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
     }
 
@@ -331,12 +351,15 @@ impl<F: Format> SchemaSerde<F> {
                 put(&self.readers, (id, at.is_some()), Arc::new(reader))
             }
         };
+        if at.is_none_or(is_internal) {
+            return self.format.read_state(&reader, choice, payload);
+        }
         self.format.read(&reader, choice, payload)
     }
 }
 
 /// Whether the topic is one of the application's own, whose key bytes are also those of its stores.
-fn is_internal(at: &SerdeContext<'_>) -> bool {
+pub(crate) fn is_internal(at: &SerdeContext<'_>) -> bool {
     let endings = [
         "-repartition",
         "-subscription-registration-topic",
@@ -362,7 +385,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         let target = self.state_target()?;
         target.number.put(out);
         out.extend_from_slice(self.format.choice());
-        self.format.write(&target.writer, value, out)
+        self.format.write_state(&target.writer, value, out)
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<F::Value, SerdeError> {
@@ -388,6 +411,9 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         } else {
             target.number.put(out);
             out.extend_from_slice(self.format.choice());
+        }
+        if is_internal(at) {
+            return self.format.write_state(&target.writer, value, out);
         }
         self.format.write(&target.writer, value, out)
     }

@@ -18,6 +18,10 @@ pub(super) struct Decoder<'a> {
     raw_decimals: bool,
     /// The number of named union branches that were matched with an enum variant by position alone.
     pub(super) by_position: usize,
+    /// Whether the names of variants are ignored.
+    positional: bool,
+    /// Whether a name selected something other than the position would.
+    pub(super) reordered: bool,
 }
 
 impl<'a> Decoder<'a> {
@@ -27,11 +31,24 @@ impl<'a> Decoder<'a> {
             input: Input::new(payload),
             raw_decimals: false,
             by_position: 0,
+            positional: false,
+            reordered: false,
+        }
+    }
+
+    pub(super) fn positional(self) -> Self {
+        Self {
+            positional: true,
+            ..self
         }
     }
 
     pub(super) fn read<T: DeserializeOwned>(&mut self) -> Result<T> {
-        let (start, root) = (self.input, self.types.root);
+        self.read_as(self.types.root)
+    }
+
+    pub(super) fn read_as<T: DeserializeOwned>(&mut self, root: Id) -> Result<T> {
+        let start = self.input;
         T::deserialize(self.at(root, 0)?).or_else(|error| {
             // Flattened structs and tagged enums buffer a value before they know whether its field takes text or bytes.
             (self.input, self.raw_decimals, self.by_position) = (start, true, 0);
@@ -309,17 +326,15 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         let index = earlier
             .filter(|id| item.role != Role::InOption || !item.decoder.types[**id].is_null())
             .count();
+        if item.decoder.positional {
+            item.union = &[];
+            return Ok((seed.deserialize(U64Deserializer::<Mismatch>::new(index as u64))?, item));
+        }
         if let Some(name) = variants
             .iter()
             .find(|name| item.node.is_called(name) && item.called(name).is_some())
         {
-            if let Some(other) = variants
-                .get(index)
-                .filter(|other| *other != name)
-                .and_then(|other| item.called(other))
-            {
-                warn_if_interchangeable(item.node, &item.decoder.types[other]);
-            }
+            item.decoder.reordered |= variants.get(index) != Some(name) || variants.len() > item.union.len();
             item.union = &[];
             return Ok((seed.deserialize(StrDeserializer::<Mismatch>::new(name))?, item));
         }
@@ -330,25 +345,6 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         item.decoder.by_position += usize::from(item.node.is_named());
         item.role = Role::InVariant;
         Ok((seed.deserialize(U64Deserializer::<Mismatch>::new(index as u64))?, item))
-    }
-}
-
-/// Earlier releases matched variants by position. Their state cannot be told from correct data.
-fn warn_if_interchangeable(a: &Node, b: &Node) {
-    static WARNED: std::sync::Once = std::sync::Once::new();
-    if let (false, Kind::Record(left), Kind::Record(right)) = (WARNED.is_completed(), &a.kind, &b.kind)
-        && left
-            .iter()
-            .map(|field| &field.name)
-            .eq(right.iter().map(|field| &field.name))
-    {
-        WARNED.call_once(|| {
-            tracing::warn!(
-                branches = ?[&a.name, &b.name],
-                "an enum and its Avro union differ in order; state from a release that matched them by position \
-                 has these branches swapped and must be reset"
-            );
-        });
     }
 }
 

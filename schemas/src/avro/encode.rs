@@ -1,18 +1,27 @@
 //! Encodes a Rust value with a schema. Types with a derived schema get the same bytes as from `apache-avro`.
-use super::binary::{put_bytes, put_items, put_long, put_size};
+use super::binary::{Input, put_bytes, put_items, put_long, put_size};
 use super::defaults::put_default;
 use super::schema::{Field, Id, Kind, Node, Types};
-use crate::value::{Datum, Mismatch, Result, parse_non_finite};
+use super::variants::Variants;
+use crate::value::{Datum, Mismatch, Result, UNSIZED, parse_non_finite};
 
 pub(super) struct Encoder<'a> {
     types: &'a Types,
     /// The number of enum variants that were matched with a named union branch by position alone.
     pub(super) by_position: usize,
+    pub(super) variants: Variants,
+    /// Whether a name selected something other than the position would.
+    pub(super) reordered: bool,
 }
 
 impl<'a> Encoder<'a> {
     pub(super) fn new(types: &'a Types) -> Self {
-        Self { types, by_position: 0 }
+        Self {
+            types,
+            by_position: 0,
+            variants: Variants::ByName,
+            reordered: false,
+        }
     }
 
     pub(super) fn put(&mut self, id: Id, datum: &Datum, out: &mut Vec<u8>) -> Result<()> {
@@ -21,6 +30,11 @@ impl<'a> Encoder<'a> {
             (_, Datum::Tuple("", items)) if items.len() == 1 => self.put(id, &items[0], out),
             (Kind::Union(branches), _) => self.union(branches, datum, false, out),
             (_, Datum::Some(inner)) => self.put(id, inner, out),
+            (Kind::Array(item) | Kind::Map(item), Datum::Newtype(UNSIZED, inner)) => {
+                let mut whole = Vec::new();
+                self.put(id, inner, &mut whole)?;
+                self.sized_blocks(&node.kind, *item, &whole, out)
+            }
             (_, Datum::Newtype(name, inner)) => self.put(
                 node.only_field().filter(|_| node.is_called(name)).unwrap_or(id),
                 inner,
@@ -50,6 +64,29 @@ impl<'a> Encoder<'a> {
             }),
             _ => scalar(node, node.to_underlying(datum)?.as_ref().unwrap_or(datum), out).ok_or_else(|| unfit(node)),
         }
+    }
+
+    /// Splits a collection of unannounced length as `apache-avro` does, so that keys keep their bytes.
+    fn sized_blocks(&self, kind: &Kind, item: Id, whole: &[u8], out: &mut Vec<u8>) -> Result<()> {
+        const BLOCK_SIZE: usize = 1024;
+        let mut input = Input::new(whole);
+        let total = input.block()?;
+        let (mut start, mut count) = (input.rest, 0);
+        for place in 1..=total {
+            if matches!(kind, Kind::Map(_)) {
+                input.string()?;
+            }
+            input.skip(self.types, item, 0)?;
+            count += 1;
+            let block = &start[..start.len() - input.rest.len()];
+            if block.len() >= BLOCK_SIZE || place == total {
+                put_long(-count, out);
+                put_bytes(block, out);
+                (start, count) = (input.rest, 0);
+            }
+        }
+        out.push(0);
+        Ok(())
     }
 
     fn record<N>(
@@ -102,7 +139,15 @@ impl<'a> Encoder<'a> {
         if let Some(symbols) = called(variant.of).filter(|id| matches!(types[*id].kind, Kind::Enum(_))) {
             return self.put(select(branches, symbols, out), datum, out);
         }
-        let by_name = called(variant.name);
+        let by_name = called(variant.name).filter(|id| match (self.variants, content) {
+            (Variants::ByPosition, _) => false,
+            // Skipped variants shift positions, but only when serializing.
+            (Variants::Derived, None) => matches!(&types[*id].kind, Kind::Record(fields) if fields.is_empty()),
+            (Variants::Derived, Some(content)) => {
+                types[*id].variant_content().is_some() || is_own_type(&types[*id], content)
+            }
+            _ => true,
+        });
         let mut candidates = branches
             .iter()
             .copied()
@@ -113,10 +158,16 @@ impl<'a> Encoder<'a> {
                 variant.name
             ))
         };
-        let id = by_name
-            .or_else(|| candidates.nth(variant.index as usize))
-            .ok_or_else(unmatched)?;
-        if by_name.is_none() {
+        let at_position = candidates.nth(variant.index as usize);
+        let id = by_name.or(at_position).ok_or_else(unmatched)?;
+        if self.variants == Variants::ByPosition
+            && types[id].variant_content().is_some()
+            && !types[id].is_called(variant.name)
+        {
+            return Err(unmatched());
+        }
+        self.reordered |= Some(id) != at_position;
+        if by_name.is_none() && matches!(self.variants, Variants::Unspecified | Variants::ByName) {
             if matches!(content, Some(Datum::Struct(name, _)) if called(name).is_some_and(|other| other != id)) {
                 return Err(unmatched());
             }

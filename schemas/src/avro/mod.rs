@@ -4,6 +4,7 @@
 //! confuses union branches and ignores aliases.
 mod binary;
 mod connect;
+mod convert;
 mod decode;
 mod defaults;
 mod encode;
@@ -14,6 +15,7 @@ mod rewrite;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod variants;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -31,6 +33,7 @@ use decode::Decoder;
 use encode::Encoder;
 use rewrite::Plan;
 use schema::{Id, Kind, Types};
+use variants::Variants;
 
 /// Avro for one type.
 pub struct Avro<T> {
@@ -38,6 +41,7 @@ pub struct Avro<T> {
     needed: Vec<(String, Schema)>,
     name: String,
     types: Types,
+    variants: Variants,
     of: PhantomData<fn() -> T>,
 }
 
@@ -52,7 +56,9 @@ impl SchemaRegistry {
         T: AvroSchema + Serialize + DeserializeOwned + 'static,
     {
         let text = serde_json::to_string(&T::get_schema()).map_err(|error| RegistryError::Schema(error.to_string()))?;
-        self.avro_of(&text)
+        let mut serde = self.avro_of::<T>(&text)?;
+        serde.format.variants = Variants::Derived;
+        Ok(serde)
     }
 
     /// Makes a serde for Avro records with a schema that is given as text (a `.avsc` file). Fields, enum symbols and
@@ -138,7 +144,9 @@ impl<T> Avro<T> {
                 "a referenced schema must be a record, an enum or a fixed type",
             ));
         }
-        defaults::check_defaults(&types)?;
+        // An invalid default that earlier releases accepted fails only the records that need it.
+        defaults::check_defaults(&types)
+            .or_else(|error| apache_avro::Schema::parse_str(text).map(drop).map_err(|_| error))?;
         // The name is part of subjects, so an unnamed type needs one that tells it from others.
         if !types[types.root].is_named()
             && let Ok(parsed) = apache_avro::Schema::parse_str(text)
@@ -150,13 +158,21 @@ impl<T> Avro<T> {
             needed,
             name,
             types,
+            variants: Variants::Unspecified,
             of: PhantomData,
         })
     }
 }
 
-fn encode<T: Serialize + DeserializeOwned>(types: &Types, value: &T, out: &mut Vec<u8>) -> Result<(), Mismatch> {
+/// Returns whether a variant went to another branch than the one at its position.
+fn encode<T: Serialize + DeserializeOwned>(
+    types: &Types,
+    value: &T,
+    variants: Variants,
+    out: &mut Vec<u8>,
+) -> Result<bool, Mismatch> {
     let (start, mut encoder) = (out.len(), Encoder::new(types));
+    encoder.variants = variants;
     encoder.put(types.root, &Datum::capture(value, is_human_readable())?, out)?;
     if encoder.by_position > 0 {
         // Only deserialization reveals the other variants of an enum, one of which may have the name of the branch.
@@ -172,7 +188,7 @@ fn encode<T: Serialize + DeserializeOwned>(types: &Types, value: &T, out: &mut V
         let length = out[start..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
         out.drain(start..start + length);
     }
-    Ok(())
+    Ok(encoder.reordered)
 }
 
 /// The process-wide setting of `apache-avro`. The setter returns the value that is in force.
@@ -216,12 +232,16 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
         Ok(resolve::resolve(parse(written, references)?, &self.types))
     }
     fn write(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        encode(writer.as_ref().unwrap_or(&self.types), value, out).map_err(|error| unfit(&self.name, &error))
+        self.put(writer.as_ref(), value, false, out)
+    }
+    fn write_state(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.put(writer.as_ref(), value, true, out)
     }
     fn read(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        plan.rewrite(&self.types, &with_length(&plan.writer, payload))
-            .and_then(|payload| Decoder::new(&self.types, &payload).read())
-            .map_err(|error| unfit(&self.name, &error))
+        self.get(plan, payload, false)
+    }
+    fn read_state(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
+        self.get(plan, payload, true)
     }
     fn json(&self, value: &T) -> Option<String> {
         serde_json::to_string(value).ok()

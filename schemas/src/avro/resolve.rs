@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
+use super::convert::is_convertible;
 use super::defaults::put_default;
 use super::logical::Logical;
 use super::rewrite::{FieldSource, Plan, RecordStep, Step, StepId};
@@ -89,6 +90,7 @@ impl Resolver<'_> {
                 let default = wanted.attributes["default"].as_str().and_then(index);
                 Step::Symbols(old.iter().map(|symbol| index(symbol).or(default)).collect())
             }
+            _ if self.scalar(from, to).is_none() && is_convertible(written, wanted) => Step::Convert(from, to),
             _ => self.scalar(from, to).ok_or_else(|| {
                 Mismatch::new(format!(
                     "written as `{}`, which cannot be read as `{}`",
@@ -134,6 +136,7 @@ impl Resolver<'_> {
             {
                 through_text
             }
+            (Some(Logical::Temporal { of: old, .. }), Some(Logical::Temporal { of: new, .. })) if old == new => plain,
             (
                 Some(Logical::Temporal { of: old, local }),
                 Some(Logical::Temporal {
@@ -197,7 +200,14 @@ impl Resolver<'_> {
             branches.iter().position(converts)
         };
         let found = matches.iter().find(|found| found.len() == 1).map(|found| found[0]);
-        found.or_else(promoted).ok_or_else(|| {
+        let converted = || {
+            let converts = |to: &Id| is_convertible(written, &self.reader[*to]);
+            branches
+                .iter()
+                .position(converts)
+                .filter(|first| !branches[first + 1..].iter().any(converts))
+        };
+        found.or_else(promoted).or_else(converted).ok_or_else(|| {
             Mismatch::new(format!(
                 "written as `{}`, which the reader's schema does not have here; add a union branch or an alias",
                 written.name

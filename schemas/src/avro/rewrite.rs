@@ -2,6 +2,7 @@
 use std::borrow::Cow;
 
 use super::binary::{Input, deeper, put_bytes, put_size};
+use super::convert::convert;
 use super::encode::Encoder;
 use super::schema::{Id, Kind, Types};
 use crate::value::{Datum, Mismatch, Result};
@@ -23,6 +24,8 @@ pub(super) enum Step {
     FloatToDouble,
     /// Converts between two representations of a logical type.
     ThroughText(Id, Id),
+    /// A resolution outside the specification.
+    Convert(Id, Id),
     /// The reader's index for each symbol of the writer.
     Symbols(Vec<Option<usize>>),
     Items {
@@ -91,6 +94,7 @@ impl Rewriter<'_> {
                 let text = text.ok_or_else(|| Mismatch::new("the logical types do not match"))?;
                 Encoder::new(self.reader).put(*to, &Datum::Str(text), out)?;
             }
+            Step::Convert(from, to) => convert((&plan.writer, *from), (self.reader, *to), input, out)?,
             Step::Symbols(indexes) => {
                 let unknown = || Mismatch::new("the reader's enum has neither this symbol nor a default");
                 put_size(input.choose(indexes)?.ok_or_else(unknown)?, out);

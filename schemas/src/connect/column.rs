@@ -23,8 +23,6 @@ pub(super) struct Column<'a> {
     /// Valid JSON without surrounding whitespace. Empty if Debezium left the value out.
     pub(super) json: &'a str,
     depth: usize,
-    /// Whether the value is read into a field of a Rust struct.
-    in_struct: bool,
     /// Whether reading a column of this row is an error if Debezium left its value out.
     complete: bool,
 }
@@ -35,7 +33,6 @@ impl<'a> Column<'a> {
             of,
             json,
             depth: 0,
-            in_struct: false,
             complete: false,
         }
     }
@@ -70,7 +67,6 @@ impl<'a> Column<'a> {
     fn part<'b>(self, of: &'b Type, json: &'b str) -> Column<'b> {
         Column {
             depth: self.depth + 1,
-            in_struct: self.in_struct,
             ..Column::new(of, json)
         }
     }
@@ -84,7 +80,7 @@ impl<'a> Column<'a> {
     }
 
     fn is_document(self) -> bool {
-        matches!(self.of, Type::Json) && self.is_string()
+        matches!(self.of, Type::Json | Type::Document { .. }) && self.is_string()
     }
 
     fn document<T>(self, read: impl FnOnce(Column<'_>) -> Result<T>) -> Result<T> {
@@ -170,8 +166,7 @@ impl<'a> Column<'a> {
             .ok_or_else(|| Mismatch::new("the value is nested too deeply"))
     }
 
-    fn object(mut self, names: Names) -> Result<Object<'a>> {
-        self.in_struct |= !names.is_empty();
+    fn object(self, names: Names) -> Result<Object<'a>> {
         Ok(Object {
             entries: entries(self.nested()?)?.into_iter(),
             parent: self,
@@ -195,9 +190,8 @@ impl<'de> Deserializer<'de> for Column<'_> {
         let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
         match self.of {
             Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),
-            Type::Json if self.in_struct && is_json::<V::Value>() && !unchanged::is_placeholder(self.json) => {
-                self.deserialize_map(visitor)
-            }
+            // Any other JSON column stays text, as in the rows that stores already hold.
+            Type::Document { .. } if is_json::<V::Value>() => self.deserialize_map(visitor),
             _ => self.deserialize_str(visitor),
         }
     }
@@ -251,7 +245,7 @@ impl<'de> Deserializer<'de> for Column<'_> {
             Type::Bytes if self.is_string() => {
                 SeqDeserializer::new(base64(self.json)?.into_iter()).deserialize_any(visitor)
             }
-            Type::Json => self.deserialize_map(visitor),
+            Type::Json | Type::Document { .. } => self.deserialize_map(visitor),
             _ => self.plain(&[], visitor),
         }
     }

@@ -107,6 +107,13 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
         };
         Ok(self)
     }
+
+    fn write(&self, value: &T, is_state: bool, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        match &self.envelope {
+            Some(envelope) => envelope.write(value, is_state, out).map_err(|error| unwritable(&error)),
+            None => write_plain(value, out),
+        }
+    }
 }
 
 fn unreadable(error: &Mismatch) -> SerdeError {
@@ -132,10 +139,11 @@ fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) ->
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        match &self.envelope {
-            Some(envelope) => envelope.write(value, out).map_err(|error| unwritable(&error)),
-            None => write_plain(value, out),
-        }
+        self.write(value, true, out)
+    }
+
+    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.write(value, crate::serde::is_internal(at), out)
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {

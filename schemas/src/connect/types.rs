@@ -55,7 +55,7 @@ impl Type {
             schema["name"].as_str().and_then(Self::named),
             schema["type"].as_str().unwrap_or_default(),
         ) {
-            (_, DOCUMENT) => Self::Document {
+            (_, kind) if kind == DOCUMENT || own["type"] == DOCUMENT => Self::Document {
                 optional: schema["optional"] == true,
             },
             (Some(Self::Decimal { .. }), _) => Self::Decimal {

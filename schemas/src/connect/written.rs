@@ -34,8 +34,8 @@ impl Envelope {
         ))
     }
 
-    pub(super) fn write<T: Serialize>(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
-        let payload = convert(&self.of, Datum::capture(value, true)?)?;
+    pub(super) fn write<T: Serialize>(&self, value: &T, is_state: bool, out: &mut Vec<u8>) -> Result<()> {
+        let payload = convert(&self.of, Datum::capture(value, true)?, is_state)?;
         out.extend_from_slice(self.head.as_bytes());
         serde_json::to_writer(&mut *out, &payload).map_err(no_json)?;
         out.push(b'}');
@@ -72,7 +72,9 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
         _ if traced == "array" => return declare(&mut field["items"], declared),
         _ if is_text => {}
         Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
-        Type::Temporal { .. } | Type::Iso(_) if is_integer => {}
+        // The converter goes by the name, and keys in existing state contain the traced width.
+        Type::Temporal { .. } if is_integer => kind = traced.into(),
+        Type::Iso(_) if is_integer => {}
         _ => {
             return Err(Mismatch::new(format!(
                 "a value of type {traced} cannot be converted to the given type"
@@ -90,33 +92,35 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
 }
 
 /// Converts a value to the JSON form of its type.
-fn convert(of: &Type, datum: Datum) -> Result<Datum> {
+fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
     Ok(match (of, datum) {
         (Type::Document { optional }, datum) if !(*optional && matches!(datum, Datum::Null(_))) => {
             Datum::Str(serde_json::to_string(&datum).map_err(no_json)?)
         }
         (_, null @ Datum::Null(_)) => null,
-        (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner)?,
+        (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner, is_state)?,
+        // Connect never reads state, so its range does not apply.
+        (Type::Plain, number @ Datum::Int(..)) if is_state => number,
         (Type::Struct(_), Datum::Struct(name, fields)) => {
             let fields = fields.into_iter().map(|(name, value)| {
-                let of = of
-                    .field(name)
-                    .ok_or_else(|| Mismatch::new("not in the schema, because the type does not deserialize it"));
-                Ok((
-                    name,
-                    of.and_then(|of| convert(of, value))
-                        .map_err(|error| error.within(name))?,
-                ))
+                // The schema lacks a field that the type does not deserialize.
+                let Some(of) = of.field(name) else {
+                    return Ok((name, value));
+                };
+                Ok((name, convert(of, value, is_state).map_err(|error| error.within(name))?))
             });
             Datum::Struct(name, fields.collect::<Result<_>>()?)
         }
-        (Type::Array(of), Datum::Seq(items)) => {
-            Datum::Seq(items.into_iter().map(|item| convert(of, item)).collect::<Result<_>>()?)
-        }
+        (Type::Array(of), Datum::Seq(items)) => Datum::Seq(
+            items
+                .into_iter()
+                .map(|item| convert(of, item, is_state))
+                .collect::<Result<_>>()?,
+        ),
         (Type::Map(keys, values), Datum::Map(entries)) => {
             let entries = entries
                 .into_iter()
-                .map(|(key, value)| Ok((convert(keys, key)?, convert(values, value)?)));
+                .map(|(key, value)| Ok((convert(keys, key, is_state)?, convert(values, value, is_state)?)));
             let entries: Vec<(Datum, Datum)> = entries.collect::<Result<_>>()?;
             match **keys {
                 Type::Text => Datum::Map(entries),

@@ -63,7 +63,10 @@ impl OAuth {
     /// `chosen`: whether the settings name OAuth as the source of credentials.
     pub(super) fn checked(self, chosen: bool) -> Result<Option<Authorization>> {
         let given = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
-        if given != [chosen; 3] {
+        if !chosen && given.contains(&true) {
+            tracing::warn!("the OAuth settings have no effect without bearer.auth.credentials.source=OAUTHBEARER");
+        }
+        if chosen && given.contains(&false) {
             let message = "OAUTHBEARER, bearer.auth.issuer.endpoint.url, .client.id and .client.secret belong together";
             return Err(wrong("bearer.auth.credentials.source", message));
         }

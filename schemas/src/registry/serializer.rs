@@ -1,4 +1,4 @@
-//! The settings of Confluent's serializers. Each one that affects a record is obeyed or rejected.
+//! The settings of Confluent's serializers. Each one that affects a record is obeyed, rejected or logged.
 use super::Result;
 use super::builder::wrong;
 use crate::subject::SubjectName;
@@ -15,6 +15,14 @@ const UNSUPPORTED: [(&str, &str); 10] = [
     ("json.fail.invalid.schema", "false"),
     ("avro.remove.java.properties", "false"),
     ("skip.known.types", "true"),
+];
+
+/// The unsupported settings without which a valid record still has the same content. They only cause a warning.
+const DISPENSABLE: [&str; 4] = [
+    "reference.subject.name.strategy",
+    "json.fail.invalid.schema",
+    "avro.remove.java.properties",
+    "skip.known.types",
 ];
 
 /// Defaults for all serdes of a registry. Arrays are indexed by `is_key`.
@@ -63,14 +71,14 @@ impl SerializerSettings {
             _ => match UNSUPPORTED.iter().find(|(known, _)| *known == name) {
                 None => return Ok(false),
                 Some((_, off)) if off.eq_ignore_ascii_case(class) => {}
+                Some(_) if DISPENSABLE.contains(&name) => {
+                    tracing::warn!(
+                        setting = name,
+                        "this serializer setting is not supported and has no effect"
+                    );
+                }
                 Some(_) => return Err(wrong(name, "this setting is not supported; remove it")),
             },
-        }
-        if self.use_latest && self.auto_register == Some(true) {
-            return Err(wrong(
-                "use.latest.version",
-                "this setting requires auto.register.schemas=false",
-            ));
         }
         Ok(true)
     }

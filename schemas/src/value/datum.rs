@@ -5,6 +5,9 @@ use super::{Mismatch, Result, non_finite};
 
 type Name = &'static str;
 
+/// The name of a newtype around a sequence or map that did not announce its length.
+pub(crate) const UNSIZED: Name = "(unsized)";
+
 /// Serde's data model. Unlike `serde_json::Value`, it keeps type names, field order, bytes and non-finite numbers.
 #[cfg_attr(
     not(feature = "avro"),
@@ -123,6 +126,7 @@ impl<T> Parts<T> {
         let datum = make(self.name, self.parts);
         match self.variant {
             Some(variant) => Datum::Variant(variant, Some(Box::new(datum))),
+            None if self.name == UNSIZED => Datum::Newtype(UNSIZED, Box::new(datum)),
             None => datum,
         }
     }
@@ -196,7 +200,7 @@ impl Serializer for Capture {
         Ok(Datum::Variant(Variant { of, index, name }, Some(inner)))
     }
     fn serialize_seq(self, length: Option<usize>) -> Result<Parts<Datum>> {
-        Ok(self.parts("", None, length.unwrap_or(0)))
+        Ok(self.parts(length.map_or(UNSIZED, |_| ""), None, length.unwrap_or(0)))
     }
     fn serialize_tuple(self, length: usize) -> Result<Parts<Datum>> {
         Ok(self.parts("", None, length))
@@ -208,7 +212,7 @@ impl Serializer for Capture {
         Ok(self.parts(name, Some(Variant { of, index, name }), length))
     }
     fn serialize_map(self, length: Option<usize>) -> Result<Self::SerializeMap> {
-        Ok(self.parts("", None, length.unwrap_or(0)))
+        Ok(self.parts(length.map_or(UNSIZED, |_| ""), None, length.unwrap_or(0)))
     }
     fn serialize_struct(self, name: Name, length: usize) -> Result<Self::SerializeStruct> {
         Ok(self.parts(name, None, length))
@@ -267,6 +271,6 @@ impl ser::SerializeMap for Parts<(Datum, Datum)> {
         Ok(())
     }
     fn end(self) -> Result<Datum> {
-        Ok(Datum::Map(self.parts))
+        Ok(self.finish(|_, entries| Datum::Map(entries)))
     }
 }

@@ -5,6 +5,8 @@ mod mismatch;
 mod temporal;
 
 pub(crate) use datum::Datum;
+#[cfg(feature = "avro")]
+pub(crate) use datum::UNSIZED;
 pub(crate) use mismatch::{Mismatch, Result};
 pub(crate) use temporal::{MICROS, MILLIS, NANOS, Temporal};
 

@@ -1,4 +1,5 @@
 //! Avro records whose writer has another schema.
+use millstream::dsl::serde::SerdeContext;
 use millstream::prelude::*;
 use millstream_schemas::SchemaRegistry;
 use serde::{Deserialize, Serialize};
@@ -173,9 +174,65 @@ fn a_branch_is_never_taken_for_another_with_the_same_fields() -> Outcome {
     assert_fails(write(&registry.avro_of(&own)?, &json!({"cents": 5})), "several records");
     let optional = union_of(&["shop.Withdrawal", "shop.Deposit"]).replacen('[', r#"["null","#, 1);
     let deposit = Some(Kind::Deposit(Deposit { cents: 5 }));
-    assert_eq!(avro::<Option<Kind>>(&own, &optional, &[0, 10])?, deposit);
+    let bytes = framed(registry.register("in-value", &schema(&own))?, &[0, 10]);
+    assert_eq!(
+        registry
+            .avro_of::<Option<Kind>>(&optional)?
+            .variants_by_name()
+            .deserialize(&bytes)?,
+        deposit
+    );
     assert_eq!(write(&registry.avro_of(&optional)?, &deposit)?[5..], [4, 10]);
     Ok(())
+}
+
+impl apache_avro::AvroSchema for Kind {
+    fn get_schema() -> apache_avro::Schema {
+        apache_avro::Schema::parse_str(&union_of(&["Withdrawal", "Deposit"])).unwrap()
+    }
+}
+
+#[test]
+fn state_that_was_written_by_position_is_never_swapped() -> Outcome {
+    let (registry, own) = (SchemaRegistry::in_memory(), union_of(&["Withdrawal", "Deposit"]));
+    let (deposit, withdrawal) = (
+        Kind::Deposit(Deposit { cents: 5 }),
+        Kind::Withdrawal(Withdrawal { cents: 5 }),
+    );
+    let released = framed(registry.register("state", &schema(&own))?, &[0, 10]);
+    let (serde, headers, mut read) = (registry.avro_of::<Kind>(&own)?, Headers::new(), None);
+    let (internal, way_out) = (
+        SerdeContext::value("app-x-repartition", &headers),
+        "variants_by_position",
+    );
+    assert_fails(serde.deserialize(&released), way_out);
+    assert_fails(registry.avro::<Kind>()?.deserialize(&released), way_out);
+    assert_fails(registry.avro()?.serialize(&deposit, &mut Vec::new()), way_out);
+    assert_fails(serde.serialize(&deposit, &mut Vec::new()), way_out);
+    assert_fails(serde.deserialize_at(&released, &internal, &mut read), way_out);
+    assert_fails(serde.serialize_at(&deposit, &internal, &mut Vec::new()), way_out);
+    serde.deserialize_at(&released, &SerdeContext::value("in", &headers), &mut read)?;
+    assert_eq!(read.as_ref(), Some(&withdrawal));
+    for (serde, value) in [
+        (serde.variants_by_position(), deposit),
+        (registry.avro_of(&own)?.variants_by_name(), withdrawal),
+    ] {
+        let mut bytes = Vec::new();
+        serde.serialize(&value, &mut bytes)?;
+        assert_eq!((&bytes, serde.deserialize(&released)?), (&released, value));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_value_that_does_not_fit_a_narrower_type_is_an_error() {
+    assert_fails(avro::<i32>(r#""long""#, r#""int""#, &[128, 128, 128, 128, 16]), "`int`");
+    assert_fails(
+        avro::<f32>(r#""double""#, r#""float""#, &1e300_f64.to_le_bytes()),
+        "`float`",
+    );
+    let symbols = r#"{"type":"enum","name":"E","symbols":["A"]}"#;
+    assert_fails(avro::<String>(r#""string""#, symbols, b"\x0csecret"), "written as `E`");
 }
 
 #[test]

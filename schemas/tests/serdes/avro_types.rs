@@ -249,3 +249,25 @@ fn derived_enums_keep_their_bytes() {
         Untagged::D(1, true),
     ]);
 }
+
+#[test]
+fn a_skipped_variant_does_not_shift_the_others() -> Outcome {
+    #[derive(Debug, PartialEq, AvroSchema, Serialize, Deserialize)]
+    #[avro(repr = "union_of_records")]
+    enum E {
+        #[serde(skip)]
+        Skipped,
+        A(i64),
+        B(i64),
+        C,
+        D {
+            x: i64,
+        },
+    }
+    let (serde, mut bytes) = (SchemaRegistry::in_memory().avro()?, Vec::new());
+    let values = vec![E::A(1), E::B(2), E::C, E::D { x: 3 }];
+    serde.serialize(&values, &mut bytes)?;
+    assert_eq!(serde.deserialize(&bytes)?, values);
+    assert!(serde.serialize(&vec![E::Skipped], &mut bytes).is_err());
+    Ok(())
+}

@@ -85,6 +85,24 @@ fn the_text_of_a_schema_is_stable() -> Outcome {
     Ok(())
 }
 
+/// Connect could not use these records, but stores may hold them.
+#[test]
+fn values_that_were_stored_without_conversion_are_read() -> Outcome {
+    fn check<T: Serialize + DeserializeOwned>(kind: &str, name: &str, x: &Value) -> Outcome {
+        let field = json!({"field": "x", "type": kind, "name": name.split('(').next(), "version": 1});
+        let record = json!({"schema": {"type": "struct", "name": "One", "fields": [field]}, "payload": {"x": x}});
+        let serde = connect_json::<One<T>>().with_schema(&[("x", name)])?;
+        assert_eq!(&json!(serde.deserialize(record.to_string().as_bytes())?.x), x);
+        Ok(())
+    }
+    check::<f64>("double", DECIMAL, &json!(12.5))?;
+    check::<String>("string", DECIMAL, &json!("1250"))?;
+    check::<String>("string", DATE, &json!("2024-03-01"))?;
+    check::<i64>("int64", "io.debezium.time.ZonedTimestamp", &json!(5))?;
+    check::<Key>("struct", "io.debezium.data.Json", &json!({"id": 5}))?;
+    check::<BTreeMap<i32, i32>>("map", "Counts", &json!({"1": 5}))
+}
+
 /// `files/converter.jsonl` is the output of `java/ConnectRoundTrip.java` for this record, with Kafka 4.3.1.
 #[test]
 fn the_json_converter_reads_what_is_written() -> Outcome {

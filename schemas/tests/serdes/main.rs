@@ -11,6 +11,7 @@ mod connect_written;
 mod debezium_tables;
 mod recorded;
 mod registry_settings;
+mod released;
 mod shop;
 mod support;
 mod topologies;

@@ -1,0 +1,214 @@
+//! Compares bytes, schemas and values with `files/released.txt`, the output of `transcript` with release cd8736c.
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+
+use apache_avro::{AvroSchema, Uuid};
+use millstream::prelude::*;
+use millstream_schemas::{DebeziumTables, SchemaRegistry, connect_json, debezium};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+trait Tested: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
+impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> Tested for T {}
+
+macro_rules! types {
+    ($($item:item)*) => { $(#[derive(Debug, PartialEq, AvroSchema, Serialize, Deserialize)] $item)* };
+}
+
+types! {
+    enum Color { Red, #[serde(rename = "BLUE", alias = "Azure")] Blue }
+    struct Id(u32);
+    struct Unit;
+    struct List { next: Option<Box<List>> }
+    struct Blob { #[avro(with)] #[serde(with = "apache_avro::serde::bytes")] x: Vec<u8> }
+    struct Lazy { #[serde(serialize_with = "without_length")] x: Vec<String> }
+    #[serde(rename_all = "camelCase")]
+    struct Attributes {
+        first_name: char,
+        #[serde(skip)] cache: i32,
+        #[serde(skip_serializing_if = "Option::is_none")] #[avro(default = "null")] note: Option<Color>,
+    }
+    #[avro(repr = "union_of_records")]
+    enum Event { #[serde(alias = "Old")] A(i64), B(i64), C { x: Option<Id> }, D, E(i8, bool) }
+    #[avro(repr = "bare_union")]
+    enum Bare { Color(String), Other(Color), Nothing }
+}
+
+fn without_length<S: serde::Serializer>(items: &[String], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(items.iter().filter(|item| !item.is_empty()))
+}
+
+/// The bytes in a store, which must read back as the value.
+fn stored<T: Tested>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
+    let mut bytes = Vec::new();
+    serde.serialize(value, &mut bytes)?;
+    let same = serde.deserialize(&bytes)? == *value;
+    Ok(format!("{same} {}", bytes.escape_ascii()).replace("\\\"", "\""))
+}
+
+fn derived<T: Tested + AvroSchema>(x: T) -> Outcome<String> {
+    let (registry, schema) = (SchemaRegistry::in_memory(), T::get_schema());
+    let bytes = stored(&registry.avro()?, &x)?;
+    let subject = schema
+        .name()
+        .map_or(schema.canonical_form(), |name| name.fullname(None));
+    Ok(format!(
+        "{bytes} {}",
+        registry.latest_version(subject.trim_matches('"'))?.text
+    ))
+}
+
+fn explicit(field: &str, x: impl Tested) -> Outcome<String> {
+    stored(&SchemaRegistry::in_memory().avro_of(&record_of(field))?, &One { x })
+}
+
+fn resolved<T: Tested>(written: &str, own: &str, payload: &[u8]) -> Outcome<String> {
+    Ok(format!("{:?}", avro::<T>(written, own, payload)?))
+}
+
+fn connect(name: Option<&str>, x: impl Tested) -> Outcome<String> {
+    let (value, name) = (
+        One { x },
+        name.map(|name| format!("org.apache.kafka.connect.data.{name}")),
+    );
+    let serde = connect_json().with_schema(name.as_deref().map(|name| ("x", name)).as_slice())?;
+    Ok(stored(&connect_json(), &value)? + " " + &stored(&serde, &value)?)
+}
+
+fn column<T: Tested>(name: &str, x: &Value) -> Outcome<String> {
+    let field = json!({"field": "x", "name": name, "parameters": {"scale": "2"}});
+    let record = json!({"schema": {"type": "struct", "fields": [field]}, "payload": {"x": x}}).to_string();
+    let row: One<T> = connect_json().deserialize(record.as_bytes())?;
+    Ok(format!(
+        "{row:?} {:?}",
+        connect_json::<T>().deserialize(record.as_bytes())?
+    ))
+}
+
+fn settings(given: &[(&str, &str)]) -> Outcome<String> {
+    SchemaRegistry::from_properties(
+        given
+            .iter()
+            .copied()
+            .chain([("schema.registry.url", "http://registry.invalid")]),
+    )?;
+    Ok(format!("{given:?}"))
+}
+
+const COLOR: &str = r#"{"type":"enum","name":"Color","symbols":["BLUE","Red"],"default":"BLUE"}"#;
+const FIXED: &str = r#"{"type":"fixed","name":"F","size":2}"#;
+const MILLIS: &str = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
+
+fn avro_cases() -> Vec<Outcome<String>> {
+    let (text, blob) = (|| "é".to_owned(), || Blob { x: vec![0, 255] });
+    vec![
+        derived(text()),
+        derived(Some(-1_i64)),
+        derived(Uuid::max()),
+        derived((u64::MAX, i128::MIN, u128::MAX, 0.1_f32, 0.1_f64)),
+        derived((Id(7), Unit, (), [1_u8, 2], [3], blob())),
+        derived(HashMap::from([(text(), vec![Some(Color::Blue), None])])),
+        derived(seconds(5)),
+        derived(Attributes {
+            first_name: 'é',
+            cache: 0,
+            note: None,
+        }),
+        derived(vec![
+            Event::A(1),
+            Event::B(2),
+            Event::C { x: Some(Id(1)) },
+            Event::D,
+            Event::E(1, true),
+        ]),
+        derived(vec![Bare::Color("Red".into()), Bare::Other(Color::Red), Bare::Nothing]),
+        derived(Lazy {
+            x: vec!["a".repeat(31); 34],
+        }),
+        derived((0..8).fold(List { next: None }, |next, _| List {
+            next: Some(Box::new(next)),
+        })),
+        explicit(COLOR, Color::Red),
+        explicit(MILLIS, 5_i64),
+        explicit(r#"["string","null"]"#, Some(text())),
+        explicit(r#"["null","long","int"]"#, 5),
+        explicit(r#"["long","string"]"#, Err::<i64, _>(text())),
+        explicit(r#"{"type":"string","logicalType":"uuid"}"#, Uuid::max().to_string()),
+        explicit(r#"{"type":"bytes","logicalType":"uuid"}"#, Uuid::max()),
+        explicit(r#""double","default":"INF""#, 0.5),
+        explicit(&record_of(FIXED).replace("One", "Other"), blob()),
+        explicit(KEY, BTreeMap::from([("id".to_owned(), 7_i64)])),
+        resolved::<i32>(r#""long""#, r#""int""#, &[9]),
+        resolved::<Option<i32>>(r#"["null","long"]"#, r#"["null","int"]"#, &[2, 9]),
+        resolved::<f32>(r#""double""#, r#""float""#, &(1.0_f64 / 3.0).to_le_bytes()),
+        resolved::<Color>(r#""string""#, COLOR, b"\x06Red"),
+        resolved::<Color>(r#""string""#, COLOR, b"\x06Tan"),
+        resolved::<String>(FIXED, r#""string""#, b"ab"),
+        resolved::<Blob>(&record_of(r#""bytes""#), &record_of(FIXED), b"\x04ab"),
+        resolved::<Blob>(
+            &record_of(r#"{"type":"array","items":"int"}"#),
+            &record_of(r#""bytes""#),
+            &[2, 8, 0],
+        ),
+        resolved::<Key>(r#"{"type":"map","values":"long"}"#, KEY, b"\x04\x04id\x08\x02z\x02\0"),
+        resolved::<i64>(MILLIS, &MILLIS.replace("time", "local-time"), &[8]),
+    ]
+}
+
+fn connect_cases() -> Vec<Outcome<String>> {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Computed {
+        id: i8,
+        #[serde(skip_deserializing)]
+        total: i32,
+    }
+    let (builder, decimal) = (StreamsBuilder::new(), "org.apache.kafka.connect.data.Decimal");
+    builder.debezium_table::<i64, Key>("t", I64Serde).to_stream().to("out");
+    let event = debezium::<Value>().deserialize(postgres(6).as_bytes()).unwrap();
+    vec![
+        connect(None, u64::MAX),
+        connect(None, vec![Some(0.1_f32), None]),
+        connect(None, vec![0_u8, 255]),
+        connect(None, BTreeMap::from([('a', Some(Id(1))), ('b', None)])),
+        connect(None, Computed { id: 1, total: 0 }),
+        connect(Some("Date"), 19_000_i64),
+        connect(Some("Time"), Some(5_u32)),
+        connect(Some("Timestamp"), 5_i32),
+        connect(Some("Custom"), Key { id: 1 }),
+        stored(
+            &connect_json(),
+            &(Event::E(1, true), Event::C { x: None }, Unit, Uuid::max()),
+        ),
+        column::<Value>("io.debezium.data.Json", &json!("{\"a\": 1}")),
+        column::<Value>(decimal, &json!(12.5)),
+        column::<String>(decimal, &json!("BOI=")),
+        column::<f32>(decimal, &json!("BOI=")),
+        column::<String>("io.debezium.time.MicroTimestamp", &json!(-1_500)),
+        column::<i64>("io.debezium.time.MicroTimestamp", &json!(-1_500)),
+        column::<String>("io.debezium.time.Time", &json!(1_500)),
+        column::<String>("io.debezium.time.Date", &json!(-800_000)),
+        stored(&debezium(), &event),
+        Ok(format!("{:?}", builder.build().unwrap().describe())),
+        settings(&[("auto.register.schemas", "true"), ("use.latest.version", "true")]),
+        settings(&[("bearer.auth.client.id", "a"), ("avro.remove.java.properties", "true")]),
+    ]
+}
+
+fn transcript() -> Vec<String> {
+    let cases = avro_cases().into_iter().chain(connect_cases());
+    cases
+        .map(|case| case.unwrap_or_else(|error| format!("error: {error}")))
+        .collect()
+}
+
+#[test]
+fn bytes_schemas_and_values_are_those_of_the_release() -> Outcome {
+    let (ours, released) = (transcript(), std::fs::read_to_string("tests/files/released.txt")?);
+    assert_eq!(ours.len(), released.lines().count());
+    for (line, (ours, released)) in (1..).zip(ours.iter().zip(released.lines())) {
+        assert_eq!(ours, released, "line {line}");
+    }
+    Ok(())
+}
