@@ -94,6 +94,14 @@ fn truncation_recreation_expiry_resets_and_deployments_lose_nothing_and_repeat_n
     assert_eq!(tally.never_happened(), Vec::<&str>::new());
 }
 
+/// The source is recreated between a reset, whose offsets have no topic ID, and the first commit.
+#[test]
+fn an_offset_without_a_topic_id_is_not_carried_over_to_a_recreated_topic() {
+    for seed in [1_862, 7_140] {
+        lifecycle::run(lifecycle::FIRST_SEED + seed, false).unwrap().unwrap();
+    }
+}
+
 /// The histories of these simulations are right; with one thing made wrong they are not.
 #[test]
 fn whatever_is_wrong_in_a_history_is_found() {

@@ -185,7 +185,8 @@ impl Task {
             return Ok(Resume::Wait);
         }
         // Brokers delete the offsets of a deleted topic. Without IDs, only that tells a recreated topic from stale metadata.
-        let is_back = log.id.is_none() && input.absence.is_some() && input.position.is_some();
+        let may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, seen);
+        let is_back = log.id.is_none() && may_be_new && input.position.is_some();
         let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
         if is_back || (relies_on_opening && LogId::differ(log.opened_id, seen)) {
             if !is_back {

@@ -228,7 +228,13 @@ impl Input {
     /// Returns whether the offset has moved, or is due again. Brokers reject offsets of a topic that does not exist.
     pub(super) fn needs_commit(&self) -> bool {
         let has_moved = self.position != self.committed.as_ref().map(|(offset, _)| *offset);
-        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none()))
+        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_id()))
+    }
+
+    /// Returns whether the offset came without a topic ID and the first fetch is still to supply it. Committing the offset again
+    /// before that could attach it to a topic that was recreated meanwhile.
+    pub(super) fn awaits_id(&self) -> bool {
+        self.log.id.is_none() && self.log.opened_id.is_some() && self.arrived == 0 && self.end.is_none()
     }
 
     /// There is no record at the position any more, and no other one is known. Gives whether there was one.

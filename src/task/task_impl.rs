@@ -373,7 +373,7 @@ impl Task {
             };
             let wanted = (offset, metadata.encode());
             let has_news = input.committed.as_ref() != Some(&wanted) && input.absence.is_none();
-            if has_news || input.needs_commit() {
+            if has_news && (self.dirty || !input.awaits_id()) || input.needs_commit() {
                 moved = true;
                 input.attempted = Some(wanted);
             }

@@ -380,6 +380,7 @@ impl<'a> Simulation<'a> {
         if instance.wakes_as_zombie(now) {
             lock(&self.world).befalls(Some(index), "zombie woke up");
         }
+        let was_up = instance.is_up();
         let (what, part, stepped) = instance.step(nth, now, self.plan);
         let name = instance.actor_name(part);
         let mut world = lock(&self.world);
@@ -403,7 +404,14 @@ impl<'a> Simulation<'a> {
         };
         if let Some(error) = error {
             if let Some(errors) = &mut self.script_errors {
-                errors.push((index, error.clone()));
+                // A script runs long enough for an outage to outlast `startup_timeout`.
+                let is_outage = matches!(
+                    error.kind(),
+                    crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
+                );
+                if was_up || !is_outage {
+                    errors.push((index, error.clone()));
+                }
             } else if !begins_anew_after(self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }

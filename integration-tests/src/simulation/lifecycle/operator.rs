@@ -83,11 +83,13 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.running_or_stopped(|this| {
             let topic = pick(&mut this.draw, &SOURCES);
             this.delete_topics(|name| name == topic)?;
-            let partitions = this.model.delete(topic);
-            // Brokers delete the offsets with the topic, but a commit that was in flight can bring them back.
+            let mut partitions = this.model.delete(topic);
+            // Brokers delete the offsets with the topic, but a commit of the application can bring them back.
             if this.draw.below(2) == 0 {
-                this.cluster.expire_offsets(APPLICATION, &partitions);
+                let committed = this.cluster.committed_offsets(APPLICATION);
+                partitions.retain(|p| committed.iter().any(|o| o.partition == *p && o.metadata.is_empty()));
             }
+            this.cluster.expire_offsets(APPLICATION, &partitions);
             this.stage.record(RECREATED, || topic.to_owned());
             for _ in 0..pick(&mut this.draw, &[0, 2, 30]) {
                 this.tick()?;
