@@ -27,6 +27,8 @@ struct Assigned {
     /// The generation of [`LogChecks`] by which `later` and `end` had arrived.
     arrived: u64,
     epochs: LeaderEpochs,
+    /// The leader epoch of the last delivered record and the offset after it, until a later epoch has them validated.
+    unvalidated: Option<(i32, i64)>,
     /// The end behind all that has arrived, until it is told. librdkafka tells of each end once.
     end: Option<i64>,
     /// The offset behind the last record that has arrived; at the beginning, where reading begins.
@@ -81,18 +83,17 @@ impl Assigned {
         Ok(any)
     }
 
-    /// Epochs only grow, so the last record usually speaks for all.
-    fn record_epochs(&mut self, records: &[Message]) {
-        let is_unchanged = records.last().map(Message::leader_epoch) == self.epochs.last();
-        let skipped = if is_unchanged {
-            records.len().saturating_sub(1)
-        } else {
-            0
-        };
-        for record in records.iter().skip(skipped) {
-            self.epochs
-                .record(record.offset()..record.offset() + 1, record.leader_epoch());
+    /// Puts records of later leader epochs back, and records the epoch of the others.
+    fn keep_one_epoch(&mut self, records: &mut Vec<Message>) {
+        let Some(first) = records.first() else { return };
+        let (start, epoch) = (first.offset(), first.leader_epoch());
+        let count = records.partition_point(|record| record.leader_epoch() == epoch);
+        if count < records.len() {
+            self.later.push_front(Piece::Records(records.split_off(count)));
         }
+        let end = records.last().map_or(start, |last| last.offset() + 1);
+        self.epochs.record(start..end, epoch);
+        self.unvalidated = Some((epoch, end));
     }
 }
 
@@ -133,6 +134,7 @@ impl RdConsumer {
             later: VecDeque::new(),
             arrived: 0,
             epochs: LeaderEpochs::default(),
+            unvalidated: None,
             end: None,
             next: offset,
             damaged: None,
@@ -188,9 +190,16 @@ impl RdConsumer {
                     let end = assigned.end.take().inspect(|end| log.delivered(*end));
                     return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
                 }
-                Some(Piece::Records(records)) => {
+                Some(Piece::Records(mut records)) => {
+                    let first = records.first().map_or(-1, Message::leader_epoch);
+                    if let Some((epoch, end)) = assigned.unvalidated.take_if(|(epoch, _)| (0..first).contains(&*epoch))
+                    {
+                        assigned.later.push_front(Piece::Records(records));
+                        self.checks.validate(partition, epoch, end);
+                        continue;
+                    }
+                    assigned.keep_one_epoch(&mut records);
                     log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
-                    assigned.record_epochs(&records);
                     return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
                 }
                 Some(Piece::Damaged(offset, error)) => return self.read_again(partition, offset, error),
@@ -270,7 +279,8 @@ impl Consumer for RdConsumer {
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
         if let Some(assigned) = self.partitions.get_mut(partition).filter(|assigned| assigned.next > 0) {
             assigned.epochs.record(assigned.next - 1..assigned.next, leader_epoch);
-            self.checks.validate(partition, leader_epoch);
+            assigned.unvalidated = Some((leader_epoch, assigned.next));
+            self.checks.validate(partition, leader_epoch, assigned.next);
         }
     }
 

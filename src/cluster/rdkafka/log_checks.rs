@@ -2,7 +2,8 @@
 //!
 //! - It continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so records that
 //!   arrive after such a response are held until a later lookup has confirmed the ID.
-//! - It does not validate the leader epoch of a position that it is assigned.
+//! - It does not validate the leader epoch of a position that it is assigned, and can miss a truncation when the leader
+//!   changes. Records of a new epoch are therefore held until the previous epoch is validated.
 //! - It retries most fetch errors without reporting them, so the end of a quiet partition is compared with the position.
 use std::{
     sync::Arc,
@@ -42,6 +43,8 @@ pub(super) struct Log {
     /// Why the ID cannot be looked up, if a retry is unlikely to help, and since when.
     rejected: Option<(ClusterError, Instant)>,
     epoch_to_validate: Option<i32>,
+    /// The offset up to which that epoch was read.
+    epoch_end: i64,
     /// Both since the last probe.
     was_polled: bool,
     has_delivered: bool,
@@ -100,7 +103,7 @@ impl Log {
             Err(error) if error.code != UNSUPPORTED_VERSION => self.last_error = Some(error.message),
             end => {
                 self.epoch_to_validate = None;
-                self.truncated_at = end.ok().filter(|end| (0..self.position).contains(end));
+                self.truncated_at = end.ok().filter(|end| (0..self.epoch_end).contains(end));
             }
         }
     }
@@ -174,9 +177,10 @@ impl LogChecks {
         }
     }
 
-    pub(super) fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+    pub(super) fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32, end: i64) {
         if let Some(log) = self.logs.get_mut(partition) {
             log.epoch_to_validate = Some(leader_epoch);
+            log.epoch_end = end;
             self.has_unvalidated = true;
         }
     }
