@@ -45,7 +45,7 @@ pub(crate) struct Counting {
     observer: Observer,
     input: &'static str,
     /// Records of each key that are to be counted.
-    written: i64,
+    pub(crate) written: i64,
     runtime: Runtime,
     _state: TempDir,
 }
@@ -64,7 +64,9 @@ impl Counting {
         let (runtime, state) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
         let apps = CLIENTS.map(|client| {
             let name = format!("{input}-{client:?}");
-            observer.create_topic(&name, 1).unwrap();
+            if observer.partitions(&name).unwrap() == 0 {
+                observer.create_topic(&name, 1).unwrap();
+            }
             let builder = StreamsBuilder::new();
             let source = builder.stream(Consumed::<String, String>::topic(input).offset_reset(reset));
             let counts = source.group_by_key().count_with(Materialized::named("counts"));

@@ -183,9 +183,14 @@ fn truncation(kafka: &mut Kafka) {
     kafka.topic("truncated", &[2]);
     let mut counting = kafka.counting("truncated", OffsetReset::Earliest);
     counting.count(20);
-    let segments = kafka.segments("truncated");
+    kafka.topic("stopped", &[2]);
+    let mut stopped = kafka.counting("stopped", OffsetReset::Earliest);
+    stopped.count(20);
+    let segments = [kafka.segments("truncated"), kafka.segments("stopped")].concat();
     let sizes: Vec<u64> = segments.iter().map(|path| path.metadata().unwrap().len()).collect();
     counting.count(5);
+    stopped.count(5);
+    stopped.finish();
     let epoch = resume(kafka, "truncated", 0, None).unwrap();
     kafka.kill_second();
     for (path, size) in segments.iter().zip(sizes) {
@@ -203,6 +208,13 @@ fn truncation(kafka: &mut Kafka) {
     assert!(resume(kafka, "truncated", 20, Some(epoch)).unwrap() > epoch);
     counting.count(4);
     counting.finish();
+
+    // Applications that were stopped meanwhile have only the leader epochs in their committed offsets.
+    write(&kafka.observer, "stopped", 7);
+    let mut restarted = kafka.counting("stopped", OffsetReset::Earliest);
+    restarted.written = 20 + 5 + 7;
+    restarted.count(4);
+    restarted.finish();
 }
 
 /// The applications start in a leader epoch in which no record is ever written.
