@@ -47,7 +47,7 @@ pub enum ErrorKind {
     /// lost with [`topology_changes`](crate::StreamsConfig::topology_changes).
     TopologyChanged,
     /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Set the offsets
-    /// (`kafka-streams-groups --reset-offsets --from-file`), or start over: delete the application's changelog and repartition topics.
+    /// (`kafka-consumer-groups --reset-offsets --from-file FILE --execute`), or start over: delete the application's changelog and repartition topics.
     OffsetsLost,
     /// A record cannot be processed: correct the topology or the record, or install a handler that skips it.
     #[doc(alias = "StreamsException")]
@@ -94,7 +94,7 @@ impl ErrorKind {
                  with topology_changes(TopologyChanges::Always)"
             }
             Self::OffsetsLost => {
-                "give the group its offsets back (kafka-streams-groups --reset-offsets --from-file), or start over: delete the application's \
+                "give the group its offsets back (kafka-consumer-groups --reset-offsets --from-file FILE --execute), or start over: delete the application's \
                  changelog and repartition topics"
             }
             Self::Processing => "correct the topology or the record, or install a handler that skips it",

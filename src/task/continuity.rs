@@ -8,8 +8,8 @@ use crate::{
 };
 
 /// The ways out of an error about an offset that cannot be continued.
-pub(crate) const SET_AN_OFFSET: &str = "stop all instances, then either choose where to continue (kafka-streams-groups --reset-offsets \
-    --input-topic TOPIC:PARTITION with --to-offset, --to-earliest or --to-latest; for a classic group, kafka-consumer-groups with --topic) \
+pub(crate) const SET_AN_OFFSET: &str = "stop all instances, then either choose where to continue (kafka-consumer-groups --reset-offsets \
+    --execute --topic TOPIC:PARTITION with --to-offset, --to-earliest or --to-latest, for either kind of group) \
     or rebuild the state with `millstream reset`";
 
 /// The kind of topic that an input reads.

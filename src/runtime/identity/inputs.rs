@@ -64,7 +64,10 @@ impl Survey<'_> {
                 }
                 Some(Missing::New) => log.id = log.opened_id,
                 Some(Missing::Lost(None)) => lost.push(format!("{topic}-{partition}")),
-                Some(Missing::Lost(Some(at))) => lost.push(format!("{topic}-{partition} (last known offset {at})")),
+                Some(Missing::Lost(Some(at))) if history.local_is_current && own(changelogs).next().is_some() => lost.push(format!("{topic}-{partition} (last known offset {at})")),
+                Some(Missing::Lost(Some(at))) => lost.push(format!(
+                    "{topic}-{partition} (the offset was {at} or higher: this instance does not have the task's latest state)"
+                )),
             }
             sources.push(log);
         }

@@ -42,8 +42,8 @@ impl Survey<'_> {
             );
             return Err(error.at(topic.clone(), changelog.partition.partition).advised(
                 "stop all instances, then either rebuild the state with `millstream reset`, or bring the changelog topic back from a copy, \
-                 delete the state directories and confirm the offsets (kafka-streams-groups --reset-offsets --all-input-topics \
-                 --to-current; for a classic group, kafka-consumer-groups with --all-topics)",
+                 delete the state directories and confirm the offsets (kafka-consumer-groups --reset-offsets --execute \
+                 --all-topics --to-current)",
             ));
         }
         Ok(())
@@ -100,7 +100,7 @@ pub(super) fn discard_foreign(
         tracing::warn!(
             store = database.specs().get(store.0 as usize).map(|spec| &*spec.name),
             partition = changelogs.first().map(|c| c.partition.partition),
-            "discarding local state from before the application was reset or its topic was recreated"
+            "discarding local state from before a reset, a recreated topic or a change of task numbers"
         );
         database.wipe(*store)?;
     }

@@ -31,6 +31,23 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
 }
 
 #[tokio::test]
+async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset() {
+    let (cluster, outdated) = setup(8);
+    ones(&cluster, "in", 100);
+    run(&outdated, &cluster, sums()).await;
+    let offset = end(&cluster, partition("in", 5));
+    ones(&cluster, "in", 100);
+    run(&tempdir().unwrap(), &cluster, sums()).await;
+    cluster.expire_offsets("shop", &[partition("in", 5)]);
+    let error = failure(&outdated, &cluster, sums()).await;
+    assert_says(
+        &error,
+        ErrorKind::OffsetsLost,
+        &format!("in-5 (the offset was {offset} or higher"),
+    );
+}
+
+#[tokio::test]
 async fn a_new_source_is_told_from_an_expired_one_without_local_state() {
     let (cluster, dir) = setup(2);
     ones(&cluster, "in", 20);
