@@ -25,6 +25,10 @@ const KEYS: usize = 16;
 enum Version {
     First,
     /// Compatible with the first: the same topics and stores.
+    #[cfg_attr(
+        not(feature = "rocksdb"),
+        expect(dead_code, reason = "static members need a state directory")
+    )]
     Filtered,
     Reordered,
     AddedSource,
@@ -182,6 +186,7 @@ async fn a_streams_group_rejects_reordered_subtopologies_until_it_is_empty() {
 }
 
 /// A static member inherits the assignment and the leadership of its predecessor.
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
     let mut shop = Shop::new();
@@ -223,6 +228,7 @@ async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
     shop.count(&old).await;
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn a_compatible_version_rolls_over_an_earlier_release() {
     let mut shop = Shop::new();

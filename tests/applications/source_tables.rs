@@ -235,6 +235,7 @@ async fn failure_of(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology:
     }
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn switching_off_keeps_rows_that_retention_has_deleted_from_the_source() {
     let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());

@@ -17,7 +17,10 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     assert_says(
         &failure(&dir, &cluster, sums()).await,
         ErrorKind::OffsetsLost,
-        &format!("in-5 (last known offset {offset})"),
+        &match cfg!(feature = "rocksdb") {
+            true => format!("in-5 (last known offset {offset})"),
+            false => "in-5".to_owned(),
+        },
     );
     assert_says(
         &failure(&tempdir().unwrap(), &cluster, sums()).await,
@@ -30,6 +33,7 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     assert_eq!(total(&cluster), 200);
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset() {
     let (cluster, outdated) = setup(8);
@@ -83,6 +87,7 @@ async fn upstream_of_a_store_new_partitions_are_told_from_expired_ones() {
     assert_eq!(total(&cluster), 100);
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn a_store_continues_with_another_source_topic() {
     let (cluster, dir) = setup(2);

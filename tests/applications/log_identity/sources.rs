@@ -34,6 +34,11 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
             cluster.expire_offsets("shop", &[partition("in", 0)]);
         }
         ones(&cluster, "in", records);
+        if offsets_are_deleted && !cfg!(feature = "rocksdb") {
+            // Without a state directory, nothing tells this from an expired offset.
+            assert_says(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
+            set_offset(&cluster, partition("in", 0), 0);
+        }
         run(&dir, &cluster, sums()).await;
         run(&dir, &cluster, sums()).await;
         assert_eq!(total(&cluster), 10 + records as i64);

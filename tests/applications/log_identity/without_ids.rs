@@ -117,7 +117,8 @@ async fn ids_that_appear_and_disappear_are_adopted() {
     recreate(&cluster, "in", 4);
     ones(&cluster, "in", 200);
     let second = start(app(&dir), &old, sums()).await;
-    assert_eq!((second.metrics().records_restored, total(&cluster)), (0, 300));
+    assert_eq!(second.metrics().records_restored == 0, cfg!(feature = "rocksdb"));
+    assert_eq!(total(&cluster), 300);
     finish(second).await;
 }
 
