@@ -17,3 +17,11 @@ groups:
         expr: increase(millstream_failed_threads_total[10m]) > 0
         annotations:
           summary: "A thread of {{ $labels.instance }} ended with an error, which its log has"
+      - alert: MillstreamDropsLateRecords
+        expr: increase(millstream_dropped_records_total{reason="late"}[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} drops late records, so windowed results are incomplete"
+      - alert: MillstreamPartitionUnreadable
+        expr: millstream_partition_unreadable_seconds > 60
+        annotations:
+          summary: "{{ $labels.instance }} cannot read a partition; its log has the last error"
