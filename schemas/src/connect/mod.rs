@@ -143,7 +143,22 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
     }
 
     fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.write(value, crate::serde::is_internal(at), out)
+        let is_internal = crate::serde::is_internal(at);
+        self.write(value, is_internal, out)?;
+        if !(is_internal && at.is_key && self.envelope.is_some()) {
+            return Ok(());
+        }
+        // Stores compare key bytes, and earlier releases converted no field: a converted key would miss their rows.
+        let mut unconverted = br#""payload":"#.to_vec();
+        json().serialize(value, &mut unconverted)?;
+        unconverted.push(b'}');
+        if out.ends_with(&unconverted) {
+            return Ok(());
+        }
+        Err(SerdeError::unavailable(
+            "`with_schema` converts a field of this key, so it cannot be the key of an internal topic: group with plain \
+             `connect_json()`, use `with_schema` in the sink, and reset state that has such keys",
+        ))
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {

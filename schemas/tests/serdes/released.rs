@@ -212,3 +212,26 @@ fn bytes_schemas_and_values_are_those_of_the_release() -> Outcome {
     }
     Ok(())
 }
+
+#[test]
+fn a_key_that_would_miss_its_released_row_is_rejected() {
+    use millstream::dsl::{prelude::Headers, serde::SerdeContext};
+
+    #[derive(Serialize, Deserialize)]
+    struct Day {
+        day: String,
+    }
+    let write = |named: &[(&str, &str)], topic| {
+        let (serde, key) = (
+            connect_json::<Day>().with_schema(named).unwrap(),
+            Day {
+                day: "2024-03-01".into(),
+            },
+        );
+        serde.serialize_at(&key, &SerdeContext::key(topic, &Headers::new()), &mut Vec::new())
+    };
+    let date = [("day", "org.apache.kafka.connect.data.Date")];
+    assert!(write(&date, "shop-days-repartition").unwrap_err().is_unavailable());
+    write(&date, "totals").unwrap();
+    write(&[], "shop-days-repartition").unwrap();
+}
