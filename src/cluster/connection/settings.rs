@@ -20,9 +20,9 @@ use crate::{cluster::Result, config::SaslTokens};
 const OPENED_AT_ONCE: usize = 16;
 /// Brokers end connections that were idle for 10 minutes.
 const LONGEST_IDLE: Duration = Duration::from_secs(540);
-/// The default of `request.timeout.ms` for consumers and producers, as in Java.
+/// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
-/// Its default for group and admin requests: a member must find a new coordinator well within its session.
+/// Its default for other requests: a lost response must be retried well within a session and within `startup_timeout`.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses, credentials and time-outs. Cheap to clone.
@@ -34,6 +34,7 @@ pub struct Settings {
     pub(super) sasl: Option<Sasl>,
     pub(super) connect_timeout: Duration,
     pub(super) request_timeout: Duration,
+    pub(in crate::cluster) produce_timeout: Duration,
     pub(super) longest_idle: Duration,
     pub(super) turns: Arc<Semaphore>,
 }
@@ -90,6 +91,7 @@ impl Settings {
             connect_timeout: millis(properties, "socket.connection.setup.timeout.ms")?
                 .unwrap_or(Duration::from_secs(5)),
             request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),
+            produce_timeout: request_timeout(properties, "producer.")?.unwrap_or(RECORDS_TIMEOUT),
             longest_idle: idle.unwrap_or(LONGEST_IDLE).min(LONGEST_IDLE),
             turns: Arc::new(Semaphore::new(OPENED_AT_ONCE)),
         })
@@ -97,7 +99,12 @@ impl Settings {
 
     /// The request timeout of the clients with this prefix, `consumer.` or `producer.`.
     pub(in crate::cluster) fn request_timeout_of(properties: &Properties, prefix: &str) -> Result<Duration> {
-        Ok(request_timeout(properties, prefix)?.unwrap_or(RECORDS_TIMEOUT))
+        let default = if prefix == "producer." {
+            CONTROL_TIMEOUT
+        } else {
+            RECORDS_TIMEOUT
+        };
+        Ok(request_timeout(properties, prefix)?.unwrap_or(default))
     }
 }
 

@@ -95,10 +95,6 @@ impl<T> Channel<T> {
         &self.parts.abilities
     }
 
-    pub(in crate::cluster) fn request_timeout(&self) -> Duration {
-        self.parts.request_timeout
-    }
-
     /// Requests without an answer.
     pub(in crate::cluster) fn in_flight(&self) -> usize {
         self.unanswered.len()

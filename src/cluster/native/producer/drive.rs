@@ -169,7 +169,7 @@ impl NativeProducer {
             };
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
             let (names, id) = (&self.names, self.transactional_id.as_deref());
-            let timeout = channel.request_timeout();
+            let timeout = self.produce_timeout;
             // The broker gives up on its replicas a little earlier, so that its error arrives.
             let replication_ms = i32::try_from(timeout.as_millis() * 5 / 6).unwrap_or(i32::MAX);
             channel.write(frame, Tag::Produce(flights), now + timeout, |body| {

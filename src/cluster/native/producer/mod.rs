@@ -47,6 +47,7 @@ pub(in crate::cluster) struct NativeProducer {
     transaction: Option<Transaction>,
     transactional_id: Option<String>,
     transaction_timeout_ms: i32,
+    produce_timeout: Duration,
     hold: Hold,
     budget: RetryBudget,
     names: Vec<Arc<str>>,
@@ -78,6 +79,7 @@ impl NativeProducer {
         settings: &Settings,
         waker: Arc<dyn Waker>,
     ) -> Self {
+        let produce_timeout = shared.settings.produce_timeout;
         let transactional = config.transactional_id.is_some();
         let limits = settings.limits(transactional.then_some(config.transaction_timeout));
         let now = Instant::now();
@@ -89,6 +91,7 @@ impl NativeProducer {
             transaction: transactional.then(Transaction::new),
             transactional_id: config.transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
+            produce_timeout,
             hold: Hold::new(),
             budget: RetryBudget::default(),
             names: Vec::new(),
