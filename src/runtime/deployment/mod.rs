@@ -114,9 +114,9 @@ impl Deployment {
         };
         let members = found.members;
         let Some(changes) = self.changes_since(found) else {
-            // The last step of a deployment that was interrupted.
+            // A deployment was interrupted. If a member that had lost its session recreated the group, only the copy has the offsets.
             if !self.copy(operator)?.is_empty() {
-                operator.groups.delete(&self.copy_name(), REQUEST_LIMIT)?;
+                self.finish(operator)?;
             }
             return Ok(());
         };

@@ -51,6 +51,22 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
     );
 }
 
+/// The group was deleted for a new topology, and a member rejoined before the offsets were copied back.
+#[tokio::test]
+async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
+    let (cluster, dir) = setup(8);
+    ones(&cluster, "in", 100);
+    run(&dir, &cluster, sums()).await;
+    let offsets = cluster.committed_offsets("shop");
+    let mut groups = cluster.group_admin("deployment").unwrap().unwrap();
+    groups.commit("shop-topology-change", &offsets, PATIENCE).unwrap();
+    let partitions: Vec<_> = offsets.into_iter().map(|offset| offset.partition).collect();
+    cluster.expire_offsets("shop", &partitions);
+    ones(&cluster, "in", 100);
+    run(&dir, &cluster, sums()).await;
+    assert_eq!(total(&cluster), 200);
+}
+
 #[tokio::test]
 async fn a_new_source_is_told_from_an_expired_one_without_local_state() {
     let (cluster, dir) = setup(2);

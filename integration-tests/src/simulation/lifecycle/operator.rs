@@ -217,7 +217,8 @@ impl<'s, 'a> Operator<'s, 'a> {
                 self.stage.delete_state(instance);
             }
             ErrorKind::MissingSourceTopic if after(RECREATED) => {}
-            ErrorKind::TopologyChanged if after(DEPLOYED) => {}
+            // A member that rejoins while the group is being replaced finds no offsets. The next start must bring them back.
+            ErrorKind::TopologyChanged | ErrorKind::OffsetsLost if after(DEPLOYED) => {}
             kind => return Err(format!("instance {instance} stopped with {kind:?}: {error}").into()),
         }
         Ok(())
