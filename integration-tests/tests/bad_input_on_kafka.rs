@@ -8,7 +8,7 @@ use millstream::cluster::kafka::Client;
 use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
 use millstream::{Error, ErrorKind};
-use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
+use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer};
 use tokio::runtime::Runtime;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -193,7 +193,15 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
             dead_letter_topic: Some(dead.as_str().into()),
             ..Handlers::default()
         };
-        let app = app(server, id, &dir)
+        let access = match client {
+            // Tests build librdkafka without TLS.
+            Client::Rdkafka => Access::plain(server.bootstrap()),
+            _ => server.access().clone(),
+        };
+        let app = access
+            .application(id)
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .state_dir(dir.path())
             .client(client)
             .property("compression.type", codec)
             .handlers(handlers);

@@ -12,6 +12,9 @@ use super::{
     member::{Member, reading, settle, tasks},
 };
 
+/// Brokers parse this: version 0 of the consumer protocol, no topics, no user data.
+const SUBSCRIPTION: [u8; 10] = [0, 0, 0, 0, 0, 0, 255, 255, 255, 255];
+
 /// A topic is listed with its partitions until it is deleted.
 pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
@@ -112,7 +115,7 @@ pub fn a_classic_member_gets_the_leaders_assignment(cluster: &dyn Cluster, names
             identity: identity.clone(),
             session_timeout_ms: 30_000,
             rebalance_timeout_ms: 30_000,
-            protocols: vec![("stream".into(), b"subscription".to_vec())],
+            protocols: vec![("stream".into(), SUBSCRIPTION.to_vec())],
         }))?;
         match response {
             ClassicResponse::Joined(joined) => return Ok(Some(joined)),
@@ -122,7 +125,7 @@ pub fn a_classic_member_gets_the_leaders_assignment(cluster: &dyn Cluster, names
         Ok(None)
     })?;
     assert_eq!(joined.leader, identity.member_id);
-    assert_eq!(joined.members[0].subscription, b"subscription");
+    assert_eq!(joined.members[0].subscription, SUBSCRIPTION);
     identity.generation = joined.generation;
     let synced = call(ClassicRequest::Sync(SyncGroup {
         identity: identity.clone(),
