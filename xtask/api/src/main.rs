@@ -10,6 +10,13 @@ use std::process::ExitCode;
 
 use public_api::Builder;
 
+/// Baseline lines that no program can use: these types only pass between the methods of `Avro<T>`, and no release hands out a
+/// value of that type.
+const UNUSABLE: [&str; 2] = [
+    "millstream_schemas::avro::AvroReader",
+    "millstream_schemas::Avro<T>::Writer =",
+];
+
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let files: Vec<String> = std::env::args().skip(1).collect();
     if let [json] = &files[..] {
@@ -49,7 +56,12 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
     let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
     let is_there =
         |line: &&str| bare.contains(&without_modules(line)) && name(line).is_none_or(|name| named.contains(name));
-    promised.lines().filter(|line| !is_there(line)).collect()
+    let is_usable = |line: &&str| !UNUSABLE.iter().any(|part| line.contains(part));
+    promised
+        .lines()
+        .filter(is_usable)
+        .filter(|line| !is_there(line))
+        .collect()
 }
 
 /// The path of a type, trait, module or macro; None for what belongs to one.
