@@ -1,8 +1,6 @@
 //! What goes wrong with a partition, and what follows: one table.
-use kafka_protocol::ResponseError;
-
 use super::super::batch::Damage;
-use crate::cluster::{ClusterError, ErrorClass, TopicPartition};
+use crate::cluster::{ClusterError, ErrorClass, TopicPartition, connection::codes::name};
 
 /// UNKNOWN_TOPIC_OR_PARTITION.
 pub(super) const UNKNOWN_TOPIC: i16 = 3;
@@ -34,10 +32,6 @@ pub(super) fn remedy(code: i16) -> Remedy {
         29 | 31 | 17 | 35 | 42 => Remedy::GiveUp,
         _ => Remedy::Wait,
     }
-}
-
-fn name(code: i16) -> String {
-    ResponseError::try_from_code(code).map_or_else(|| "unknown error".into(), |error| format!("{error:?}"))
 }
 
 /// Describes an error code in a response.
