@@ -143,7 +143,8 @@ impl Backfill {
                 self.stage = if let Some(store) = task.graph().state().key_value(&self.replay.store_name) {
                     Stage::Rows(store.range(None, None, false))
                 } else {
-                    seek(consumer, &source, StartOffset::Earliest)?;
+                    consumer.unassign(&source);
+                    consumer.assign(&source, StartOffset::Earliest)?;
                     Stage::History
                 };
             }
@@ -165,7 +166,8 @@ impl Backfill {
                 };
                 if done {
                     let input = task.partitions().position(|partition| *partition == source);
-                    seek(consumer, &source, task.start_offset(input.unwrap_or_default())?)?;
+                    consumer.unassign(&source);
+                    task.assign(input.unwrap_or_default(), consumer)?;
                     self.find_stale_keys(consumer)?;
                 }
             }
@@ -233,11 +235,6 @@ impl Backfill {
             .log(self.replay.store, key, value, timestamp, headers)
             .map_err(failed)
     }
-}
-
-fn seek(consumer: &mut dyn Consumer, partition: &TopicPartition, start: StartOffset) -> Result<()> {
-    consumer.unassign(partition);
-    Ok(consumer.assign(partition, start)?)
 }
 
 /// Passes one batch to `each`. None: nothing has arrived. Otherwise, whether `end` is reached.
