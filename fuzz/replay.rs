@@ -11,7 +11,7 @@ const CLOSELY: usize = 2_048;
 /// Gives the decoder everything made of the files of `fuzz/corpus/<target>`, and random bytes. It must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     let root = package();
-    let places = ["fuzz", "../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
+    let places = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
     let folder = places
         .iter()
         .find(|place| place.is_dir())

@@ -302,7 +302,7 @@ impl From<ClusterError> for Error {
             // Kafka's UNSUPPORTED_VERSION: the group coordinator has no streams groups.
             ErrorClass::Fatal if error.code == 35 => ErrorKind::UnsupportedBroker,
             ErrorClass::Refused => ErrorKind::Production,
-            ErrorClass::AbortTransaction | ErrorClass::Unknown | ErrorClass::Fatal => ErrorKind::Fatal,
+            _ => ErrorKind::Fatal,
         };
         let mut own = Self::new(kind, error.message.clone());
         if NOT_ALLOWED.contains(&error.code) {

@@ -22,6 +22,7 @@
 //! process; [`testing::TopologyTestDriver`] pipes single records through it. What the operators do is described in
 //! [`dsl`], what a task remembers in [`state`], and what a cluster is to us in [`cluster`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![forbid(unsafe_code)]
 
 mod assignor;
 pub mod client;
@@ -30,7 +31,6 @@ pub mod cluster;
 mod commit;
 pub mod config;
 pub mod error;
-mod failpoint;
 mod handle;
 #[cfg(feature = "http")]
 pub mod http;
@@ -40,7 +40,6 @@ pub mod membership;
 pub mod metrics;
 mod mutants;
 pub mod queries;
-mod repeated;
 #[cfg(test)]
 #[path = "../fuzz/replay.rs"]
 mod replay;
@@ -58,6 +57,7 @@ pub use config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChan
 pub use error::{Error, ErrorKind, Result};
 pub use handle::StreamsHandle;
 pub use metrics::{MetricsHandle, MetricsSnapshot};
+use millstream_cluster::{failpoint, repeated};
 pub use millstream_dsl as dsl;
 pub use millstream_state as state;
 pub use runtime::{Standstill, State};

@@ -129,4 +129,5 @@ pub(crate) const fn planted(_mutant: Mutant) -> bool {
 #[cfg(feature = "mutants")]
 pub(crate) fn plant(mutant: Option<Mutant>) {
     PLANTED.set(mutant);
+    millstream_memory::NO_DEDUPLICATION.set(planted(Mutant::NoDeduplication));
 }

@@ -1,5 +1,6 @@
 //! What the program `millstream` does, as functions: each command works on any [`Cluster`], so that it can be tried on the one in
 //! memory.
+#![forbid(unsafe_code)]
 mod arguments;
 mod connection;
 mod dead_letters;

@@ -3,6 +3,7 @@
 //!
 //! Modules use each other in one direction (`cargo xtask tidy` guards it): `driver`, `grouped`, `operators`, `options`,
 //! `table`, `stream`, `processor`, `store`, `topology`, `engine`, then `serde` and `window`.
+#![forbid(unsafe_code)]
 pub mod driver;
 pub mod engine;
 pub mod grouped;

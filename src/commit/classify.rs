@@ -65,6 +65,6 @@ pub(super) fn verdict(at: At, class: ErrorClass) -> Verdict {
         (At::ReadBack, C::Migrated) => Verdict::Migrate,
         (At::ReadBack, C::Unknown) => Verdict::Again,
         (At::ReadBack, C::AbortTransaction | C::Corrupted) => Verdict::Abort,
-        (_, C::Fatal | C::Refused) => Verdict::Fail,
+        _ => Verdict::Fail,
     }
 }

@@ -267,7 +267,7 @@ impl CommitMachine {
         match io.poll_flush() {
             Ok(Step::Pending) => Progress::Wait,
             Ok(Step::Done(())) => {
-                fail_point!("commit.flushed");
+                fail_point("commit.flushed");
                 if self.attempt.offsets().is_empty() {
                     return Progress::Finish(Outcome::Committed);
                 }
@@ -285,7 +285,7 @@ impl CommitMachine {
             identity: identity.clone(),
             offsets: self.attempt.offsets().to_vec(),
         });
-        fail_point!("commit.in_flight");
+        fail_point("commit.in_flight");
         // Not `enter`: patience is for the offsets as a whole, however often they are sent.
         self.state = State::AwaitOffsets(id, identity);
         Progress::Wait
@@ -295,7 +295,7 @@ impl CommitMachine {
         match io.answer(id) {
             None => Progress::Wait,
             Some(Ok(_)) => {
-                fail_point!("commit.answered");
+                fail_point("commit.answered");
                 Progress::Finish(Outcome::Committed)
             }
             // The generation of a classic group moves a moment before its members hear of it, and what they own stays theirs.
@@ -325,7 +325,7 @@ impl CommitMachine {
             if let Err(e) = io.ensure_begun() {
                 return Progress::Error(At::Transaction, e);
             }
-            fail_point!("commit.begun");
+            fail_point("commit.begun");
             match io.identity() {
                 Some(identity) => self.identity = Some(identity),
                 None => return Progress::Error(At::Transaction, not_a_member()),
@@ -336,11 +336,11 @@ impl CommitMachine {
         };
         match io.poll_commit(self.attempt.offsets(), identity) {
             Ok(Step::Pending) => {
-                fail_point!("commit.in_flight");
+                fail_point("commit.in_flight");
                 Progress::Wait
             }
             Ok(Step::Done(())) => {
-                fail_point!("commit.answered");
+                fail_point("commit.answered");
                 if io.is_settled() {
                     return Progress::Finish(Outcome::Committed);
                 }

@@ -7,10 +7,9 @@ mod properties;
 mod reserved;
 mod rules;
 mod streams;
-mod token;
 
 pub use group::GroupProtocol;
 pub(crate) use group::GroupSettings;
+pub use millstream_kafka::{SaslToken, SaslTokens};
 pub use properties::Property;
 pub use streams::{ProcessingGuarantee, StreamsConfig, TopologyChanges};
-pub use token::{SaslToken, SaslTokens};

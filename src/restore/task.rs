@@ -225,7 +225,7 @@ impl RestoringTask {
         let follows = self.purpose == Purpose::StandBy && !self.stores.is_empty();
         if !follows && self.stores.iter().all(|s| s.done) {
             self.database.settle().map_err(|e| state_error(&self.task, e))?;
-            fail_point!("restore.done");
+            fail_point("restore.done");
             return Ok(Progress::Done);
         }
         Ok(if moved { Progress::Moved } else { Progress::Waiting })
@@ -249,7 +249,7 @@ impl RestoringTask {
                     })?;
                 self.restored += applied;
                 store.restored += applied;
-                fail_point!("restore.batch");
+                fail_point("restore.batch");
                 position
             }
             Ok(Fetched::End { position }) => {

@@ -126,13 +126,16 @@ mod tests {
 
     #[test]
     fn unreadable_partitions_are_a_standstill_that_does_not_block_commits() {
-        let unreadable = |partition, seconds| UnreadablePartition {
-            partition: crate::cluster::TopicPartition {
-                topic: "orders".into(),
-                partition,
-            },
-            lasting: Duration::from_secs(seconds),
-            last_error: "no leader".into(),
+        let unreadable = |partition, seconds| {
+            let (failures, since) = (crate::cluster::ReadFailures::default(), std::time::Instant::now());
+            let (topic, now) = ("orders".into(), since + Duration::from_secs(seconds));
+            failures.failed(
+                &crate::cluster::TopicPartition { topic, partition },
+                "no leader",
+                since,
+                now,
+            );
+            failures.unreadable(now).remove(0)
         };
         assert_eq!(Standstill::of(None, vec![unreadable(0, 20)]), None);
         let still = Standstill::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();

@@ -434,7 +434,7 @@ impl Task {
             self.write_state(&positions)?;
         }
         self.dirty = false;
-        fail_point!("commit.applied");
+        fail_point("commit.applied");
         Ok(())
     }
 
@@ -534,7 +534,7 @@ fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> R
         Ok(timestamp) => input.advance(offset, timestamp),
         Err(e) => return Err(at_record(*e, &input.partition, offset, task)),
     }
-    fail_point!("process.record");
+    fail_point("process.record");
     match graph.punctuate_stream_time() {
         Ok(_) => Ok(true),
         Err(e) => Err(process_error(*e).task(task.clone())),

@@ -203,7 +203,7 @@ impl World {
             | RequestKind::AddOffsets
             | RequestKind::EndTransaction => weather.transactions_away_until_us,
             RequestKind::Produce | RequestKind::Fetch => weather.leaders_away_until_us,
-            RequestKind::Admin => 0,
+            _ => 0,
         };
         self.now_us < until
     }

@@ -15,7 +15,11 @@ use crate::run::{Result, output};
 const MOST: usize = 130;
 /// Those that the checks begin with. Schemas are not among them: what reads their languages takes a minute to compile, and is the same
 /// in the build with everything.
-const PACKAGES: [&str; 8] = [
+const PACKAGES: [&str; 12] = [
+    "millstream-record",
+    "millstream-cluster",
+    "millstream-kafka",
+    "millstream-memory",
     "millstream-api",
     "millstream-state",
     "millstream-dsl",

@@ -9,7 +9,11 @@ use crate::{paths, rocksdb};
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
 /// Crates of the workspace that are built with debug assertions in tests.
-pub(crate) const OWN_CRATES: [&str; 10] = [
+pub(crate) const OWN_CRATES: [&str; 14] = [
+    "millstream-record",
+    "millstream-cluster",
+    "millstream-kafka",
+    "millstream-memory",
     "millstream",
     "millstream-dsl",
     "millstream-state",

@@ -455,6 +455,8 @@ impl Member {
             },
             ClassicResponse::Beaten => Answer::Beaten,
             ClassicResponse::Left => Answer::Left,
+            // A member sends no other request.
+            _ => return None,
         })
     }
 

@@ -29,7 +29,7 @@ impl StreamThread {
             match news {
                 ToThread::Assign(lists) => self.take_over(lists, now),
                 ToThread::Revoke(lists) => {
-                    fail_point!("revoke.start");
+                    fail_point("revoke.start");
                     let skipped =
                         planted(Mutant::NoCommitOnRevoke) || (self.leaving.is_some() && planted(Mutant::NoLastCommit));
                     if self.leaving.is_some() && planted(Mutant::LastBatchDropped) {
@@ -70,7 +70,7 @@ impl StreamThread {
     }
 
     fn take_over(&mut self, lists: TaskLists, now: Now) {
-        fail_point!("assign.start");
+        fail_point("assign.start");
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in lists.active {

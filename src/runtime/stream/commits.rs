@@ -67,7 +67,7 @@ impl StreamThread {
             if task.is_dirty() {
                 self.caches.begin_turn(task);
                 self.caches.flush_all(task)?;
-                fail_point!("commit.caches_flushed");
+                fail_point("commit.caches_flushed");
             }
             task.update_epochs(self.consumer.as_ref());
             offsets.extend(task.offsets_to_commit(signed));

@@ -201,7 +201,7 @@ impl StreamThread {
     }
 
     pub(super) fn finish(&mut self, failure: Option<(Error, UncaughtAction)>) {
-        fail_point!("close.left");
+        fail_point("close.left");
         self.report_dead();
         self.ended = Some(Ended { failure });
     }

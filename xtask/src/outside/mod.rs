@@ -16,7 +16,11 @@ const CLONE: &str = "../millstream";
 /// What the program of the README prints, among others.
 const OF_README: &str = "3 no";
 /// In the order in which they depend on each other.
-const PACKAGES: [&str; 5] = [
+const PACKAGES: [&str; 9] = [
+    "millstream-record",
+    "millstream-cluster",
+    "millstream-kafka",
+    "millstream-memory",
     "millstream-state",
     "millstream-dsl",
     "millstream",

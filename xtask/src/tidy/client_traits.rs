@@ -5,9 +5,9 @@ use super::Finding;
 use super::files::File;
 
 const TRAITS: [&str; 3] = [
-    "src/cluster/mod.rs",
-    "src/cluster/classic.rs",
-    "src/cluster/group_admin.rs",
+    "client/cluster/src/lib.rs",
+    "client/cluster/src/classic.rs",
+    "client/cluster/src/group_admin.rs",
 ];
 const SUITE: &str = "integration-tests/src/behaviour/";
 

@@ -5,10 +5,23 @@ use super::Finding;
 use crate::run::{Result, cargo, output};
 
 /// Which of our crates each may depend on. One that is not listed may depend on everything but is depended on by none.
-const ALLOWED: [(&str, &[&str]); 7] = [
-    ("millstream-state", &[]),
-    ("millstream-dsl", &["millstream-state"]),
-    ("millstream", &["millstream-state", "millstream-dsl"]),
+const ALLOWED: [(&str, &[&str]); 11] = [
+    ("millstream-record", &[]),
+    ("millstream-cluster", &["millstream-record"]),
+    ("millstream-kafka", &["millstream-record", "millstream-cluster"]),
+    ("millstream-memory", &["millstream-record", "millstream-cluster"]),
+    ("millstream-state", &["millstream-record"]),
+    ("millstream-dsl", &["millstream-record", "millstream-state"]),
+    (
+        "millstream",
+        &[
+            "millstream-state",
+            "millstream-dsl",
+            "millstream-cluster",
+            "millstream-kafka",
+            "millstream-memory",
+        ],
+    ),
     ("millstream-cli", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-test-broker", &[]),

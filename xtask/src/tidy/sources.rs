@@ -4,10 +4,10 @@ use super::files::File;
 use super::lexer::code_of;
 
 /// The one audited file.
-const UNSAFE: &str = "src/cluster/rdkafka/ffi.rs";
-const RDKAFKA: &str = "src/cluster/rdkafka/";
+const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
+const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// Crates that users get; the others may use clients to look from outside.
-const LIBRARY: [&str; 3] = ["src/", "dsl/", "state/"];
+const LIBRARY: [&str; 4] = ["client/", "src/", "dsl/", "state/"];
 const CORES: [&str; 4] = ["src/task", "src/commit", "src/restore", "src/membership"];
 const MOST_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
@@ -120,7 +120,7 @@ mod tests {
     fn the_client_library_is_found_outside_of_its_folder_only() {
         assert_eq!(findings("dsl/src/lib.rs", "use rdkafka_sys::x;").len(), 1);
         assert_eq!(
-            findings("src/cluster/rdkafka/consumer.rs", "use rdkafka_sys::x;"),
+            findings("client/kafka/src/rdkafka/consumer.rs", "use rdkafka_sys::x;"),
             Vec::<String>::new()
         );
     }

@@ -154,6 +154,7 @@ impl Coordinator {
             ClassicRequest::Sync(sync) => self.sync(now_ms, token, sync),
             ClassicRequest::Beat(identity) => self.beat(now_ms, &identity).map(Some),
             ClassicRequest::Leave(identity) => self.leave(now_ms, identity).map(Some),
+            _ => unreachable!(),
         };
         if let Some(answer) = answer.transpose() {
             self.answers.push((token, answer));

@@ -210,5 +210,6 @@ pub(super) fn read(now_ms: i64, response: ClassicResponse) -> Answer {
         ClassicResponse::Synced(bytes) => Answer::Synced(assigned(now_ms, &bytes)),
         ClassicResponse::Beaten => Answer::Beaten,
         ClassicResponse::Left => Answer::Left,
+        _ => unreachable!(),
     }
 }

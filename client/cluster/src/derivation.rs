@@ -1,0 +1,161 @@
+//! How many partitions does a repartition topic get that declares none? As a group's coordinator decides.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
+
+/// Repartition topics that exist with another number of partitions than the coordinator derives, because the input has got more:
+/// they are declared with the number they have, so that what is keyed stays where it is. Topics that are joined are left alone.
+pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
+    let sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
+    let mut known: BTreeMap<String, i32> = sources.filter_map(|n| Some((n.clone(), count(n)?))).collect();
+    let declared = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
+    let declared = declared.filter(|t| t.partitions > 0);
+    known.extend(declared.map(|t| (t.name.clone(), t.partitions)));
+    // One that is declared may be what another one is derived from.
+    while let Some((name, partitions)) = first_that_differs(topology, known.clone(), &count) {
+        let topics = topology
+            .subtopologies
+            .iter_mut()
+            .flat_map(|s| &mut s.repartition_source_topics);
+        topics
+            .filter(|t| t.name == name)
+            .for_each(|t| t.partitions = partitions);
+        known.insert(name, partitions);
+    }
+}
+
+fn first_that_differs(
+    topology: &TopologyDescription,
+    mut known: BTreeMap<String, i32>,
+    count: &impl Fn(&str) -> Option<i32>,
+) -> Option<(String, i32)> {
+    derive(topology, &mut known);
+    topology.subtopologies.iter().find_map(|s| {
+        let joined = |name: &str| s.copartition_groups.iter().any(|g| members(s, g).contains(&name));
+        let own = s.repartition_source_topics.iter();
+        let mut own = own.filter(|t| t.partitions == 0 && !joined(&t.name));
+        own.find_map(|t| {
+            let (exists, derived) = (count(&t.name)?, known.get(&t.name)?);
+            (exists != *derived).then(|| (t.name.clone(), exists))
+        })
+    })
+}
+
+/// Topics that any part of the application reads, in order.
+pub fn all_inputs(topology: &TopologyDescription) -> Vec<String> {
+    let topics: BTreeSet<&str> = topology.subtopologies.iter().flat_map(inputs).collect();
+    topics.into_iter().map(str::to_owned).collect()
+}
+
+/// Topics that it reads.
+pub fn inputs(s: &SubtopologyDescription) -> impl Iterator<Item = &str> {
+    let repartitions = s.repartition_source_topics.iter().map(|t| t.name.as_str());
+    s.source_topics.iter().map(String::as_str).chain(repartitions)
+}
+
+pub fn members<'a>(s: &'a SubtopologyDescription, group: &CopartitionGroup) -> Vec<&'a str> {
+    let at = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
+    let sources = group
+        .source_topics
+        .iter()
+        .filter_map(|i| Some(s.source_topics.get(at(i))?.as_str()));
+    let repartitions = group.repartition_source_topics.iter();
+    let repartitions = repartitions.filter_map(|i| Some(s.repartition_source_topics.get(at(i))?.name.as_str()));
+    sources.chain(repartitions).collect()
+}
+
+/// Partition counts of repartition topics without one: from the topics they are joined with, else from what the
+/// subtopologies that write them read. Repeated until nothing new is learned, as one may depend on another.
+pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
+    loop {
+        let before = known.len();
+        for s in &topology.subtopologies {
+            for group in &s.copartition_groups {
+                let names = members(s, group);
+                if let Some(count) = names.iter().find_map(|n| known.get(*n).copied()) {
+                    for name in names {
+                        known.entry(name.to_owned()).or_insert(count);
+                    }
+                }
+            }
+        }
+        if known.len() == before {
+            derive_from_writers(topology, known);
+        }
+        if known.len() == before {
+            return;
+        }
+    }
+}
+
+/// One level of derivation. Topics that are joined with each other get the largest count of their writers.
+fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
+    let mut learned: BTreeMap<String, i32> = BTreeMap::new();
+    for s in &topology.subtopologies {
+        let Some(counts) = inputs(s).map(|n| known.get(n).copied()).collect::<Option<Vec<i32>>>() else {
+            continue;
+        };
+        let largest = counts.into_iter().max().unwrap_or(0);
+        for sink in s.repartition_sink_topics.iter().filter(|n| !known.contains_key(*n)) {
+            let count = learned.entry(sink.clone()).or_insert(0);
+            *count = largest.max(*count);
+        }
+    }
+    for s in &topology.subtopologies {
+        for group in &s.copartition_groups {
+            let names = members(s, group);
+            let largest = names.iter().filter_map(|n| learned.get(*n)).max().copied();
+            for name in names {
+                if let (Some(largest), Some(count)) = (largest, learned.get_mut(name)) {
+                    *count = largest;
+                }
+            }
+        }
+    }
+    known.extend(learned);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TopicInfo;
+
+    fn chain() -> TopologyDescription {
+        let topic = |name: &str| TopicInfo {
+            name: name.into(),
+            ..TopicInfo::default()
+        };
+        let part = |id: &str, source: &[&str], repartition: Option<&str>, sink: &str| SubtopologyDescription {
+            id: id.into(),
+            source_topics: source.iter().map(|s| (*s).to_owned()).collect(),
+            repartition_source_topics: repartition.into_iter().map(topic).collect(),
+            repartition_sink_topics: vec![sink.into()],
+            ..SubtopologyDescription::default()
+        };
+        TopologyDescription {
+            subtopologies: vec![
+                part("0", &["in"], None, "a"),
+                part("1", &[], Some("a"), "b"),
+                part("2", &[], Some("b"), "c"),
+            ],
+        }
+    }
+
+    fn declared(counts: &[(&str, i32)]) -> Vec<i32> {
+        let mut topology = chain();
+        declare_existing(&mut topology, |name| {
+            counts.iter().find(|(n, _)| *n == name).map(|(_, count)| *count)
+        });
+        let topics = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
+        topics.map(|t| t.partitions).collect()
+    }
+
+    #[test]
+    fn only_what_differs_from_what_is_derived_is_declared() {
+        assert_eq!(declared(&[("in", 2)]), [0, 0]);
+        assert_eq!(declared(&[("in", 2), ("a", 2), ("b", 2)]), [0, 0]);
+        // The input has grown: the first one keeps its number, and the second is derived from it again.
+        assert_eq!(declared(&[("in", 4), ("a", 2), ("b", 2)]), [2, 0]);
+        assert_eq!(declared(&[("in", 4), ("a", 4), ("b", 2)]), [0, 2]);
+    }
+}

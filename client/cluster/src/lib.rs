@@ -1,0 +1,570 @@
+//! The traits through which Millstream uses a Kafka cluster, with their request, response and error types.
+//!
+//! Every client is polled and blocks only where it says so. A client with threads of its own calls a [`Waker`] when it has a result.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "contract, documented as the implementations land")]
+pub mod classic;
+#[doc(hidden)]
+pub mod derivation;
+mod endpoints;
+#[doc(hidden)]
+pub mod failpoint;
+mod group_admin;
+#[doc(hidden)]
+pub mod layout;
+mod read_failures;
+mod record_size;
+mod refused;
+#[doc(hidden)]
+pub mod repeated;
+
+use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
+
+pub use classic::ClassicMember;
+pub use endpoints::QueryEndpoint;
+pub use group_admin::{GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers};
+pub use millstream_record::Headers;
+use millstream_record::RawRecord;
+pub use read_failures::UnreadablePartition;
+#[doc(hidden)]
+pub use read_failures::{REPORT_INTERVAL, ReadFailures};
+pub use record_size::RecordSize;
+pub use refused::{RecordPrint, RefusedRecord};
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TopicPartition {
+    pub topic: Arc<str>,
+    pub partition: i32,
+}
+
+/// The ID that brokers give a topic (KIP-516). A topic that is deleted and recreated gets another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TopicId(NonZeroU128);
+
+impl TopicId {
+    /// Returns `None` for the nil ID, which means "unknown" and must never be compared.
+    pub fn new(bits: u128) -> Option<Self> {
+        NonZeroU128::new(bits).map(Self)
+    }
+
+    /// Returns the UUID as a big-endian number.
+    pub fn bits(self) -> u128 {
+        self.0.get()
+    }
+}
+
+/// Wakes the thread that waits for a consumer, a group answer or a command.
+pub trait Waker: Send + Sync {
+    fn wake(&self);
+}
+
+/// What kind of failure, i.e. what to do next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorClass {
+    /// Try again later; nothing is lost.
+    Retry,
+    /// The transaction must be aborted; the producer may live on (policy: it does not).
+    AbortTransaction,
+    /// Somebody else owns the tasks (fenced epoch, unknown member): drop them and rejoin.
+    Migrated,
+    /// Local state does not fit the log (offset out of range, topic re-created): wipe and restore the task.
+    Corrupted,
+    /// Outcome unknown (time-out while committing): re-initialise, read committed offsets, decide.
+    Unknown,
+    /// Nothing will help without a person.
+    Fatal,
+    /// Nobody can write this record: it is too large, has a time that is not taken, or is for a partition that does not
+    /// exist. Nothing has been queued, and the producer and its transaction go on without it. Only of `Producer::send`.
+    Refused,
+}
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ClusterError {
+    pub class: ErrorClass,
+    /// Kafka's error code, or librdkafka's negative one.
+    pub code: i32,
+    pub message: String,
+    pub partition: Option<TopicPartition>,
+}
+
+impl ClusterError {
+    /// Reclassifies the error, for a request on which its code demands another action.
+    #[doc(hidden)]
+    pub fn of_class(self, class: ErrorClass) -> Self {
+        Self { class, ..self }
+    }
+
+    /// Code of a `Corrupted` fetch: a broker says that the position is outside the log.
+    pub const OFFSET_OUT_OF_RANGE: i32 = 1;
+    /// Code of a `Corrupted` fetch: the topic's ID has changed since the partition was assigned (INCONSISTENT_TOPIC_ID).
+    pub const TOPIC_RECREATED: i32 = 103;
+    /// Code of a `Corrupted` fetch: the log has lost records below the position. See [`Consumer::truncated_at`].
+    pub const LOG_TRUNCATED: i32 = -139;
+
+    /// The brokers know no such topic or partition: UNKNOWN_TOPIC_OR_PARTITION, and librdkafka's two names for it.
+    pub fn is_unknown_topic(&self) -> bool {
+        matches!(self.code, 3 | -188 | -190)
+    }
+}
+
+pub type Result<T> = std::result::Result<T, ClusterError>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    ReadUncommitted,
+    ReadCommitted,
+}
+#[derive(Clone, Debug)]
+pub struct ConsumerConfig {
+    pub client_id: String,
+    pub isolation: Isolation,
+}
+#[derive(Clone, Debug)]
+pub struct ProducerConfig {
+    pub client_id: String,
+    pub transactional_id: Option<String>,
+    pub transaction_timeout: Duration,
+}
+
+/// A cluster: makes clients. Cloned handles go to every thread.
+pub trait Cluster: Send + Sync {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>>;
+    /// A consumer of an application, for clients that have to name a group and need a right on it. It is no member of the group.
+    fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        let _ = group_id;
+        self.consumer(config, waker)
+    }
+    /// Transactional producers still need `init_transactions`.
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>>;
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>>;
+    /// A member of a classic group. By default there are none.
+    fn classic_member(
+        &self,
+        _client_id: &str,
+        group_id: &str,
+        _waker: Arc<dyn Waker>,
+    ) -> Result<Box<dyn ClassicMember>> {
+        Err(ClusterError {
+            class: ErrorClass::Fatal,
+            code: 35,
+            message: format!("this cluster has no classic groups, and {group_id} was to be one"),
+            partition: None,
+        })
+    }
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>>;
+    /// None, the default: groups cannot be looked at or changed from outside.
+    fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        Ok(None)
+    }
+}
+
+/// A shared cluster is a cluster, so that `start_on` takes one whose kind is decided while the program runs.
+impl<C: Cluster + ?Sized> Cluster for Arc<C> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        (**self).consumer(config, waker)
+    }
+    fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        (**self).consumer_of(group_id, config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        (**self).producer(config, waker)
+    }
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        (**self).group(client_id, group_id, waker)
+    }
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        (**self).classic_member(client_id, group_id, waker)
+    }
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        (**self).admin(client_id)
+    }
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        (**self).group_admin(client_id)
+    }
+}
+
+/// An owned batch of fetched records of one partition, in offset order; lends them. Drop frees it.
+pub trait RecordBatch {
+    fn len(&self) -> usize;
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+    fn get(&self, index: usize) -> RawRecord<'_>;
+}
+pub enum Fetched {
+    Records(Box<dyn RecordBatch>),
+    /// Position has reached the end the consumer may see (LSO or high watermark), `position` = next offset. Nothing that has
+    /// arrived is left: whoever hears this may sleep until woken.
+    End {
+        position: i64,
+    },
+    /// Nothing yet.
+    Nothing,
+}
+/// Where to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartOffset {
+    At(i64),
+    Earliest,
+    Latest,
+}
+
+/// Reads assigned partitions; never a member of a group. Owned by one thread.
+pub trait Consumer: Send {
+    /// `At` an offset that does not exist: `fetch` gives `Corrupted`; the reset policy is the caller's.
+    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()>;
+    /// After it nothing more of the partition is delivered. Unknown partition: no error.
+    fn unassign(&mut self, partition: &TopicPartition);
+    /// Moves the position of an assigned partition; what was prefetched is forgotten.
+    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()>;
+    /// What has arrived for one partition; never blocks. A partition is held back by not calling this.
+    fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched>;
+    /// Errors that belong to no partition (all brokers down ...), and housekeeping. Call once per loop.
+    fn serve(&mut self) -> Result<()>;
+    /// Where the log of an assigned partition ended for this reader (last stable offset or high watermark) when the last answer
+    /// about it came. Asks nobody. `None`, the default: not known yet, or never.
+    fn end(&self, partition: &TopicPartition) -> Option<i64> {
+        let _ = partition;
+        None
+    }
+    /// First offset and end of a partition, asked of its leader: is an offset that was refused really gone? Blocks for a second at
+    /// most. `None`: this client cannot tell, and its refusals count.
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        let _ = partition;
+        Ok(None)
+    }
+    /// Tells the consumer where to report partitions that it cannot read while it retries. `serve` keeps the reports current.
+    #[doc(hidden)]
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        let _ = failures;
+    }
+    /// Returns the ID of the topic that an assigned partition is read from. Sends no request. Where brokers have IDs, it is
+    /// known by the time `fetch` returns records, an end or a `Corrupted` error.
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        let _ = partition;
+        None
+    }
+    /// Returns the offset at which the log diverges from what was read, after `fetch` has failed with
+    /// [`ClusterError::LOG_TRUNCATED`] and before the partition is moved or unassigned.
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        let _ = partition;
+        None
+    }
+    /// Returns the leader epoch of the batch just below `position`, if it was read or validated since the partition was
+    /// assigned or moved.
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        let _ = (partition, position);
+        None
+    }
+    /// States the leader epoch of the record below the position (KIP-320). Call it right after `assign` or `seek`. If the log
+    /// has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        let _ = (partition, leader_epoch);
+    }
+}
+
+/// A topic of one producer, resolved once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TopicHandle(pub u32);
+pub struct ProducerRecord<'a> {
+    pub topic: TopicHandle,
+    pub partition: i32,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    /// None: the time of sending.
+    pub timestamp: Option<i64>,
+    pub headers: Option<&'a millstream_record::Headers>,
+}
+pub enum Sent {
+    Queued,
+    /** Buffers are full: `serve` and try again. */
+    Full,
+}
+
+/// Offsets that become part of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetToCommit {
+    pub partition: TopicPartition,
+    pub offset: i64,
+    pub metadata: String,
+}
+/// Identity under which offsets are committed. Taken when the commit is built, never cached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupIdentity {
+    pub group_id: String,
+    pub member_id: String,
+    pub member_epoch: i32,
+}
+impl GroupIdentity {
+    /// For a group without members.
+    pub fn nobody(group_id: &str) -> Self {
+        Self {
+            group_id: group_id.to_owned(),
+            member_id: String::new(),
+            member_epoch: -1,
+        }
+    }
+}
+
+/// State of a step that may take time.
+pub enum Step<T> {
+    Done(T),
+    Pending,
+}
+
+/// Writes; with a transactional id, in transactions. Owned by one thread.
+///
+/// After an error whose class is neither `Retry` nor `Refused` the producer is finished: drop it and make a new one with the
+/// same id.
+pub trait Producer: Send {
+    fn topic(&mut self, name: &str) -> Result<TopicHandle>;
+    /// Partition count of a topic; missing topic: `Fatal` naming it. May block on metadata for a bounded time, cached afterwards.
+    fn partition_count(&mut self, topic: TopicHandle) -> Result<i32>;
+    /// The same, asked anew: the topic may have got more partitions. From then on they can be written to.
+    fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
+        self.partition_count(topic)
+    }
+    /// What can be known here of a record that brokers refuse is an error of the class `Refused`.
+    fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent>;
+    /// Measures a record without sending it. Fails with `Refused` if `send` would reject it for its size. May return `None`
+    /// if the size is certainly not `above` so many bytes. The default estimates by key, value and headers.
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        let _ = above;
+        Ok(Some(RecordSize::Estimated(record.payload_bytes())))
+    }
+    /// Asked after an error of any other call: the records that brokers have refused for what they are, if they are the
+    /// reason of the error. Their input is processed again, and they are left out or sent alone then. Gives each once.
+    fn take_refused(&mut self) -> Vec<RefusedRecord> {
+        Vec::new()
+    }
+    /// Serves delivery reports; an undeliverable record is reported here (or by `poll_flush`), once.
+    fn serve(&mut self) -> Result<()>;
+    /// Fences older incarnations and settles their transactions. Polled until done.
+    fn poll_init_transactions(&mut self) -> Result<Step<()>>;
+    fn begin_transaction(&mut self) -> Result<()>;
+    /// Everything sent has been acknowledged.
+    fn poll_flush(&mut self) -> Result<Step<()>>;
+    /// Polled until done: flush, add offsets, commit. The arguments of the first call count.
+    fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>>;
+    /// Asked after a commit has succeeded. False: a copy of some request of the transaction may still be under way, and could
+    /// take effect in the next one; the producer must not begin another.
+    fn is_settled(&self) -> bool {
+        true
+    }
+    fn poll_abort(&mut self) -> Result<Step<()>>;
+    /// Highest acknowledged offset of each partition written since the last call, for changelog positions.
+    fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64));
+}
+
+// ---- group membership (KIP-1071), offsets
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TaskId {
+    pub subtopology: u32,
+    pub partition: i32,
+}
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopologyDescription {
+    pub subtopologies: Vec<SubtopologyDescription>,
+}
+impl TopologyDescription {
+    /// Every topic it names.
+    #[doc(hidden)]
+    pub fn topic_names(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        for s in &self.subtopologies {
+            names.extend(s.source_topics.iter().map(String::as_str));
+            names.extend(s.repartition_sink_topics.iter().map(String::as_str));
+            names.extend(s.internal_topics().map(|topic| topic.name.as_str()));
+        }
+        names
+    }
+}
+/// Lists are sorted by name; copartition groups index into `source_topics` / `repartition_source_topics`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SubtopologyDescription {
+    pub id: String,
+    pub source_topics: Vec<String>,
+    pub state_changelog_topics: Vec<TopicInfo>,
+    pub repartition_sink_topics: Vec<String>,
+    pub repartition_source_topics: Vec<TopicInfo>,
+    pub copartition_groups: Vec<CopartitionGroup>,
+}
+impl SubtopologyDescription {
+    /// Topics that are the application's own: changelogs, and the repartition topics it reads.
+    pub fn internal_topics(&self) -> impl Iterator<Item = &TopicInfo> {
+        self.state_changelog_topics
+            .iter()
+            .chain(&self.repartition_source_topics)
+    }
+    pub fn internal_topics_mut(&mut self) -> impl Iterator<Item = &mut TopicInfo> {
+        let changelogs = self.state_changelog_topics.iter_mut();
+        changelogs.chain(&mut self.repartition_source_topics)
+    }
+}
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicInfo {
+    pub name: String,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub configs: Vec<(String, String)>,
+}
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopartitionGroup {
+    pub source_topics: Vec<i16>,
+    pub repartition_source_topics: Vec<i16>,
+}
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskLists {
+    pub active: Vec<TaskId>,
+    pub standby: Vec<TaskId>,
+    pub warmup: Vec<TaskId>,
+}
+
+/// Fields as in StreamsGroupHeartbeat; `None` = unchanged.
+#[derive(Clone, Debug, Default)]
+pub struct HeartbeatRequest {
+    pub member_id: String,
+    pub member_epoch: i32,
+    pub endpoint_epoch: i32,
+    pub rebalance_timeout_ms: i32,
+    pub topology: Option<Arc<TopologyDescription>>,
+    pub owned: Option<TaskLists>,
+    pub process_id: Option<String>,
+    pub user_endpoint: Option<(String, u16)>,
+    pub client_tags: Option<Vec<(String, String)>>,
+    pub shutdown_application: bool,
+}
+#[derive(Clone, Debug, Default)]
+pub struct HeartbeatResponse {
+    pub member_epoch: i32,
+    pub heartbeat_interval_ms: i32,
+    /// (status code, detail)
+    pub status: Vec<(i8, String)>,
+    pub assigned: Option<TaskLists>,
+    pub endpoint_epoch: i32,
+}
+#[derive(Clone, Debug)]
+pub enum GroupRequest {
+    Heartbeat(HeartbeatRequest),
+    /// Outside of transactions.
+    CommitOffsets {
+        identity: GroupIdentity,
+        offsets: Vec<OffsetToCommit>,
+    },
+    /// `identity` None: unfenced. `require_stable`: `Retry` while a transaction holds an offset of these partitions.
+    FetchOffsets {
+        identity: Option<GroupIdentity>,
+        partitions: Vec<TopicPartition>,
+        require_stable: bool,
+    },
+    /// What the group believes of one of its members. Changes nothing. Kafka: StreamsGroupDescribe.
+    DescribeMember {
+        member_id: String,
+    },
+}
+#[derive(Clone, Debug)]
+pub enum GroupResponse {
+    Heartbeat(HeartbeatResponse),
+    CommitOffsets,
+    /// Offset and metadata of each partition that has one.
+    FetchOffsets(Vec<OffsetToCommit>),
+    /// None: not a member.
+    Member(Option<MemberDescription>),
+}
+/// A member as its group sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberDescription {
+    pub member_epoch: i32,
+    /// What it was given or may keep; tasks it is still to give back are not in it.
+    pub assigned: TaskLists,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct RequestId(pub u64);
+
+/// The group coordinator. Requests are answered later, each once; a lost connection or a time-out is an answer too (`Retry`).
+/// Finding the coordinator, reconnecting and version negotiation happen inside.
+/// A broker without streams groups: `Fatal` that says which version is needed.
+pub trait GroupClient: Send {
+    fn send(&mut self, request: GroupRequest) -> RequestId;
+    fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)>;
+    /// All instances that answer queries, if an answer since the last call has said which they are.
+    fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
+        None
+    }
+}
+
+/// Topics. Blocking for at most `timeout`: called at start and from the control plane, never between records.
+pub trait Admin: Send {
+    /// What tells this cluster from all others, if anything does.
+    fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {
+        Ok(None)
+    }
+    /// Returns the ID of each topic, or `None` where the topic does not exist or the brokers have no IDs.
+    fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
+        Ok(vec![None; topics.len()])
+    }
+    /// One setting of each topic, as text; `None`: nothing is known of it.
+    fn topic_setting(&mut self, topics: &[String], _name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
+        Ok(vec![None; topics.len()])
+    }
+    /// Partition counts of the topics that exist.
+    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
+    /// Names of all topics that may be seen. By default this is refused.
+    fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
+        Err(ClusterError {
+            class: ErrorClass::Fatal,
+            code: 0,
+            message: "this client cannot list topics".into(),
+            partition: None,
+        })
+    }
+    /// All partitions of the topics that exist.
+    fn partitions(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<TopicPartition>> {
+        let of = |(topic, count): (String, i32)| {
+            let topic: Arc<str> = topic.into();
+            (0..count).map(move |partition| TopicPartition {
+                topic: topic.clone(),
+                partition,
+            })
+        };
+        Ok(self
+            .partition_counts(topics, timeout)?
+            .into_iter()
+            .flat_map(of)
+            .collect())
+    }
+    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()>;
+    fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()>;
+    /// First offset and end (LSO under ReadCommitted, else high watermark).
+    fn offsets(
+        &mut self,
+        partitions: &[TopicPartition],
+        isolation: Isolation,
+        timeout: Duration,
+    ) -> Result<Vec<(i64, i64)>>;
+    /// Offset of the first record of each partition whose timestamp is at or behind `since_ms` (milliseconds since the
+    /// epoch); None: there is none.
+    fn offsets_since(
+        &mut self,
+        partitions: &[TopicPartition],
+        since_ms: i64,
+        timeout: Duration,
+    ) -> Result<Vec<Option<i64>>>;
+    /// Deletes records below the offsets (repartition purge).
+    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()>;
+    /// Changes some settings of a topic; the others stay. By default this is refused.
+    fn set_topic_configs(&mut self, topic: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
+        Err(ClusterError {
+            class: ErrorClass::Fatal,
+            code: 0,
+            message: format!("this client cannot change the settings of topic {topic}"),
+            partition: None,
+        })
+    }
+    /// Those of the topics that have a partition on one broker only, although there are others. By default none is known.
+    fn single_replicas(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,117 @@
+//! The partitions that the consumers of an instance cannot read.
+//!
+//! A report expires unless it is repeated. It therefore survives a partition being assigned again after each error, and needs no
+//! cleanup when a task or a consumer is closed.
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use crate::{ClusterError, TopicPartition};
+
+/// How often a consumer repeats its reports.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Shorter interruptions, such as a change of leader, are routine.
+const ROUTINE: Duration = Duration::from_secs(10);
+const EXPIRY: Duration = Duration::from_secs(15);
+
+/// A source, changelog or global partition that cannot be read. The instance keeps retrying.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnreadablePartition {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// For how long reading has failed.
+    pub lasting: Duration,
+    /// Why the last attempt failed.
+    pub last_error: String,
+}
+
+#[derive(Debug)]
+struct Failure {
+    since: Instant,
+    reported: Instant,
+    error: String,
+}
+
+/// Written by consumers; read for metrics and for `standstill()`.
+#[derive(Clone, Debug, Default)]
+pub struct ReadFailures(Arc<Mutex<BTreeMap<TopicPartition, Failure>>>);
+
+impl ReadFailures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Failure>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn failed(&self, partition: &TopicPartition, error: &str, since: Instant, now: Instant) {
+        let mut failures = self.lock();
+        let earlier = failures
+            .get(partition)
+            .filter(|earlier| now < earlier.reported + EXPIRY);
+        let failure = Failure {
+            since: earlier.map_or(since, |earlier| earlier.since.min(since)),
+            reported: now,
+            error: error.to_owned(),
+        };
+        failures.insert(partition.clone(), failure);
+    }
+
+    /// Reports the partition that the cause of `error` names, if any. A changelog without a leader fails before it is assigned
+    /// to a consumer, when its end offset is looked up.
+    pub fn lookup_failed(&self, error: &dyn std::error::Error, lasting: Duration) {
+        if let Some(cause) = error.source().and_then(|cause| cause.downcast_ref::<ClusterError>())
+            && let Some(partition) = &cause.partition
+        {
+            let now = Instant::now();
+            self.failed(partition, &cause.message, now.checked_sub(lasting).unwrap_or(now), now);
+        }
+    }
+
+    pub fn recovered(&self, partition: &TopicPartition) {
+        self.lock().remove(partition);
+    }
+
+    /// Returns the partitions that have been failing for longer than a routine interruption.
+    pub fn unreadable(&self, now: Instant) -> Vec<UnreadablePartition> {
+        let mut failures = self.lock();
+        failures.retain(|_, failure| now < failure.reported + EXPIRY);
+        let all = failures.iter().map(|(partition, failure)| UnreadablePartition {
+            partition: partition.clone(),
+            lasting: failure.reported.saturating_duration_since(failure.since),
+            last_error: failure.error.clone(),
+        });
+        all.filter(|unreadable| unreadable.lasting >= ROUTINE).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_failures_add_up_until_they_stop_or_the_partition_is_read() {
+        let (failures, start) = (ReadFailures::default(), Instant::now());
+        let partition = TopicPartition {
+            topic: "orders".into(),
+            partition: 3,
+        };
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let fail = |error, seconds| failures.failed(&partition, error, at(seconds), at(seconds));
+        let shown = |seconds| {
+            failures
+                .unreadable(at(seconds))
+                .pop()
+                .map(|one| (one.lasting.as_secs(), one.last_error))
+        };
+        fail("first", 0);
+        assert_eq!(shown(11), None, "one failure is routine");
+        fail("second", 12);
+        assert_eq!(shown(13), Some((12, "second".into())));
+        assert_eq!(shown(30), None, "the partition is not read any more");
+        failures.failed(&partition, "third", at(40), at(60));
+        assert_eq!(shown(60), Some((20, "third".into())));
+        failures.recovered(&partition);
+        assert_eq!(shown(60), None);
+    }
+}

@@ -1,0 +1,40 @@
+//! The size of a record as producers and brokers count it.
+use crate::{ClusterError, ErrorClass, ProducerRecord};
+
+/// The size of a batch with one record after compression, which a broker compares with `max.message.bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordSize {
+    /// The number of bytes.
+    Exact(usize),
+    /// An estimate, which is not compared with the limit of the topic.
+    Estimated(usize),
+}
+
+impl ProducerRecord<'_> {
+    /// Returns the bytes of key, value and headers.
+    #[inline]
+    #[doc(hidden)]
+    pub fn payload_bytes(&self) -> usize {
+        let mut bytes = self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len);
+        if let Some(headers) = self.headers {
+            headers.for_each(|name, value| bytes += name.len() + value.map_or(0, <[u8]>::len));
+        }
+        bytes
+    }
+}
+
+impl ClusterError {
+    #[doc(hidden)]
+    pub const MESSAGE_TOO_LARGE: i32 = 10;
+
+    /// Rejects one record. The producer remains usable.
+    #[doc(hidden)]
+    pub fn too_large(bytes: usize, limit: &str) -> Self {
+        Self {
+            class: ErrorClass::Refused,
+            code: Self::MESSAGE_TOO_LARGE,
+            message: format!("a record of {bytes} bytes exceeds {limit} (MESSAGE_TOO_LARGE)"),
+            partition: None,
+        }
+    }
+}

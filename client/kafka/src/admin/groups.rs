@@ -1,0 +1,219 @@
+//! Groups from outside: described, their offsets read, written and deleted. Blocking, before anything runs.
+use std::time::Duration;
+
+use futures::FutureExt;
+use kafka_protocol::{
+    messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest},
+    protocol::StrBytes,
+};
+use millstream_cluster::{
+    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, OffsetToCommit,
+    Result, TopicPartition,
+};
+
+use super::{WireAdmin, topic_configs};
+use crate::{
+    connection::{Connection, errors::malformed},
+    pool::{
+        Pool,
+        coordinator::find_coordinator,
+        errors::{Call, broker_error, no_streams_groups},
+    },
+    protocol::{describe, offsets},
+};
+
+const DELETE_GROUPS: (i16, i16) = (0, 2);
+const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
+const UNSUPPORTED_VERSION: i32 = 35;
+const NON_EMPTY_GROUP: i16 = 68;
+const GROUP_ID_NOT_FOUND: i16 = 69;
+
+/// What a group is; None: there is no streams group of this name.
+pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
+    if connection.abilities.version(describe::KEY, (0, 0)).is_none() {
+        return Err(no_streams_groups("it does not know StreamsGroupDescribe"));
+    }
+    let mut answer = connection
+        .exchange(describe::FRAME, |body| {
+            describe::encode_request(group_id, body);
+            Ok(())
+        })
+        .await?;
+    let groups = describe::decode_response(&mut answer).map_err(|_| malformed("StreamsGroupDescribe"))?;
+    let group = groups
+        .into_iter()
+        .next()
+        .ok_or_else(|| malformed("StreamsGroupDescribe"))?;
+    match group.error_code {
+        0 => Ok(Some(group)),
+        GROUP_ID_NOT_FOUND => Ok(None),
+        code => {
+            let what = format!("description of group {group_id}");
+            Err(broker_error(
+                Call::DescribeGroup,
+                code,
+                &what,
+                group.error_message.as_deref(),
+            ))
+        }
+    }
+}
+
+async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescription>> {
+    let address = find_coordinator(pool, group_id).await?;
+    let group = described(pool.at(&address).await?, group_id).await;
+    let group = group.inspect_err(|_| pool.forget(&address))?;
+    Ok(group.map(|group| GroupDescription {
+        members: group.members.len(),
+        topology: group.topology,
+    }))
+}
+
+async fn members(pool: &mut Pool, group_id: &str) -> Result<Option<GroupMembers>> {
+    let address = find_coordinator(pool, group_id).await?;
+    let members = who_is_in(pool.at(&address).await?, group_id).await;
+    members.inspect_err(|_| pool.forget(&address))
+}
+
+async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option<GroupMembers>> {
+    match described(connection, group_id).await {
+        Ok(Some(group)) => {
+            let member = |member: describe::Member| GroupMember {
+                id: member.id,
+                host: member.host,
+                tasks: member.description.assigned,
+                assignment: Vec::new(),
+            };
+            return Ok(Some(GroupMembers {
+                kind: GroupKind::Streams,
+                members: group.members.into_iter().map(member).collect(),
+            }));
+        }
+        Ok(None) => {}
+        // A broker without streams groups has classic ones.
+        Err(error) if error.code == UNSUPPORTED_VERSION => {}
+        Err(error) => return Err(error),
+    }
+    let name = GroupId(StrBytes::from_string(group_id.to_owned()));
+    let request = DescribeGroupsRequest::default().with_groups(vec![name]);
+    let answer = connection.request(&request, DESCRIBE_GROUPS).await?;
+    let group = answer.groups.into_iter().next();
+    let group = group.ok_or_else(|| malformed("DescribeGroups"))?;
+    match group.error_code {
+        // Older brokers call a group that does not exist a dead one.
+        GROUP_ID_NOT_FOUND => Ok(None),
+        0 if &*group.group_state == "Dead" => Ok(None),
+        0 => Ok(Some(GroupMembers {
+            kind: GroupKind::Classic,
+            members: (group.members.iter())
+                .map(|member| GroupMember {
+                    id: member.member_id.to_string(),
+                    host: member.client_host.to_string(),
+                    assignment: member.member_assignment.to_vec(),
+                    ..GroupMember::default()
+                })
+                .collect(),
+        })),
+        code => {
+            let what = format!("description of group {group_id}");
+            let detail = group.error_message.as_deref();
+            Err(broker_error(Call::DescribeGroup, code, &what, detail))
+        }
+    }
+}
+
+/// Offsets of a group; `partitions`: None asks for all.
+pub(crate) async fn committed(
+    connection: &mut Connection,
+    group_id: &str,
+    identity: Option<&GroupIdentity>,
+    partitions: Option<&[TopicPartition]>,
+    require_stable: bool,
+) -> Result<Vec<OffsetToCommit>> {
+    let version = connection.version::<OffsetFetchRequest>(offsets::VERSIONS)?;
+    let request = offsets::fetch_request(version, group_id, identity, partitions, require_stable);
+    let answer = connection.request(&request, (version, version)).await?;
+    offsets::fetch_response(version, group_id, answer)
+}
+
+async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCommit>> {
+    let address = find_coordinator(pool, group_id).await?;
+    let offsets = committed(pool.at(&address).await?, group_id, None, None, true).await;
+    offsets.inspect_err(|_| pool.forget(&address))
+}
+
+async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
+    let address = find_coordinator(pool, group_id).await?;
+    let request = offsets::commit_request(&GroupIdentity::nobody(group_id), offsets);
+    let answer = pool.at(&address).await?.request(&request, offsets::VERSIONS).await;
+    offsets::commit_response(group_id, &answer.inspect_err(|_| pool.forget(&address))?)
+}
+
+async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
+    let address = find_coordinator(pool, group_id).await?;
+    let name = GroupId(StrBytes::from_string(group_id.to_owned()));
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![name]);
+    let answer = pool.at(&address).await?.request(&request, DELETE_GROUPS).await;
+    let answer = answer.inspect_err(|_| pool.forget(&address))?;
+    let result = answer.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
+    match result.error_code {
+        0 | GROUP_ID_NOT_FOUND => Ok(()),
+        code => {
+            let mut error = broker_error(Call::DeleteGroup, code, &format!("deleting group {group_id}"), None);
+            if code == NON_EMPTY_GROUP {
+                error.class = ErrorClass::Migrated;
+            }
+            Err(error)
+        }
+    }
+}
+
+impl GroupAdmin for WireAdmin {
+    fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>> {
+        let group = group.to_owned();
+        self.run(timeout, move |pool| {
+            let group = group.clone();
+            async move { describe(pool, &group).await }.boxed()
+        })
+    }
+
+    fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>> {
+        let group = group.to_owned();
+        self.run(timeout, move |pool| {
+            let group = group.clone();
+            async move { members(pool, &group).await }.boxed()
+        })
+    }
+
+    fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        let group = group.to_owned();
+        self.run(timeout, move |pool| {
+            let group = group.clone();
+            async move { all_committed(pool, &group).await }.boxed()
+        })
+    }
+
+    fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()> {
+        let (group, offsets) = (group.to_owned(), offsets.to_vec());
+        self.run(timeout, move |pool| {
+            let (group, offsets) = (group.clone(), offsets.clone());
+            async move { commit(pool, &group, &offsets).await }.boxed()
+        })
+    }
+
+    fn set_configs(&mut self, group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
+        let (group, configs) = (group.to_owned(), configs.to_vec());
+        self.run(timeout, move |pool| {
+            let (group, configs) = (group.clone(), configs.clone());
+            async move { topic_configs::set_of_group(pool, &group, &configs).await }.boxed()
+        })
+    }
+
+    fn delete(&mut self, group: &str, timeout: Duration) -> Result<()> {
+        let group = group.to_owned();
+        self.run(timeout, move |pool| {
+            let group = group.clone();
+            async move { delete(pool, &group).await }.boxed()
+        })
+    }
+}

@@ -1,0 +1,88 @@
+//! Settings of topics that exist already, and of groups.
+use kafka_protocol::{
+    messages::{
+        DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+        describe_configs_request::DescribeConfigsResource,
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+    },
+    protocol::StrBytes,
+};
+use millstream_cluster::Result;
+
+use super::ask_any;
+use crate::pool::{
+    Pool,
+    errors::{Call, broker_error},
+};
+
+const DESCRIBE_CONFIGS: (i16, i16) = (1, 4);
+const ALTER_CONFIGS: (i16, i16) = (0, 1);
+/// The kind of a resource.
+const TOPIC: i8 = 2;
+const GROUP: i8 = 32;
+/// The topic may have been deleted, or the user may not ask: then nothing is known.
+const UNKNOWN: [i16; 3] = [3, 29, 31];
+const SET: i8 = 0;
+
+/// Sets these of a topic; the others stay as they are.
+pub(crate) async fn set(pool: &mut Pool, topic: &str, configs: &[(String, String)]) -> Result<()> {
+    alter(pool, (TOPIC, "topic", topic), configs).await
+}
+
+/// The same of a group.
+pub(crate) async fn set_of_group(pool: &mut Pool, group: &str, configs: &[(String, String)]) -> Result<()> {
+    alter(pool, (GROUP, "group", group), configs).await
+}
+
+async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String)]) -> Result<()> {
+    let (kind, kind_name, name) = of;
+    let text = |text: &str| StrBytes::from_string(text.to_owned());
+    let configs = configs.iter().map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(text(name))
+            .with_config_operation(SET)
+            .with_value(Some(text(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let answer = ask_any(pool, &request, ALTER_CONFIGS).await?;
+    match answer.responses.iter().find(|r| r.error_code != 0) {
+        Some(r) => {
+            let what = format!("changing the settings of {kind_name} {name}");
+            Err(broker_error(
+                Call::AlterTopics,
+                r.error_code,
+                &what,
+                r.error_message.as_deref(),
+            ))
+        }
+        None => Ok(()),
+    }
+}
+
+/// One setting of each topic; None where nothing is known.
+pub(crate) async fn one(pool: &mut Pool, topics: &[String], name: &str) -> Result<Vec<Option<String>>> {
+    let resources = topics.iter().map(|topic| {
+        DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(StrBytes::from_string(topic.clone()))
+            .with_configuration_keys(Some(vec![StrBytes::from_string(name.to_owned())]))
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    let answer = ask_any(pool, &request, DESCRIBE_CONFIGS).await?;
+    let failed = |code: &i16| *code != 0 && !UNKNOWN.contains(code);
+    if let Some(result) = answer.results.iter().find(|result| failed(&result.error_code)) {
+        let what = format!("the settings of topic {}", result.resource_name);
+        let message = result.error_message.as_deref();
+        return Err(broker_error(Call::DescribeTopics, result.error_code, &what, message));
+    }
+    let setting = |topic: &String| {
+        let of_topic = answer.results.iter().find(|result| *result.resource_name == **topic)?;
+        let found = of_topic.configs.iter().find(|config| &*config.name == name)?;
+        found.value.as_ref().map(|value| value.to_string())
+    };
+    Ok(topics.iter().map(setting).collect())
+}

@@ -1,0 +1,76 @@
+//! zstd by its own library, which builds with librdkafka have anyway.
+use zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, ResetDirective, compress_bound};
+
+use super::Unreadable;
+
+/// Of zstd itself, and of Kafka's clients.
+const LEVEL: i32 = 3;
+/// Room for what is decompressed, to begin with; it grows as it is filled.
+const FIRST_BYTES: usize = 64 << 10;
+
+pub(crate) struct Encoder {
+    context: CCtx<'static>,
+    level: i32,
+}
+
+impl Encoder {
+    pub(super) fn new(level: Option<i32>) -> Self {
+        Self {
+            context: CCtx::create(),
+            level: level.unwrap_or(LEVEL),
+        }
+    }
+
+    pub(super) fn compress(&mut self, input: &[u8], out: &mut Vec<u8>) -> bool {
+        let begin = out.len();
+        out.resize(begin + compress_bound(input.len()), 0);
+        let written = self.context.compress(&mut out[begin..], input, self.level);
+        out.truncate(begin + written.unwrap_or(0));
+        written.is_ok()
+    }
+}
+
+pub(crate) struct Decoder(DCtx<'static>);
+
+impl Default for Decoder {
+    fn default() -> Self {
+        Self(DCtx::create())
+    }
+}
+
+impl Decoder {
+    /// In steps, because the streams of other clients do not say how much is in them.
+    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        let damaged = |_| Unreadable::Damaged;
+        self.0.reset(ResetDirective::SessionOnly).map_err(damaged)?;
+        let mut from = InBuffer::around(input);
+        let mut filled = 0;
+        loop {
+            if filled == out.len() {
+                if filled > limit {
+                    return Err(Unreadable::TooLarge);
+                }
+                let more = filled.max(FIRST_BYTES);
+                out.resize((filled + more).min(limit + 1), 0);
+            }
+            let mut to = OutBuffer::around(&mut out[filled..]);
+            let expected = self.0.decompress_stream(&mut to, &mut from).map_err(damaged)?;
+            let written = to.pos();
+            filled += written;
+            let all_read = from.pos() == input.len();
+            if expected == 0 && all_read {
+                break;
+            }
+            if all_read && filled < out.len() {
+                // There is room, and still the frame does not end.
+                return Err(Unreadable::Damaged);
+            }
+        }
+        out.truncate(filled);
+        if filled > limit {
+            Err(Unreadable::TooLarge)
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! snappy, in the frames of Java's `SnappyOutputStream` or, as librdkafka has it, without any.
+use snap::raw::{self, decompress_len, max_compress_len};
+
+use super::Unreadable;
+
+/// Behind it: a version and the oldest one that can read it, four bytes each, then chunks with their length in front.
+const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
+const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
+const CHUNK_BYTES: usize = 64 << 10;
+/// The longest copy there is gives 64 bytes for 3.
+const MOST_FOR_A_BYTE: usize = 64;
+
+pub(crate) struct Encoder(raw::Encoder);
+
+impl Encoder {
+    pub(super) fn new() -> Self {
+        Self(raw::Encoder::new())
+    }
+
+    pub(super) fn compress(&mut self, input: &[u8], out: &mut Vec<u8>) -> bool {
+        out.extend_from_slice(MAGIC);
+        out.extend_from_slice(&VERSIONS);
+        for chunk in input.chunks(CHUNK_BYTES) {
+            let length_at = out.len();
+            let begin = length_at + 4;
+            out.resize(begin + max_compress_len(chunk.len()), 0);
+            let Ok(length) = self.0.compress(chunk, &mut out[begin..]) else {
+                return false;
+            };
+            // At most `max_compress_len` of a chunk.
+            out[length_at..begin].copy_from_slice(&(length as u32).to_be_bytes());
+            out.truncate(begin + length);
+        }
+        true
+    }
+}
+
+pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    let Some(framed) = input.strip_prefix(MAGIC) else {
+        return chunk(input, limit, out);
+    };
+    let mut rest = framed.get(VERSIONS.len()..).ok_or(Unreadable::Damaged)?;
+    while !rest.is_empty() {
+        let (length, behind) = rest.split_first_chunk().ok_or(Unreadable::Damaged)?;
+        let length = u32::from_be_bytes(*length) as usize;
+        let (compressed, behind) = behind.split_at_checked(length).ok_or(Unreadable::Damaged)?;
+        chunk(compressed, limit, out)?;
+        rest = behind;
+    }
+    Ok(())
+}
+
+fn chunk(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    let length = decompress_len(input).map_err(|_| Unreadable::Damaged)?;
+    if length > input.len().saturating_mul(MOST_FOR_A_BYTE) {
+        return Err(Unreadable::Damaged);
+    }
+    let begin = out.len();
+    if length > limit - begin {
+        return Err(Unreadable::TooLarge);
+    }
+    out.resize(begin + length, 0);
+    let written = raw::Decoder::new().decompress(input, &mut out[begin..]);
+    match written {
+        Ok(written) if written == length => Ok(()),
+        _ => Err(Unreadable::Damaged),
+    }
+}

@@ -1,0 +1,54 @@
+//! zstd without C, for builds that shall not need a compiler for it: reads everything, writes larger frames and slower.
+use ruzstd::{
+    decoding::{DEFAULT_MAX_WINDOW_SIZE, FrameDecoder, StreamingDecoder, errors::FrameDecoderError},
+    encoding::{CompressionLevel, compress},
+};
+
+use super::{Unreadable, read_bounded};
+
+/// A decoder that is used again takes memory for the whole window of a frame before it reads it.
+const WINDOW_BYTES: u64 = 8 << 20;
+
+/// There is one level.
+pub(crate) struct Encoder;
+
+impl Encoder {
+    pub(super) fn new(_level: Option<i32>) -> Self {
+        Self
+    }
+
+    #[expect(clippy::unused_self, reason = "as the one of libzstd")]
+    pub(super) fn compress(&self, input: &[u8], out: &mut Vec<u8>) -> bool {
+        compress(input, out, CompressionLevel::Fastest);
+        true
+    }
+}
+
+pub(crate) struct Decoder(FrameDecoder);
+
+impl Default for Decoder {
+    fn default() -> Self {
+        let mut decoder = FrameDecoder::new();
+        decoder.set_max_window_size(WINDOW_BYTES);
+        Self(decoder)
+    }
+}
+
+impl Decoder {
+    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+        let mut rest = input;
+        while !rest.is_empty() {
+            match StreamingDecoder::new_with_decoder(&mut rest, &mut self.0) {
+                Ok(decoder) => read_bounded(decoder, limit, out)?,
+                // Of the highest levels. A new decoder takes memory only for what it has read.
+                Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
+                    let decoder =
+                        StreamingDecoder::new_with_max_window_size(input, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));
+                    return read_bounded(decoder.map_err(|_| Unreadable::Damaged)?, limit, out);
+                }
+                Err(_) => return Err(Unreadable::Damaged),
+            }
+        }
+        Ok(())
+    }
+}

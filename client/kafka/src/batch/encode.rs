@@ -1,0 +1,218 @@
+//! Record batches (format 2) built from serialised bytes: each record is copied once, into the buffer that is sent.
+//!
+//! Who writes a batch, under which sequence number, and its checksum are put in when it is sent ([`stamp`]): only then are
+//! they known.
+use millstream_cluster::Headers;
+
+use super::{
+    compression::{Codec, Compressor},
+    header::{CHECKED_FROM, HEADER_BYTES},
+};
+
+/// What a record takes at most beside its key, value and headers.
+pub(crate) const RECORD_OVERHEAD: usize = 36;
+/// Where the fields of the header are.
+const LENGTH: usize = 8;
+const LEADER_EPOCH: usize = 12;
+const MAGIC: usize = 16;
+const CHECKSUM: usize = 17;
+const ATTRIBUTES: usize = CHECKED_FROM;
+const LAST_OFFSET_DELTA: usize = 23;
+const FIRST_TIMESTAMP: usize = 27;
+const MAX_TIMESTAMP: usize = 35;
+const PRODUCER_ID: usize = 43;
+const PRODUCER_EPOCH: usize = 51;
+const SEQUENCE: usize = 53;
+const COUNT: usize = 57;
+const TRANSACTIONAL: u8 = 0x10;
+
+/// Under what name a producer writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProducerIdentity {
+    pub(crate) id: i64,
+    pub(crate) epoch: i16,
+}
+
+/// A batch that can still grow.
+#[derive(Debug)]
+pub(crate) struct Builder {
+    bytes: Vec<u8>,
+    count: i32,
+    first_timestamp: i64,
+    max_timestamp: i64,
+}
+
+/// A batch without its stamp.
+#[derive(Debug)]
+pub(crate) struct Sealed {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) count: i32,
+}
+
+impl Builder {
+    /// `buffer` is used again, whatever is in it.
+    pub(crate) fn new(mut buffer: Vec<u8>) -> Self {
+        buffer.clear();
+        buffer.resize(HEADER_BYTES, 0);
+        Self {
+            bytes: buffer,
+            count: 0,
+            first_timestamp: 0,
+            max_timestamp: 0,
+        }
+    }
+
+    /// Bytes so far, with the header.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn count(&self) -> i32 {
+        self.count
+    }
+
+    /// Keys and values are shorter than 2 GiB: whoever calls has a limit far below it.
+    #[inline]
+    pub(crate) fn push(&mut self, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>, headers: Option<&Headers>) {
+        let (time, place) = self.begin(timestamp);
+        let length = 1
+            + length_of(time)
+            + length_of(place)
+            + nullable_length(key)
+            + nullable_length(value)
+            + headers.map_or(1, headers_length);
+        let out = &mut self.bytes;
+        out.reserve(length + 5);
+        put(out, zigzag(length as i64));
+        out.push(0);
+        put(out, time);
+        put(out, place);
+        put_nullable(out, key);
+        put_nullable(out, value);
+        match headers {
+            None => out.push(0),
+            Some(headers) => put_headers(out, headers),
+        }
+    }
+
+    /// A record of another batch. `rest`: from its key on.
+    pub(super) fn push_encoded(&mut self, timestamp: i64, rest: &[u8]) {
+        let (time, place) = self.begin(timestamp);
+        let length = 1 + length_of(time) + length_of(place) + rest.len();
+        let out = &mut self.bytes;
+        put(out, zigzag(length as i64));
+        out.push(0);
+        put(out, time);
+        put(out, place);
+        out.extend_from_slice(rest);
+    }
+
+    /// Time and place of the next record, as they are written.
+    #[inline]
+    fn begin(&mut self, timestamp: i64) -> (u64, u64) {
+        if self.count == 0 {
+            self.first_timestamp = timestamp;
+            self.max_timestamp = timestamp;
+        }
+        self.max_timestamp = self.max_timestamp.max(timestamp);
+        let place = zigzag(i64::from(self.count));
+        self.count += 1;
+        (zigzag(timestamp.wrapping_sub(self.first_timestamp)), place)
+    }
+
+    /// Compresses the records where that pays, and fills in the header. `spare` is a buffer to work in.
+    pub(crate) fn seal(self, compressor: &mut Compressor, spare: &mut Vec<u8>) -> Sealed {
+        let mut bytes = self.bytes;
+        spare.clear();
+        spare.resize(HEADER_BYTES, 0);
+        let codec = compressor.compress(bytes.get(HEADER_BYTES..).unwrap_or_default(), spare);
+        if codec != Codec::None {
+            std::mem::swap(&mut bytes, spare);
+        }
+        // Offsets begin at 0 and the leader is unknown: a broker fills both in.
+        let length = bytes.len() as i32 - LEADER_EPOCH as i32;
+        set(&mut bytes, LENGTH, &length.to_be_bytes());
+        set(&mut bytes, LEADER_EPOCH, &(-1_i32).to_be_bytes());
+        set(&mut bytes, MAGIC, &[2]);
+        set(&mut bytes, ATTRIBUTES, &(codec as i16).to_be_bytes());
+        set(&mut bytes, LAST_OFFSET_DELTA, &(self.count - 1).to_be_bytes());
+        set(&mut bytes, FIRST_TIMESTAMP, &self.first_timestamp.to_be_bytes());
+        set(&mut bytes, MAX_TIMESTAMP, &self.max_timestamp.to_be_bytes());
+        set(&mut bytes, COUNT, &self.count.to_be_bytes());
+        Sealed {
+            bytes,
+            count: self.count,
+        }
+    }
+}
+
+/// Who writes a sealed batch, and its place among all that he has written to the partition. The last thing done to it.
+pub(crate) fn stamp(batch: &mut [u8], producer: ProducerIdentity, sequence: i32, transactional: bool) {
+    if let Some(attributes) = batch.get_mut(ATTRIBUTES + 1) {
+        *attributes = *attributes & !TRANSACTIONAL | if transactional { TRANSACTIONAL } else { 0 };
+    }
+    set(batch, PRODUCER_ID, &producer.id.to_be_bytes());
+    set(batch, PRODUCER_EPOCH, &producer.epoch.to_be_bytes());
+    set(batch, SEQUENCE, &sequence.to_be_bytes());
+    let checksum = crc32c::crc32c(batch.get(CHECKED_FROM..).unwrap_or_default());
+    set(batch, CHECKSUM, &checksum.to_be_bytes());
+}
+
+fn set(batch: &mut [u8], at: usize, field: &[u8]) {
+    if let Some(place) = batch.get_mut(at..at + field.len()) {
+        place.copy_from_slice(field);
+    }
+}
+
+#[inline]
+fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
+/// Bytes that a number takes: seven bits in each.
+#[inline]
+fn length_of(value: u64) -> usize {
+    (70 - (value | 1).leading_zeros() as usize) / 7
+}
+
+#[inline]
+fn put(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+#[inline]
+fn nullable_length(bytes: Option<&[u8]>) -> usize {
+    bytes.map_or(1, |bytes| length_of(zigzag(bytes.len() as i64)) + bytes.len())
+}
+
+#[inline]
+fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    match bytes {
+        // -1
+        None => out.push(1),
+        Some(bytes) => {
+            put(out, zigzag(bytes.len() as i64));
+            out.extend_from_slice(bytes);
+        }
+    }
+}
+
+/// Bytes of the headers of a record, with their number.
+pub(crate) fn headers_length(headers: &Headers) -> usize {
+    let mut length = length_of(zigzag(headers.len() as i64));
+    headers.for_each(|name, value| length += nullable_length(Some(name.as_bytes())) + nullable_length(value));
+    length
+}
+
+fn put_headers(out: &mut Vec<u8>, headers: &Headers) {
+    put(out, zigzag(headers.len() as i64));
+    headers.for_each(|name, value| {
+        put_nullable(out, Some(name.as_bytes()));
+        put_nullable(out, value);
+    });
+}

@@ -1,0 +1,368 @@
+//! What one answer has of a partition: several batches, opened one by one as records are taken.
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use millstream_cluster::RecordBatch;
+use millstream_record::{RawHeaders, RawRecord};
+
+use super::{
+    Damage,
+    compression::{Codec, Decompressor, Unreadable},
+    decode::{NULL, RecordHeaders, SHORTEST_RECORD, Slot, record},
+    header::{CHECKED_FROM, HEADER_BYTES, Header},
+};
+use crate::leader_epochs::LeaderEpochs;
+
+/// What a batch may hold when it is decompressed. Kafka limits only the compressed size, usually to 1 MiB.
+const MAX_BATCH_BYTES: usize = 256 << 20;
+
+/// A transaction that was aborted: the producer, and its first offset in the partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Aborted {
+    pub(crate) producer_id: i64,
+    pub(crate) first_offset: i64,
+}
+
+/// Which records belong to aborted transactions. The list of an answer holds for that answer alone.
+#[derive(Default)]
+struct Transactions {
+    /// By first offset.
+    aborted: VecDeque<Aborted>,
+    /// Producers whose records do not count until their marker.
+    ignored: Vec<i64>,
+}
+
+impl Transactions {
+    fn reached(&mut self, header: &Header) {
+        while let Some(next) = self
+            .aborted
+            .front()
+            .filter(|next| next.first_offset < header.next_offset())
+        {
+            self.ignored.push(next.producer_id);
+            self.aborted.pop_front();
+        }
+    }
+
+    /// A transaction of this producer ends here, whether the next one counts or not.
+    fn ended(&mut self, producer_id: i64) {
+        // Every entry: a response may list the same transaction twice.
+        self.ignored.retain(|ignored| *ignored != producer_id);
+    }
+
+    fn ignores(&self, header: &Header) -> bool {
+        !self.ignored.is_empty() && header.is_transactional() && self.ignored.contains(&header.producer_id)
+    }
+}
+
+/// A batch some records of which are still to be taken.
+struct Open {
+    header: Header,
+    buffer: Bytes,
+    /// Where the next record begins in `buffer`, and where the last one ends.
+    at: usize,
+    end: usize,
+    left: usize,
+}
+
+/// Batches of one partition, as they came.
+pub(crate) struct Chunk {
+    batches: Bytes,
+    /// Where the first batch begins that has not been opened.
+    at: usize,
+    open: Option<Open>,
+    /// Records below are of no interest: a batch is sent whole.
+    from: i64,
+    transactions: Transactions,
+    is_compact: bool,
+}
+
+/// What the headers of a chunk tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// The offset behind the last whole batch; None: there is none.
+    pub(crate) next: Option<i64>,
+    pub(crate) leader_epoch: i32,
+    /// Something behind them cannot be read.
+    pub(crate) is_damaged: bool,
+}
+
+/// How far these batches reach: enough to ask for the next ones before anything is decoded.
+pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
+    let mut extent = Extent {
+        next: None,
+        leader_epoch: -1,
+        is_damaged: false,
+    };
+    loop {
+        match Header::read(bytes) {
+            Ok(Some(header)) => {
+                extent.next = Some(header.next_offset());
+                extent.leader_epoch = header.leader_epoch;
+                bytes = bytes.get(header.bytes..).unwrap_or_default();
+            }
+            Ok(None) => return extent,
+            Err(_) => {
+                extent.is_damaged = true;
+                return extent;
+            }
+        }
+    }
+}
+
+/// Adds the leader epoch of each whole batch.
+pub(crate) fn record_epochs(mut bytes: &[u8], epochs: &mut LeaderEpochs) {
+    while let Ok(Some(header)) = Header::read(bytes) {
+        epochs.record(header.base_offset..header.next_offset(), header.leader_epoch);
+        bytes = bytes.get(header.bytes..).unwrap_or_default();
+    }
+}
+
+impl Chunk {
+    pub(crate) fn new(batches: Bytes, from: i64, mut aborted: Vec<Aborted>) -> Self {
+        aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
+        Self {
+            batches,
+            at: 0,
+            open: None,
+            from,
+            transactions: Transactions {
+                aborted: aborted.into(),
+                ignored: Vec::new(),
+            },
+            is_compact: false,
+        }
+    }
+
+    /// Bytes that have not been opened.
+    pub(crate) fn bytes(&self) -> usize {
+        self.batches.len() - self.at
+    }
+
+    /// Copies what is left into a buffer of its own, once: the rest of the answer can go.
+    pub(crate) fn compact(&mut self) {
+        if std::mem::replace(&mut self.is_compact, true) {
+            return;
+        }
+        // A batch that was compressed is in a buffer of its own already.
+        let open = self
+            .open
+            .as_mut()
+            .filter(|open| std::ptr::eq(&*open.buffer, &*self.batches));
+        let gone = open.as_ref().map_or(self.at, |open| open.at);
+        self.batches = Bytes::copy_from_slice(self.batches.get(gone..).unwrap_or_default());
+        self.at -= gone;
+        if let Some(open) = open {
+            open.buffer = self.batches.clone();
+            open.at -= gone;
+            open.end -= gone;
+        }
+    }
+
+    /// At most `max` of the next records, but at least one; None: there are no more.
+    ///
+    /// # Errors
+    /// Each further call meets the same damage: what lies behind it cannot be reached.
+    pub(crate) fn take(&mut self, max: usize, decompressor: &mut Decompressor) -> Result<Option<Records>, Damage> {
+        let max = max.max(1);
+        let mut records: Option<Records> = None;
+        loop {
+            let taken = records.as_ref().map_or(0, |records| records.slots.len());
+            let opened = match self.open.take() {
+                _ if taken >= max => return Ok(records),
+                Some(open) => Ok(Some(open)),
+                None => self.next(decompressor),
+            };
+            let mut open = match opened {
+                Ok(Some(open)) => open,
+                Ok(None) => return Ok(records),
+                // What lies in front of the damage comes first.
+                Err(_) if taken > 0 => return Ok(records),
+                Err(damage) => return Err(damage),
+            };
+            if taken == 0 {
+                records = Some(Records::begin(&open, max));
+            }
+            let Some(piece) = records.as_mut().filter(|piece| piece.holds(&open)) else {
+                self.open = Some(open);
+                return Ok(records);
+            };
+            let filled = piece.fill(&mut open, self.from, max);
+            if piece.slots.is_empty() {
+                records = None;
+            }
+            if open.left > 0 {
+                self.open = Some(open);
+                return match filled {
+                    Err(damage) if records.is_none() => Err(damage),
+                    _ => Ok(records),
+                };
+            }
+        }
+    }
+
+    /// Opens the next batch that has something for the reader.
+    fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<Open>, Damage> {
+        while let Some(header) = Header::read(self.batches.get(self.at..).unwrap_or_default())? {
+            self.transactions.reached(&header);
+            let ignored = self.transactions.ignores(&header);
+            let mut opened = None;
+            if header.is_control() {
+                self.transactions.ended(header.producer_id);
+            } else if !ignored && header.records > 0 && header.next_offset() > self.from {
+                opened = Some(self.open(header, decompressor)?);
+            }
+            self.at += header.bytes;
+            if opened.is_some() {
+                return Ok(opened);
+            }
+        }
+        Ok(None)
+    }
+
+    fn open(&self, header: Header, decompressor: &mut Decompressor) -> Result<Open, Damage> {
+        let damage = |reason| Damage {
+            offset: header.base_offset,
+            reason,
+            is_final: false,
+        };
+        let end = self.at + header.bytes;
+        let checked = self.batches.get(self.at + CHECKED_FROM..end).unwrap_or_default();
+        if crc32c::crc32c(checked) != header.checksum {
+            return Err(damage("its checksum is wrong"));
+        }
+        let at = self.at + HEADER_BYTES;
+        let (buffer, at, end) = match header.codec() {
+            None => return Err(damage("its compression is unknown")),
+            Some(Codec::None) => (self.batches.clone(), at, end),
+            Some(codec) => {
+                let mut records = Vec::new();
+                let compressed = self.batches.get(at..end).unwrap_or_default();
+                let done = decompressor.decompress(codec, compressed, MAX_BATCH_BYTES, &mut records);
+                done.map_err(|error| match error {
+                    Unreadable::Damaged => damage("it cannot be decompressed"),
+                    Unreadable::TooLarge => damage("it holds more than 256 MiB"),
+                })?;
+                let end = records.len();
+                (records.into(), 0, end)
+            }
+        };
+        let left = header.records as usize;
+        if left > (end - at) / SHORTEST_RECORD {
+            return Err(damage("it claims more records than it has room for"));
+        }
+        Ok(Open {
+            header,
+            buffer,
+            at,
+            end,
+            left,
+        })
+    }
+}
+
+/// Records of one partition, lent from the frame they came in.
+pub(crate) struct Records {
+    buffer: Bytes,
+    base_offset: i64,
+    slots: Vec<Slot>,
+    headers: Vec<RecordHeaders>,
+}
+
+impl Records {
+    fn begin(open: &Open, max: usize) -> Self {
+        Self {
+            buffer: open.buffer.clone(),
+            base_offset: open.header.base_offset,
+            slots: Vec::with_capacity(max.min(open.left)),
+            headers: Vec::new(),
+        }
+    }
+
+    /// Whether the records of a batch can be lent together with these: a batch that was compressed has a buffer of its own.
+    fn holds(&self, open: &Open) -> bool {
+        let reach = open.header.next_offset().checked_sub(self.base_offset);
+        std::ptr::eq(&*self.buffer, &*open.buffer) && reach.is_some_and(|reach| (0..i64::from(NULL)).contains(&reach))
+    }
+
+    /// Takes records until there are `max`. After an error the batch stands in front of what cannot be read.
+    fn fill(&mut self, open: &mut Open, from: i64, max: usize) -> Result<(), Damage> {
+        let header = open.header;
+        let damage = |reason| Damage {
+            offset: header.base_offset,
+            reason,
+            is_final: true,
+        };
+        let before = header.base_offset - self.base_offset;
+        let append_time = header.append_time();
+        let buffer = open.buffer.get(..open.end).unwrap_or_default();
+        while open.left > 0 && self.slots.len() < max {
+            let (place, next) =
+                record(buffer, open.at).ok_or_else(|| damage("one of its records has no legal form"))?;
+            if !(0..=header.last_offset_delta()).contains(&place.offset_delta) {
+                return Err(damage("one of its records has an offset outside of it"));
+            }
+            open.at = next;
+            open.left -= 1;
+            if header.base_offset + place.offset_delta < from {
+                continue;
+            }
+            let headers = match place.headers {
+                None => NULL,
+                Some((range, count)) => {
+                    let bytes = open.buffer.slice(range);
+                    self.headers.push(RecordHeaders { bytes, count });
+                    self.headers.len() as u32 - 1
+                }
+            };
+            self.slots.push(Slot {
+                timestamp: append_time.unwrap_or_else(|| header.base_timestamp.wrapping_add(place.timestamp_delta)),
+                offset_delta: (before + place.offset_delta) as u32,
+                key_at: place.key.0,
+                key_len: place.key.1,
+                value_at: place.value.0,
+                value_len: place.value.1,
+                headers,
+            });
+        }
+        Ok(())
+    }
+
+    /// The offset behind the last of them.
+    pub(crate) fn next_offset(&self) -> i64 {
+        self.slots.last().map_or(self.base_offset, |last| {
+            self.base_offset + i64::from(last.offset_delta) + 1
+        })
+    }
+
+    #[inline(always)]
+    fn part(&self, at: u32, length: u32) -> Option<&[u8]> {
+        if length == NULL {
+            return None;
+        }
+        self.buffer.get(at as usize..at as usize + length as usize)
+    }
+}
+
+impl RecordBatch for Records {
+    fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// # Panics
+    /// If `index` is not below [`len`](RecordBatch::len), as a slice does.
+    fn get(&self, index: usize) -> RawRecord<'_> {
+        let slot = &self.slots[index];
+        RawRecord {
+            topic: None,
+            key: self.part(slot.key_at, slot.key_len),
+            value: self.part(slot.value_at, slot.value_len),
+            timestamp: slot.timestamp,
+            offset: self.base_offset + i64::from(slot.offset_delta),
+            headers: match self.headers.get(slot.headers as usize) {
+                None => RawHeaders::None,
+                Some(headers) => RawHeaders::Lazy(headers),
+            },
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! What stands in front of the records of a batch.
+use super::{Damage, compression::Codec};
+
+/// Bytes of a header.
+pub(crate) const HEADER_BYTES: usize = 61;
+/// Where the part begins that the checksum covers.
+pub(crate) const CHECKED_FROM: usize = 21;
+/// The length counts what is behind it.
+const BEHIND_LENGTH: usize = 12;
+
+const APPEND_TIME: i16 = 8;
+const TRANSACTIONAL: i16 = 16;
+const CONTROL: i16 = 32;
+
+/// The header of one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) base_offset: i64,
+    /// Of the whole batch, header included.
+    pub(crate) bytes: usize,
+    pub(crate) leader_epoch: i32,
+    pub(crate) checksum: u32,
+    attributes: i16,
+    last_offset_delta: i32,
+    pub(crate) base_timestamp: i64,
+    pub(crate) max_timestamp: i64,
+    pub(crate) producer_id: i64,
+    pub(crate) records: i32,
+}
+
+fn take<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
+    from.get(at..)?.first_chunk().copied()
+}
+
+impl Header {
+    /// The header at the beginning of `bytes`. None: the batch is not whole, as brokers cut the last one at a limit.
+    pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Damage> {
+        let (Some(offset), Some(length)) = (take(bytes, 0), take(bytes, 8)) else {
+            return Ok(None);
+        };
+        let base_offset = i64::from_be_bytes(offset);
+        let damage = |reason, is_final| Damage {
+            offset: base_offset,
+            reason,
+            is_final,
+        };
+        // Formats 0 and 1 have their magic byte at the same place.
+        match bytes.get(16) {
+            Some(2) => {}
+            Some(0 | 1) => {
+                let reason = "it is in a format from before Kafka 0.11, which only Client::Rdkafka reads";
+                return Err(damage(reason, true));
+            }
+            Some(_) => return Err(damage("its format is unknown", false)),
+            None => return Ok(None),
+        }
+        let length =
+            usize::try_from(i32::from_be_bytes(length)).map_err(|_| damage("its length is negative", false))?;
+        let whole = length + BEHIND_LENGTH;
+        if whole < HEADER_BYTES {
+            return Err(damage("it is shorter than its header", false));
+        }
+        if bytes.len() < whole {
+            return Ok(None);
+        }
+        let header = Self::fields(bytes, base_offset, whole).ok_or_else(|| damage("its header is cut", false))?;
+        if header.last_offset_delta < 0 || header.records < 0 || base_offset < 0 || header.next_offset() < 0 {
+            return Err(damage("its header contradicts itself", false));
+        }
+        Ok(Some(header))
+    }
+
+    fn fields(bytes: &[u8], base_offset: i64, whole: usize) -> Option<Self> {
+        Some(Self {
+            base_offset,
+            bytes: whole,
+            leader_epoch: i32::from_be_bytes(take(bytes, 12)?),
+            checksum: u32::from_be_bytes(take(bytes, 17)?),
+            attributes: i16::from_be_bytes(take(bytes, 21)?),
+            last_offset_delta: i32::from_be_bytes(take(bytes, 23)?),
+            base_timestamp: i64::from_be_bytes(take(bytes, 27)?),
+            max_timestamp: i64::from_be_bytes(take(bytes, 35)?),
+            producer_id: i64::from_be_bytes(take(bytes, 43)?),
+            records: i32::from_be_bytes(take(bytes, 57)?),
+        })
+    }
+
+    /// The offset behind the batch. Compaction may have taken its last records, but not their offsets.
+    pub(crate) fn next_offset(&self) -> i64 {
+        self.base_offset
+            .wrapping_add(i64::from(self.last_offset_delta))
+            .wrapping_add(1)
+    }
+
+    /// The highest offset a record of it may have, from its first.
+    pub(crate) fn last_offset_delta(&self) -> i64 {
+        i64::from(self.last_offset_delta)
+    }
+
+    /// None: one that is not known.
+    pub(crate) fn codec(&self) -> Option<Codec> {
+        Codec::of_attributes(self.attributes)
+    }
+
+    /// The time of all its records, where the broker has set one.
+    pub(crate) fn append_time(&self) -> Option<i64> {
+        (self.attributes & APPEND_TIME != 0).then_some(self.max_timestamp)
+    }
+
+    pub(crate) fn is_transactional(&self) -> bool {
+        self.attributes & TRANSACTIONAL != 0
+    }
+
+    /// It holds the end of a transaction, or something else that is not for readers.
+    pub(crate) fn is_control(&self) -> bool {
+        self.attributes & CONTROL != 0
+    }
+}

@@ -1,0 +1,71 @@
+//! Measures a record as a broker will.
+use millstream_cluster::{ClusterError, ProducerRecord, RecordSize, Result};
+
+use super::{
+    compression::{Codec, Compressor},
+    encode::{Builder, RECORD_OVERHEAD, headers_length},
+};
+
+const BATCH_HEADER_BYTES: usize = 61;
+
+/// Implements [`Producer::measure`](millstream_cluster::Producer::measure) for the clients of real brokers.
+pub(crate) struct RecordSizer {
+    request_bytes: usize,
+    codec: Codec,
+    level: Option<i32>,
+    is_exact: bool,
+}
+
+impl RecordSizer {
+    pub(crate) fn native(request_bytes: usize, codec: Codec, level: Option<i32>) -> Self {
+        Self {
+            request_bytes,
+            codec,
+            level,
+            is_exact: true,
+        }
+    }
+
+    /// librdkafka has other compressors than the native client, so compressed sizes are estimates.
+    #[cfg(feature = "rdkafka")]
+    pub(crate) fn librdkafka(settings: &[(String, String)]) -> Self {
+        let last = |names: &[&str]| {
+            let found = settings.iter().rfind(|(name, _)| names.contains(&name.as_str()));
+            found.map(|(_, value)| value.trim())
+        };
+        let codec = last(&["compression.type", "compression.codec"]).unwrap_or("none");
+        Self {
+            request_bytes: last(&["message.max.bytes"])
+                .and_then(|bytes| bytes.parse().ok())
+                .unwrap_or(usize::MAX),
+            codec: Codec::named(codec).unwrap_or_default(),
+            level: None,
+            is_exact: codec == "none",
+        }
+    }
+
+    pub(crate) fn measure(&self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        let bytes = record.key.map_or(0, <[u8]>::len)
+            + record.value.map_or(0, <[u8]>::len)
+            + record.headers.map_or(0, headers_length)
+            + RECORD_OVERHEAD;
+        if bytes > self.request_bytes {
+            return Err(ClusterError::too_large(
+                bytes,
+                &format!("max.request.size, {} bytes", self.request_bytes),
+            ));
+        }
+        if bytes + BATCH_HEADER_BYTES <= above {
+            return Ok(None);
+        }
+        let mut batch = Builder::new(Vec::new());
+        batch.push(0, record.key, record.value, record.headers);
+        let sealed = batch.seal(&mut Compressor::new(self.codec, self.level), &mut Vec::new());
+        let size = if self.is_exact {
+            RecordSize::Exact
+        } else {
+            RecordSize::Estimated
+        };
+        Ok(Some(size(sealed.bytes.len())))
+    }
+}

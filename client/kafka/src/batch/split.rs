@@ -1,0 +1,34 @@
+//! A batch that is too large for its topic becomes several smaller ones with the same records.
+use super::{
+    compression::Compressor,
+    decode::varint,
+    encode::{Builder, Sealed},
+    header::HEADER_BYTES,
+    opened,
+};
+
+/// Batches of at most half the records' size, or as large as their only record; None: there is one record, or these bytes
+/// are not a batch.
+pub(crate) fn split(batch: &[u8], limit: usize, compressor: &mut Compressor) -> Option<Vec<Sealed>> {
+    let (header, records) = opened(batch, limit)?;
+    let half = HEADER_BYTES + records.len() / 2;
+
+    let (mut parts, mut spare) = (Vec::new(), Vec::new());
+    let mut part = Builder::new(Vec::new());
+    let mut rest = records.as_slice();
+    while !rest.is_empty() {
+        let length = usize::try_from(varint(&mut rest)?).ok()?;
+        let (mut record, behind) = rest.split_at_checked(length)?;
+        rest = behind;
+        record = record.get(1..)?;
+        let timestamp = header.base_timestamp.wrapping_add(varint(&mut record)?);
+        varint(&mut record)?;
+        if part.count() > 0 && part.len() + length > half {
+            let full = std::mem::replace(&mut part, Builder::new(Vec::new()));
+            parts.push(full.seal(compressor, &mut spare));
+        }
+        part.push_encoded(timestamp, record);
+    }
+    parts.push(part.seal(compressor, &mut spare));
+    (parts.len() > 1).then_some(parts)
+}

@@ -1,0 +1,276 @@
+//! Real Kafka: a client for records and transactions; groups, offsets and topics over our own `wire` client.
+use std::sync::Arc;
+
+#[cfg(feature = "rdkafka")]
+use crate::rdkafka::Librdkafka;
+use millstream_cluster::{
+    Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
+    Waker,
+};
+
+use crate::{
+    connection::{
+        Properties, Settings, Shared, errors::fatal, is_prefixed_credential, reserved, tls_policy, token::SaslTokens,
+    },
+    consumer::{self, NativeConsumer},
+    producer::{self, NativeProducer},
+    wire::WireClient,
+};
+
+/// What reads and writes records on Kafka.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Client {
+    /// Millstream's own client. In every build, and the one that is taken when nobody has chosen.
+    Native,
+    /// librdkafka. In builds with the feature `rdkafka`; taken by itself where a property needs it, such as `ssl.providers`.
+    Rdkafka,
+}
+
+/// What only librdkafka does.
+const NEEDS_LIBRDKAFKA: [&str; 4] = [
+    "sasl.oauthbearer.",
+    "ssl.engine.",
+    "ssl.providers",
+    "ssl.ca.certificate.stores",
+];
+/// Both clients enforce these. They select librdkafka where it can, so that existing applications keep their client.
+const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
+
+impl Client {
+    /// The one for these properties, when nobody has chosen: our own, unless only the other one understands them.
+    fn of(properties: &[(String, String)]) -> Self {
+        let preferred = Properties::read(properties).is_ok_and(|properties| {
+            PREFERS_LIBRDKAFKA.iter().any(|name| properties.get(name).is_some())
+                && (!uses_tls(&properties)
+                    || cfg!(feature = "tls") && tls_policy::beyond_librdkafka(&properties).is_none())
+        });
+        match preferred || only_for_librdkafka(properties).is_some() {
+            true if cfg!(feature = "rdkafka") => Self::Rdkafka,
+            _ => Self::Native,
+        }
+    }
+}
+
+fn uses_tls(properties: &Properties) -> bool {
+    let protocol = properties.get("security.protocol").unwrap_or_default();
+    protocol.to_ascii_uppercase().contains("SSL")
+}
+
+/// The properties to hand to librdkafka, if it can enforce them.
+#[cfg(feature = "rdkafka")]
+fn for_librdkafka(properties: &Properties) -> Result<Properties> {
+    if let Some(name) = tls_policy::beyond_librdkafka(properties).filter(|_| uses_tls(properties)) {
+        let why = "librdkafka restricts neither TLS versions nor suites by their IANA names";
+        return Err(fatal(
+            0,
+            format!("{name} cannot be enforced: {why}; use Client::Native"),
+        ));
+    }
+    Ok(properties.without(|name| tls_policy::VERSIONS.contains(&reserved::bare_name(name))))
+}
+
+fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
+    let is_one = |(name, _): &&(String, String)| {
+        let bare = reserved::bare_name(name);
+        NEEDS_LIBRDKAFKA.iter().any(|only| bare.starts_with(only))
+    };
+    properties.iter().find(is_one).map(|(name, _)| name.as_str())
+}
+
+/// The client that was chosen, with its settings: those of the other one need not make sense.
+#[derive(Clone)]
+enum Records {
+    Native {
+        consumers: Arc<Shared>,
+        reading: consumer::Settings,
+        producers: Arc<Shared>,
+        writing: producer::Settings,
+    },
+    #[cfg(feature = "rdkafka")]
+    Rdkafka(Librdkafka),
+}
+
+/// A Kafka cluster. Cheap to clone; clients it made live on without it.
+#[derive(Clone)]
+pub struct KafkaCluster {
+    records: Records,
+    wire: WireClient,
+}
+
+impl KafkaCluster {
+    /// Checks the properties; connects only when a client is used.
+    ///
+    /// `bootstrap`: `host:port`, comma-separated. `properties`: any property of librdkafka, or Java's name for it; a name that
+    /// begins with `consumer.` or `producer.` reaches only those clients. Properties the library decides itself are refused
+    /// with the reason, those that are not known with what to use instead. A security setting applies to every connection or
+    /// is rejected.
+    ///
+    /// # Errors
+    /// `Fatal` for a property that is reserved, not known or has an impossible value, an address without a port, security that
+    /// is not spoken or lacks a part, and a certificate that cannot be read.
+    #[doc(alias = "bootstrap.servers")]
+    pub fn connect(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
+        Self::open(None, bootstrap, properties, None)
+    }
+
+    /// As [`Self::connect`], for `sasl.mechanism=OAUTHBEARER`.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn connect_with_tokens(bootstrap: &str, properties: &[(String, String)], tokens: SaslTokens) -> Result<Self> {
+        Self::open(None, bootstrap, properties, Some(tokens))
+    }
+
+    /// As [`Self::connect`], with a client of one's choice for records.
+    ///
+    /// # Errors
+    /// The same, and `Fatal` when the client is not in this build or does not have what a property asks for.
+    pub fn connect_with(client: Client, bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
+        Self::open(Some(client), bootstrap, properties, None)
+    }
+
+    /// `client`: None chooses.
+    #[doc(hidden)]
+    pub fn open(
+        client: Option<Client>,
+        bootstrap: &str,
+        properties: &[(String, String)],
+        tokens: Option<SaslTokens>,
+    ) -> Result<Self> {
+        reserved::refuse(properties)?;
+        let client = client.unwrap_or_else(|| Client::of(properties));
+        check(client, properties)?;
+        let properties = Properties::read(properties)?;
+        let native = properties.without(|name| client == Client::Rdkafka && is_prefixed_credential(name));
+        let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;
+        let records = match client {
+            #[cfg(feature = "rdkafka")]
+            Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, for_librdkafka(&properties)?.pairs())?),
+            _ => {
+                let reading = consumer::Settings::from_properties(&properties)?;
+                let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);
+                Records::Native {
+                    consumers: shared.with_request_timeout(timeout("consumer.")? + reading.max_wait()),
+                    reading,
+                    producers: shared.with_request_timeout(timeout("producer.")?),
+                    writing: producer::Settings::from_properties(&properties)?,
+                }
+            }
+        };
+        Ok(Self {
+            records,
+            wire: WireClient::on(shared),
+        })
+    }
+}
+
+fn check(client: Client, properties: &[(String, String)]) -> Result<()> {
+    match client {
+        Client::Rdkafka if cfg!(not(feature = "rdkafka")) => {
+            let message = "this build has no librdkafka: switch on the feature `rdkafka` of the crate `millstream`, or use \
+                           Client::Native";
+            Err(fatal(0, message.into()))
+        }
+        Client::Native => match only_for_librdkafka(properties) {
+            Some(name) => {
+                let message =
+                    format!("{name} is understood by Client::Rdkafka only, which needs the feature `rdkafka`");
+                Err(fatal(0, message))
+            }
+            None => Ok(()),
+        },
+        Client::Rdkafka => Ok(()),
+    }
+}
+
+impl Cluster for KafkaCluster {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        self.consumer_of(&config.client_id, config, waker)
+    }
+
+    #[cfg_attr(
+        not(feature = "rdkafka"),
+        expect(unused_variables, reason = "only librdkafka names a group")
+    )]
+    fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        match &self.records {
+            #[cfg(feature = "rdkafka")]
+            Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, &self.wire, waker),
+            Records::Native { consumers, reading, .. } => Ok(Box::new(NativeConsumer::new(
+                consumers.clone(),
+                config,
+                reading.clone(),
+                waker,
+            ))),
+        }
+    }
+
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        match &self.records {
+            #[cfg(feature = "rdkafka")]
+            Records::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
+            Records::Native { producers, writing, .. } => {
+                Ok(Box::new(NativeProducer::new(producers.clone(), config, writing, waker)))
+            }
+        }
+    }
+
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        Ok(Box::new(self.wire.group(client_id, group_id, waker)))
+    }
+
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        Ok(Box::new(self.wire.classic_member(client_id, group_id, waker)))
+    }
+
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        Ok(Box::new(self.wire.admin(client_id)))
+    }
+
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        Ok(Some(Box::new(self.wire.group_admin(client_id))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Client, KafkaCluster, Records};
+
+    fn connect(client: Option<Client>, name: &str, value: &str) -> Result<Client, String> {
+        let opened = KafkaCluster::open(client, "127.0.0.1:1", &[(name.into(), value.into())], None);
+        let client = |cluster: KafkaCluster| match cluster.records {
+            #[cfg(feature = "rdkafka")]
+            Records::Rdkafka(_) => Client::Rdkafka,
+            Records::Native { .. } => Client::Native,
+        };
+        opened.map(client).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn the_client_is_the_one_that_was_chosen_or_says_why_not() {
+        let chosen = connect(Some(Client::Native), "client.rack", "a");
+        assert_eq!(chosen, Ok(Client::Native));
+        let message = connect(Some(Client::Native), "ssl.cipher.suites", "AES").unwrap_err();
+        assert!(
+            message.contains("ssl.cipher.suites is understood by Client::Rdkafka only"),
+            "{message}"
+        );
+        let refused = connect(None, "consumer.fetch.min.bytes", "canary").unwrap_err();
+        assert!(
+            refused.contains("fetch.min.bytes") && !refused.contains("canary"),
+            "{refused}"
+        );
+        assert_eq!(connect(None, "client.rack", "a"), Ok(Client::Native));
+        #[cfg(feature = "rdkafka")]
+        assert_eq!(
+            Client::of(&[("ssl.crl.location".into(), "/crl.pem".into())]),
+            Client::Rdkafka
+        );
+        #[cfg(not(feature = "rdkafka"))]
+        {
+            let message = connect(Some(Client::Rdkafka), "client.rack", "a").unwrap_err();
+            assert!(message.contains("feature `rdkafka`"), "{message}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What a broker said it can do.
+use std::collections::HashMap;
+
+use kafka_protocol::messages::ApiVersionsResponse;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Abilities {
+    versions: HashMap<i16, (i16, i16)>,
+    /// None: the broker does not know yet.
+    finalized_features: Option<HashMap<String, i16>>,
+}
+
+impl Abilities {
+    pub(super) fn of(response: ApiVersionsResponse) -> Self {
+        let versions = response
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, (api.min_version, api.max_version)))
+            .collect();
+        let features = response
+            .finalized_features
+            .iter()
+            .map(|f| (f.name.to_string(), f.max_version_level))
+            .collect();
+        Self {
+            versions,
+            finalized_features: (response.finalized_features_epoch >= 0).then_some(features),
+        }
+    }
+
+    /// Highest version both sides speak.
+    pub(crate) fn version(&self, key: i16, ours: (i16, i16)) -> Option<i16> {
+        let theirs = self.versions.get(&key)?;
+        let version = ours.1.min(theirs.1);
+        (version >= ours.0 && version >= theirs.0).then_some(version)
+    }
+
+    /// Whether the feature is finalized at this level; brokers that cannot tell are given the benefit of the doubt.
+    pub(crate) fn has_feature(&self, name: &str, level: i16) -> bool {
+        self.finalized_features
+            .as_ref()
+            .is_none_or(|features| features.get(name).is_some_and(|&l| l >= level))
+    }
+
+    /// The level at which the cluster has finalized the feature; None: it has not, or the broker cannot tell.
+    pub(crate) fn finalized(&self, name: &str) -> Option<i16> {
+        self.finalized_features.as_ref()?.get(name).copied()
+    }
+}

@@ -1,0 +1,88 @@
+//! Properties of Kafka's error codes that hold for every API.
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError;
+use millstream_cluster::{ClusterError, ErrorClass, repeated};
+
+/// The broker threw an exception while it handled the request, which may or may not have taken effect.
+pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
+/// For how long an unexpected error is retried.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+
+pub(crate) fn name(code: i16) -> String {
+    match ResponseError::try_from_code(code) {
+        Some(error) => format!("{error:?}"),
+        None => "unknown error".into(),
+    }
+}
+
+/// Whether the error means that the client's metadata is out of date (Java's `InvalidMetadataException`).
+pub(crate) fn is_stale_metadata(code: i16) -> bool {
+    matches!(code, 3 | 5 | 6 | 9 | 13 | 56 | 72 | 74 | 80 | 83 | 84 | 100 | 103)
+}
+
+/// Whether the protocol defines the error as retriable.
+pub(crate) fn is_retriable(code: i16) -> bool {
+    is_stale_metadata(code)
+        || matches!(
+            code,
+            2 | 7 | 14..=16 | 19 | 20 | 41 | 51 | 70 | 71 | 75 | 78 | 88 | 89 | 106 | 122 | 123 | 133
+        )
+}
+
+/// Retriable errors, UNKNOWN_SERVER_ERROR and BROKER_NOT_AVAILABLE.
+pub(crate) fn is_transient(code: i16) -> bool {
+    is_retriable(code) || matches!(code, UNKNOWN_SERVER_ERROR | 8)
+}
+
+/// Logs an unexpected error that is retried, at a limited rate.
+pub(crate) fn warn_of_retry(message: &str) {
+    if let Some(left_out) = repeated::left_out(message) {
+        tracing::warn!(left_out, "{message}; retrying, see the broker's log for the cause");
+    }
+}
+
+/// Bounds the retries of errors that are usually transient although the protocol does not say so.
+#[derive(Default)]
+pub(crate) struct RetryBudget {
+    /// The first and the latest failure since the last success.
+    failures: Option<(Instant, Instant)>,
+}
+
+impl RetryBudget {
+    pub(crate) fn succeeded(&mut self) {
+        self.failures = None;
+    }
+
+    /// Logs the error, or makes it `Fatal` if it has persisted.
+    pub(crate) fn failed(&mut self, error: &mut ClusterError, now: Instant) {
+        let ongoing = self.failures.filter(|(_, latest)| now < *latest + RETRY_FOR / 2);
+        let first = ongoing.map_or(now, |(first, _)| first);
+        self.failures = Some((first, now));
+        if now < first + RETRY_FOR {
+            return warn_of_retry(&error.message);
+        }
+        error.class = ErrorClass::Fatal;
+        error.message += &format!("; still failing after {RETRY_FOR:?} of retries, see the broker's log for the cause");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::errors::retry;
+
+    #[test]
+    fn only_an_error_that_persists_becomes_fatal() {
+        let (mut budget, start) = (RetryBudget::default(), Instant::now());
+        let is_fatal = |budget: &mut RetryBudget, second| {
+            let mut error = retry(-1, "heartbeat".into());
+            budget.failed(&mut error, start + Duration::from_secs(second));
+            error.class == ErrorClass::Fatal
+        };
+        assert!(!(0..50).any(|second| is_fatal(&mut budget, second)));
+        budget.succeeded();
+        assert!(!(50..100).any(|second| is_fatal(&mut budget, second)));
+        assert_eq!((200..300).find(|second| is_fatal(&mut budget, *second)), Some(260));
+    }
+}

@@ -1,0 +1,111 @@
+//! The broker addresses that all clients of one cluster share, in the order in which to try them.
+use std::sync::{
+    Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use kafka_protocol::messages::MetadataResponse;
+use millstream_cluster::Result;
+
+use super::{codes, errors::retry};
+
+const BROKER_NOT_AVAILABLE: i16 = 8;
+const REBOOTSTRAP_REQUIRED: i16 = 129;
+
+/// Host and port.
+pub(crate) type Address = (String, u16);
+
+pub(crate) struct Directory {
+    bootstrap: Vec<Address>,
+    /// False with `metadata.recovery.strategy=none`.
+    rebootstraps: bool,
+    known: Mutex<Known>,
+    generation: AtomicU64,
+}
+
+#[derive(Default)]
+struct Known {
+    /// From the latest Metadata response to any client.
+    brokers: Vec<Address>,
+    last_good: Option<Address>,
+    /// The oldest failure comes first.
+    failed: Vec<Address>,
+}
+
+impl Directory {
+    pub(super) fn new(bootstrap: Vec<Address>, rebootstraps: bool) -> Self {
+        Self {
+            bootstrap,
+            rebootstraps,
+            known: Mutex::default(),
+            generation: AtomicU64::new(0),
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Addresses for a request that any broker can serve: the last good one first, the one that failed last at the end.
+    pub(crate) fn candidates(&self) -> Vec<Address> {
+        let known = self.known();
+        let bootstrap = self.bootstrap.iter().filter(|address| !known.brokers.contains(address));
+        let mut all: Vec<Address> = known.brokers.iter().chain(bootstrap).cloned().collect();
+        all.sort_by_cached_key(|address| {
+            let failed = known.failed.iter().position(|failed| failed == address);
+            (failed, known.last_good.as_ref() != Some(address))
+        });
+        all
+    }
+
+    pub(crate) fn knows_brokers(&self) -> bool {
+        !self.known().brokers.is_empty()
+    }
+
+    /// Counts rebootstraps (KIP-1102). Connections and addresses of an earlier generation must not be used.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Relaxed)
+    }
+
+    pub(super) fn reached(&self, address: Address) {
+        let mut known = self.known();
+        known.failed.retain(|failed| *failed != address);
+        known.last_good = Some(address);
+    }
+
+    pub(crate) fn failed(&self, address: Address) {
+        let mut known = self.known();
+        known.failed.retain(|failed| *failed != address);
+        known.failed.push(address);
+    }
+
+    /// Stores the brokers of a Metadata response.
+    ///
+    /// # Errors
+    /// `Retry` if the response does not describe the cluster. The caller must ignore its topics and try another broker.
+    pub(crate) fn learn(&self, response: &MetadataResponse) -> Result<()> {
+        let mut known = self.known();
+        let code = match response.error_code {
+            // A broker that is starting knows no brokers, and reports every topic as unknown.
+            0 if response.brokers.is_empty() => BROKER_NOT_AVAILABLE,
+            code => code,
+        };
+        if code == REBOOTSTRAP_REQUIRED && self.rebootstraps && !known.brokers.is_empty() {
+            tracing::info!("REBOOTSTRAP_REQUIRED: closing all connections and returning to the bootstrap servers");
+            *known = Known::default();
+            self.generation.fetch_add(1, Relaxed);
+        }
+        if code != 0 {
+            let message = format!("fetching cluster metadata: {} ({code})", codes::name(code));
+            return Err(retry(code.into(), message));
+        }
+        let brokers = response.brokers.iter();
+        let brokers = brokers.filter_map(|broker| Some((broker.host.to_string(), broker.port.try_into().ok()?)));
+        let brokers: Vec<Address> = brokers.collect();
+        known
+            .failed
+            .retain(|failed| brokers.contains(failed) || self.bootstrap.contains(failed));
+        known.brokers = brokers;
+        Ok(())
+    }
+}

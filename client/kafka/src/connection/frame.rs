@@ -1,0 +1,56 @@
+//! A request as bytes: length, header, body.
+use bytes::{BufMut, BytesMut};
+use kafka_protocol::{
+    messages::RequestHeader,
+    protocol::{Encodable, HeaderVersion, Request, StrBytes},
+};
+use millstream_cluster::Result;
+
+use super::errors::fatal;
+
+/// How a request is framed.
+#[derive(Clone, Copy)]
+pub(crate) struct Frame {
+    pub(crate) key: i16,
+    pub(crate) version: i16,
+    pub(crate) request_header: i16,
+    pub(crate) response_header: i16,
+}
+
+impl Frame {
+    pub(super) fn of<R: Request>(version: i16) -> Self {
+        Self {
+            key: R::KEY,
+            version,
+            request_header: R::header_version(version),
+            response_header: <R::Response as HeaderVersion>::header_version(version),
+        }
+    }
+}
+
+/// A request with its length and header.
+pub(crate) fn framed(
+    frame: Frame,
+    correlation: i32,
+    client_id: &StrBytes,
+    body: impl FnOnce(&mut BytesMut) -> Result<()>,
+) -> Result<BytesMut> {
+    let mut out = BytesMut::with_capacity(512);
+    out.put_i32(0);
+    let header = RequestHeader::default()
+        .with_request_api_key(frame.key)
+        .with_request_api_version(frame.version)
+        .with_correlation_id(correlation)
+        .with_client_id(Some(client_id.clone()));
+    encode(&header, &mut out, frame.request_header)?;
+    body(&mut out)?;
+    let length = i32::try_from(out.len() - 4).map_err(|_| fatal(10, "a request is too large".into()))?;
+    out[..4].copy_from_slice(&length.to_be_bytes());
+    Ok(out)
+}
+
+pub(super) fn encode<T: Encodable>(value: &T, out: &mut BytesMut, version: i16) -> Result<()> {
+    value
+        .encode(out, version)
+        .map_err(|error| fatal(0, format!("a request could not be encoded: {error}")))
+}

@@ -1,0 +1,337 @@
+//! One connection to one broker: version negotiation, authentication, requests. One request at a time.
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes, BytesMut};
+use kafka_protocol::{
+    messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader},
+    protocol::{Decodable, Request, StrBytes},
+};
+use millstream_cluster::{ClusterError, Result};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::{sleep_until, timeout},
+};
+
+use super::{
+    Abilities, Frame, Settings, Transport, codes, diagnosis,
+    errors::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, fatal, malformed, retry},
+    frame::{encode, framed},
+    sasl,
+    tls::explained,
+};
+
+/// Larger answers are taken for a broken stream, or something that is not Kafka.
+const MAX_FRAME_BYTES: usize = 64 << 20;
+/// How TLS begins to say what it does not like, where the length of an answer should be.
+const TLS_ALERT: [u8; 2] = [21, 3];
+const UNSUPPORTED_VERSION: i16 = 35;
+/// ApiVersions, SaslHandshake and SaslAuthenticate: the answers that do not begin with the time a quota asks for.
+const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
+const LONGEST_SILENCE: Duration = Duration::from_secs(60);
+/// How long before the end of its session a connection is left alone; a quarter of short sessions.
+const BEFORE_THE_END: Duration = Duration::from_secs(30);
+
+/// A connection that is ready for requests. After any error but a broker's error code it is to be dropped: what comes
+/// next on it would be the answer to something else.
+pub(crate) struct Connection {
+    transport: Transport,
+    host: String,
+    port: u16,
+    address: String,
+    client_id: StrBytes,
+    correlation: i32,
+    settings: Settings,
+    /// The generation of the directory in which it was opened.
+    generation: u64,
+    /// It has answered a request that a broker answers only to those it has let in.
+    is_proven: bool,
+    last_used: Instant,
+    /// A quota of the broker asks for silence until then.
+    silent_until: Option<Instant>,
+    fresh_until: Option<Instant>,
+    session_end: Option<Instant>,
+    pub(crate) abilities: Abilities,
+}
+
+/// What is left of a connection for who frames its requests itself.
+pub(crate) struct Parts {
+    pub(crate) transport: Transport,
+    pub(crate) abilities: Abilities,
+    /// As `host:port`, for errors.
+    pub(crate) address: String,
+    pub(crate) client_id: StrBytes,
+    pub(crate) request_timeout: Duration,
+    /// When the broker ends the authenticated session; a fresh connection must have taken over before.
+    pub(crate) session_end: Option<Instant>,
+}
+
+impl Connection {
+    /// Connects, negotiates versions, authenticates.
+    pub(crate) async fn open(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
+        let opened = Self::establish(settings, client_id, host, port).await;
+        match &opened {
+            Ok(_) => settings.directory.reached((host.into(), port)),
+            Err(_) => settings.directory.failed((host.into(), port)),
+        }
+        opened
+    }
+
+    async fn establish(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
+        // Never closed: an error cannot happen.
+        let _turn = settings.turns.acquire().await;
+        let transport = Transport::connect(settings, host, port).await?;
+        let mut connection = Self::over(transport, settings, client_id, host, port);
+        // Whatever breaks before the caller's own request is on its way leaves that request unsent.
+        let prepared = connection.prepare().await;
+        prepared.map_err(|mut error| {
+            if matches!(error.code, LOST | TIMED_OUT) {
+                error.code = NOT_SENT;
+            }
+            error
+        })?;
+        Ok(connection)
+    }
+
+    /// Nothing has been said yet.
+    pub(super) fn over(transport: Transport, settings: &Settings, client_id: &str, host: &str, port: u16) -> Self {
+        Self {
+            transport,
+            host: host.into(),
+            port,
+            address: format!("{host}:{port}"),
+            client_id: StrBytes::from_string(client_id.to_string()),
+            correlation: 0,
+            settings: settings.clone(),
+            generation: settings.directory.generation(),
+            is_proven: true,
+            last_used: Instant::now(),
+            silent_until: None,
+            fresh_until: None,
+            session_end: None,
+            abilities: Abilities::default(),
+        }
+    }
+
+    async fn prepare(&mut self) -> Result<()> {
+        self.negotiate().await?;
+        let Some(mechanism) = self.settings.sasl.clone() else {
+            self.is_proven = false;
+            return Ok(());
+        };
+        if let Some(session) = sasl::authenticate(self, &mechanism).await? {
+            let now = Instant::now();
+            self.session_end = Some(now + session);
+            self.fresh_until = Some(now + (session - BEFORE_THE_END.min(session / 4)));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn negotiate(&mut self) -> Result<()> {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(StrBytes::from_static_str("millstream"))
+            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        // Part of the connection setup: a peer that accepts and stays silent is as unavailable as one that does not accept.
+        let limit = self.settings.connect_timeout;
+        let mut answer = self
+            .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {
+                encode(&request, body, 3)
+            })
+            .await?;
+        // A broker that does not know our version answers in the oldest format, which begins with the code.
+        let too_new = answer.len() >= 2 && (&answer[..2]).get_i16() == UNSUPPORTED_VERSION;
+        let response = if too_new {
+            let request = ApiVersionsRequest::default();
+            let mut answer = self
+                .exchange(Frame::of::<ApiVersionsRequest>(0), |body| encode(&request, body, 0))
+                .await?;
+            ApiVersionsResponse::decode(&mut answer, 0)
+        } else {
+            ApiVersionsResponse::decode(&mut answer, 3)
+        };
+        let response = response.map_err(|_| malformed("ApiVersions"))?;
+        if codes::is_transient(response.error_code) {
+            let message = format!(
+                "ApiVersions request to {}: {}",
+                self.address,
+                codes::name(response.error_code)
+            );
+            codes::warn_of_retry(&message);
+            return Err(retry(NOT_SENT, message));
+        }
+        if response.error_code != 0 {
+            return Err(fatal(
+                i32::from(response.error_code),
+                format!("{} refused to tell its versions", self.address),
+            ));
+        }
+        self.abilities = Abilities::of(response);
+        Ok(())
+    }
+
+    #[cfg(feature = "kerberos")]
+    pub(super) fn host(&self) -> &str {
+        &self.host
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Whether another request may be sent: it was not idle for long, its session goes on, and the broker has not hung up.
+    pub(crate) fn is_fresh(&mut self) -> bool {
+        self.last_used.elapsed() < self.settings.longest_idle
+            && self.fresh_until.is_none_or(|until| Instant::now() < until)
+            && self.generation == self.settings.directory.generation()
+            && self.transport.is_quiet()
+    }
+
+    /// For who polls the socket itself. Nothing may be in flight.
+    pub(crate) fn into_parts(self) -> Parts {
+        Parts {
+            transport: self.transport,
+            abilities: self.abilities,
+            address: self.address,
+            client_id: self.client_id,
+            request_timeout: self.settings.request_timeout,
+            session_end: self.session_end,
+        }
+    }
+
+    /// The highest version of `ours` that the broker speaks, for requests that look different in different versions.
+    pub(crate) fn version<R: Request>(&self, ours: (i16, i16)) -> Result<i16> {
+        self.abilities.version(R::KEY, ours).ok_or_else(|| {
+            let message = format!(
+                "the broker at {} is too old or too new: no common version of API {}",
+                self.address,
+                R::KEY
+            );
+            fatal(i32::from(UNSUPPORTED_VERSION), message)
+        })
+    }
+
+    /// A request of the `kafka-protocol` crate in the highest version of `ours` that the broker speaks.
+    pub(crate) async fn request<R: Request>(&mut self, request: &R, ours: (i16, i16)) -> Result<R::Response> {
+        self.request_within(self.settings.request_timeout, request, ours).await
+    }
+
+    /// As [`Self::request`], for what a broker answers only when others have done something.
+    pub(crate) async fn request_within<R: Request>(
+        &mut self,
+        limit: Duration,
+        request: &R,
+        ours: (i16, i16),
+    ) -> Result<R::Response> {
+        let version = self.version::<R>(ours)?;
+        debug_assert!(R::VERSIONS.min <= version && version <= R::VERSIONS.max);
+        let mut answer = self
+            .exchange_within(limit, Frame::of::<R>(version), |body| encode(request, body, version))
+            .await?;
+        R::Response::decode(&mut answer, version).map_err(|_| malformed(&format!("API {}", R::KEY)))
+    }
+
+    /// Sends one request and waits for its answer: the bytes after the header.
+    pub(crate) async fn exchange(
+        &mut self,
+        frame: Frame,
+        body: impl FnOnce(&mut BytesMut) -> Result<()>,
+    ) -> Result<Bytes> {
+        self.exchange_within(self.settings.request_timeout, frame, body).await
+    }
+
+    async fn exchange_within(
+        &mut self,
+        limit: Duration,
+        frame: Frame,
+        body: impl FnOnce(&mut BytesMut) -> Result<()>,
+    ) -> Result<Bytes> {
+        if let Some(until) = self.silent_until.take() {
+            sleep_until(until.into()).await;
+        }
+        self.correlation = self.correlation.wrapping_add(1);
+        let out = framed(frame, self.correlation, &self.client_id, body)?;
+        let mut answer = match self.round_trip(&out, limit).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.settings.directory.failed((self.host.clone(), self.port));
+                return Err(self.explained(error).await);
+            }
+        };
+        let header = ResponseHeader::decode(&mut answer, frame.response_header).map_err(|_| malformed("header"))?;
+        if header.correlation_id != self.correlation {
+            return Err(malformed("correlation id"));
+        }
+        self.last_used = Instant::now();
+        if !WITHOUT_THROTTLE.contains(&frame.key) {
+            self.is_proven = true;
+            self.silent_until = throttle(&answer).map(|pause| self.last_used + pause);
+        }
+        Ok(answer)
+    }
+
+    /// `limit` bounds the time to the start of the response, and then each pause within it.
+    async fn round_trip(&mut self, out: &[u8], limit: Duration) -> Result<Bytes> {
+        let address = &self.address;
+        let lost = |error: std::io::Error| match explained(&error) {
+            // A broker may refuse our certificate after its side of the handshake is over.
+            Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
+            None => retry(LOST, format!("connection to {address} lost: {error}")),
+        };
+        let late = |_| retry(TIMED_OUT, format!("{address} did not answer within {limit:?}"));
+        let mut length = [0; 4];
+        let start = async {
+            self.transport.write_all(out).await?;
+            self.transport.flush().await?;
+            self.transport.read_exact(&mut length).await
+        };
+        timeout(limit, start).await.map_err(late)?.map_err(lost)?;
+        if length.starts_with(&TLS_ALERT) {
+            let message = format!(
+                "the broker at {address} speaks TLS there: set security.protocol to SSL or SASL_SSL, or use its port for plain text"
+            );
+            return Err(fatal(TLS, message));
+        }
+        let length = usize::try_from(i32::from_be_bytes(length)).ok();
+        let length = length.filter(|&length| length <= MAX_FRAME_BYTES).ok_or_else(|| {
+            let message = format!("{address} sent an answer of impossible length: is this Kafka?");
+            retry(LOST, message)
+        })?;
+        // Grows with what arrives, whatever was announced.
+        let mut answer = Vec::with_capacity(length.min(64 << 10));
+        let mut rest = (&mut self.transport).take(length as u64);
+        while answer.len() < length {
+            let read = timeout(limit, rest.read_buf(&mut answer)).await.map_err(late)?;
+            if read.map_err(lost)? == 0 {
+                return Err(lost(std::io::ErrorKind::UnexpectedEof.into()));
+            }
+        }
+        Ok(answer.into())
+    }
+
+    /// A broker that wants SASL hangs up on the first real request of those who did not authenticate.
+    async fn explained(&self, error: ClusterError) -> ClusterError {
+        if self.is_proven || error.code != LOST {
+            return error;
+        }
+        match diagnosis::wants_sasl(&self.settings, &self.host, self.port).await {
+            None => error,
+            Some(offers) => {
+                let protocol = match self.settings.tls {
+                    Some(_) => "SASL_SSL",
+                    None => "SASL_PLAINTEXT",
+                };
+                let message = format!(
+                    "the broker at {} wants SASL: set security.protocol to {protocol}, and sasl.mechanism to one of {offers}",
+                    self.address
+                );
+                fatal(AUTHENTICATION, message)
+            }
+        }
+    }
+}
+
+/// How long a quota of the broker asks for silence.
+fn throttle(answer: &[u8]) -> Option<Duration> {
+    let millis = i32::from_be_bytes(*answer.first_chunk()?);
+    let millis = u64::try_from(millis).ok().filter(|&millis| millis > 0)?;
+    Some(Duration::from_millis(millis).min(LONGEST_SILENCE))
+}

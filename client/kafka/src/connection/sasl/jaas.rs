@@ -1,0 +1,187 @@
+//! `sasl.jaas.config`, Java's way to give credentials: `a.b.PlainLoginModule required username="me" password="...";`
+//!
+//! Quotes and their escapes are those of Java; what people get wrong without harm (a missing semicolon, a line end behind a
+//! backslash) is taken as it was meant.
+use std::{iter::Peekable, str::Chars};
+
+/// The login module and its options. No `Debug`: options are secrets.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Login {
+    /// Without its package.
+    pub(crate) module: String,
+    options: Vec<(String, String)>,
+}
+
+impl Login {
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        let found = self.options.iter().rev().find(|(own, _)| own == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// # Errors
+    /// What is wrong, without a word of the text.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let mut words = Words(text.chars().peekable());
+        let Some(Word::Text(module)) = words.next()? else {
+            return Err("the login module is missing");
+        };
+        let module = module.rsplit('.').next().unwrap_or_default().to_owned();
+        let flags = ["required", "requisite", "sufficient", "optional"];
+        match words.next()? {
+            Some(Word::Text(flag)) if flags.contains(&flag.to_ascii_lowercase().as_str()) => {}
+            _ => return Err("the word `required` is missing behind the login module"),
+        }
+        let mut options = Vec::new();
+        loop {
+            match words.next()? {
+                Some(Word::Text(name)) => match (words.next()?, words.next()?) {
+                    (Some(Word::Equals), Some(Word::Text(value))) => options.push((name, value)),
+                    _ => return Err("an option has no value; values with signs or spaces need double quotes"),
+                },
+                Some(Word::Equals) => return Err("an option has no name"),
+                Some(Word::End) | None => break,
+            }
+        }
+        match words.next()? {
+            None => Ok(Self { module, options }),
+            Some(_) => Err("there is more than one login module, or a semicolon in a value without quotes"),
+        }
+    }
+}
+
+enum Word {
+    Text(String),
+    Equals,
+    End,
+}
+
+/// Words, quoted texts, `=` and `;`.
+struct Words<'a>(Peekable<Chars<'a>>);
+
+impl Words<'_> {
+    fn next(&mut self) -> Result<Option<Word>, &'static str> {
+        // A backslash outside of quotes continues a line of a properties file.
+        while self.0.next_if(|c| c.is_whitespace() || *c == '\\').is_some() {}
+        match self.0.next() {
+            None => Ok(None),
+            Some('=') => Ok(Some(Word::Equals)),
+            Some(';') => Ok(Some(Word::End)),
+            Some(quote @ ('"' | '\'')) => self.quoted(quote).map(|text| Some(Word::Text(text))),
+            Some(first) => {
+                let mut word = String::from(first);
+                while let Some(next) = self
+                    .0
+                    .next_if(|c| !c.is_whitespace() && !matches!(c, '=' | ';' | '"' | '\''))
+                {
+                    word.push(next);
+                }
+                Ok(Some(Word::Text(word)))
+            }
+        }
+    }
+
+    fn quoted(&mut self, quote: char) -> Result<String, &'static str> {
+        let mut text = String::new();
+        loop {
+            match self.0.next().ok_or("a quote does not end")? {
+                '\\' => text.push(self.escaped()?),
+                c if c == quote => return Ok(text),
+                c => text.push(c),
+            }
+        }
+    }
+
+    fn escaped(&mut self) -> Result<char, &'static str> {
+        Ok(match self.0.next().ok_or("a quote does not end")? {
+            'n' => '\n',
+            't' => '\t',
+            'r' => '\r',
+            'f' => '\u{c}',
+            'b' => '\u{8}',
+            'a' => '\u{7}',
+            'v' => '\u{b}',
+            c @ '0'..='7' => {
+                let mut code = c.to_digit(8).unwrap_or_default();
+                // Up to three digits, the first of which is at most 3.
+                for _ in 0..if c <= '3' { 2 } else { 1 } {
+                    match self
+                        .0
+                        .next_if(|next| next.is_digit(8))
+                        .and_then(|next| next.to_digit(8))
+                    {
+                        Some(digit) => code = code * 8 + digit,
+                        None => break,
+                    }
+                }
+                char::from_u32(code).unwrap_or_default()
+            }
+            c => c,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::Login;
+
+    fn parsed(text: &str) -> (String, Option<String>, Option<String>) {
+        let login = Login::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let get = |name| login.option(name).map(str::to_owned);
+        (login.module.clone(), get("username"), get("password"))
+    }
+
+    #[test]
+    fn credentials_are_read_as_people_write_them() {
+        let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+        let expected = |password: &str| ("PlainLoginModule".into(), Some("me".into()), Some(password.to_owned()));
+        for (options, password) in [
+            (r#"username="me" password="secret";"#, "secret"),
+            (r#"username="me" password="secret""#, "secret"),
+            ("username='me' password='se\"cret';", "se\"cret"),
+            ("username=me password=secret;", "secret"),
+            ("username = \"me\"\n   password = \"a;b=c d\" ;\n", "a;b=c d"),
+            ("\\\n  username=\"me\" \\\n  password=\"secret\";", "secret"),
+            (r#"username="me" password="q\"\\\044\t!";"#, "q\"\\$\t!"),
+            (r#"username="me" password="";"#, ""),
+            (r#"username="me" password="=";"#, "="),
+            (r#"username="me" password=";";"#, ";"),
+            (r#"username="me" password="pä ß€";"#, "pä ß€"),
+        ] {
+            assert_eq!(parsed(&format!("{plain} {options}")), expected(password), "{options}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_told_without_a_word_of_it() {
+        for bad in [
+            "",
+            "canary",
+            "canary username=canary;",
+            "canary required username;",
+            "canary required username=;",
+            "canary required =canary;",
+            "canary required username=\"canary;",
+            "canary required password=can;ary;",
+        ] {
+            let error = Login::parse(bad).err().unwrap_or_else(|| panic!("{bad}"));
+            assert!(!error.contains("canary"), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
+        #[test]
+        fn any_text_is_survived(text in "[a\\\\\"'=; 0-9\\n]{0,40}", any in ".{0,40}") {
+            let _ = Login::parse(&text);
+            let _ = Login::parse(&format!("a required {any}"));
+        }
+
+        #[test]
+        fn any_password_in_quotes_comes_out_as_it_was(password in ".{0,20}") {
+            let quoted = password.replace('\\', "\\\\").replace('"', "\\\"");
+            prop_assert_eq!(parsed(&format!("M required password=\"{quoted}\";")).2, Some(password));
+        }
+    }
+}

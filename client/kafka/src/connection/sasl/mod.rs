@@ -1,0 +1,191 @@
+//! SASL: who we are, told to a broker in the way it asks for.
+mod jaas;
+#[cfg(feature = "kerberos")]
+mod kerberos;
+mod scram;
+mod tokens;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use kafka_protocol::{
+    messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest},
+    protocol::StrBytes,
+};
+use millstream_cluster::{Result, repeated};
+use uuid::Uuid;
+
+pub(super) use jaas::Login;
+#[cfg(feature = "kerberos")]
+pub(super) use kerberos::Kerberos;
+pub(super) use scram::Hash;
+pub(super) use tokens::Tokens;
+
+use super::{
+    Connection,
+    errors::{AUTHENTICATION, NOT_SENT, fatal, retry},
+    token::SaslToken,
+};
+
+const UNSUPPORTED_MECHANISM: i16 = 33;
+const ILLEGAL_SASL_STATE: i16 = 34;
+
+/// Credentials. No `Debug`: they are secrets.
+pub(super) enum Mechanism {
+    Plain {
+        user: String,
+        password: String,
+    },
+    Scram {
+        hash: Hash,
+        user: String,
+        password: String,
+    },
+    OauthBearer(Tokens),
+    #[cfg(feature = "kerberos")]
+    Gssapi(Kerberos),
+}
+
+pub(super) type Sasl = Arc<Mechanism>;
+
+impl Mechanism {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Plain { .. } => "PLAIN",
+            Self::Scram { hash: Hash::Sha256, .. } => "SCRAM-SHA-256",
+            Self::Scram { hash: Hash::Sha512, .. } => "SCRAM-SHA-512",
+            Self::OauthBearer(_) => "OAUTHBEARER",
+            #[cfg(feature = "kerberos")]
+            Self::Gssapi(_) => "GSSAPI",
+        }
+    }
+}
+
+const CREDENTIALS: &str = "the user name or password, sasl.username and sasl.password";
+const TOKEN: &str = "the token: it may have expired, or be meant for somebody else";
+
+/// Gives how long the session lasts, if it has an end.
+pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechanism) -> Result<Option<Duration>> {
+    shake_hands(connection, mechanism.name()).await?;
+    let last = match mechanism {
+        Mechanism::Plain { user, password } => {
+            say(connection, mechanism, format!("\0{user}\0{password}"), CREDENTIALS).await?
+        }
+        Mechanism::Scram { hash, user, password } => {
+            let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+            let scram = scram::Scram::new(*hash, user, password, nonce);
+            let challenge = say(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
+            let odd = |what: String| unexpected(connection.address(), &what);
+            let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(odd)?;
+            let last = say(connection, mechanism, proof, CREDENTIALS).await?;
+            let odd = |what: String| unexpected(connection.address(), &what);
+            expected.check(&last.auth_bytes).map_err(odd)?;
+            last
+        }
+        Mechanism::OauthBearer(tokens) => {
+            let token = tokens.current().await;
+            let token = token.map_err(|why| missing(format!("no token for SASL OAUTHBEARER: {why}")))?;
+            let told = bearer(connection, mechanism, &token).await;
+            if told.is_err() {
+                tokens.forget().await;
+            }
+            told?
+        }
+        #[cfg(feature = "kerberos")]
+        Mechanism::Gssapi(kerberos) => kerberos::authenticate(connection, mechanism, kerberos).await?,
+    };
+    let lifetime = u64::try_from(last.session_lifetime_ms).unwrap_or_default();
+    Ok((lifetime > 0).then_some(Duration::from_millis(lifetime)))
+}
+
+/// The mechanisms that a broker offers; None: it wants none.
+pub(super) async fn offered(connection: &mut Connection) -> Result<Option<String>> {
+    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
+    let answer = connection.request(&request, (1, 1)).await?;
+    let offers = || {
+        answer
+            .mechanisms
+            .iter()
+            .map(|name| name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    Ok((answer.error_code != ILLEGAL_SASL_STATE).then(offers))
+}
+
+async fn shake_hands(connection: &mut Connection, mechanism: &'static str) -> Result<()> {
+    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+    let answer = connection.request(&request, (1, 1)).await?;
+    let address = connection.address();
+    let message = match answer.error_code {
+        0 => return Ok(()),
+        UNSUPPORTED_MECHANISM => {
+            let offers: Vec<_> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+            format!(
+                "the broker at {address} does not accept SASL {mechanism}; set sasl.mechanism to what it offers: {}",
+                offers.join(", ")
+            )
+        }
+        ILLEGAL_SASL_STATE => format!(
+            "the broker at {address} asks for no SASL there: set security.protocol to PLAINTEXT or SSL, or use the port for SASL"
+        ),
+        code => format!("the broker at {address} refused to begin SASL {mechanism} (error {code})"),
+    };
+    Err(fatal(i32::from(answer.error_code), message))
+}
+
+async fn say(
+    connection: &mut Connection,
+    mechanism: &Mechanism,
+    message: impl Into<Bytes>,
+    refused: &str,
+) -> Result<SaslAuthenticateResponse> {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+    let answer = connection.request(&request, (0, 2)).await?;
+    if answer.error_code == 0 {
+        return Ok(answer);
+    }
+    // Its own message could repeat what it was sent.
+    let message = format!(
+        "the broker at {} refused {} (SASL {}, error {})",
+        connection.address(),
+        refused,
+        mechanism.name(),
+        answer.error_code
+    );
+    Err(fatal(AUTHENTICATION, message))
+}
+
+/// RFC 7628.
+async fn bearer(
+    connection: &mut Connection,
+    mechanism: &Mechanism,
+    token: &SaslToken,
+) -> Result<SaslAuthenticateResponse> {
+    let extensions: String = token
+        .extensions
+        .iter()
+        .map(|(name, value)| format!("{name}={value}\u{1}"))
+        .collect();
+    let first = format!("n,,\u{1}auth=Bearer {}\u{1}{extensions}\u{1}", token.value);
+    let answer = say(connection, mechanism, first, TOKEN).await?;
+    if answer.auth_bytes.is_empty() {
+        return Ok(answer);
+    }
+    // What it has against the token. It waits for a word before it says so in a way that every client understands.
+    say(connection, mechanism, "\u{1}", TOKEN).await?;
+    Err(unexpected(connection.address(), "an objection that it took back"))
+}
+
+/// What proves who we are is not there. It may come: until then every connection tries again, so it is said here what they wait for.
+fn missing(what: String) -> millstream_cluster::ClusterError {
+    if let Some(left_out) = repeated::left_out(&what) {
+        tracing::warn!(left_out, "{what}");
+    }
+    retry(NOT_SENT, what)
+}
+
+fn unexpected(address: &str, what: &str) -> millstream_cluster::ClusterError {
+    let message = format!("the broker at {address} did not keep to SASL: it sent {what}");
+    fatal(AUTHENTICATION, message)
+}

@@ -1,0 +1,211 @@
+//! SCRAM (RFC 5802): the password is proven without being sent, and the broker proves that it knows it, too.
+//!
+//! Kafka takes passwords as the bytes they are, without the normalisation of names and passwords (SASLprep) that the RFC
+//! asks for; so does this.
+use std::collections::HashMap;
+
+use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::{Digest, Sha256, Sha512};
+
+/// Kafka's own limit is 16384. A broker that asks for more than this would keep a processor busy for seconds.
+const MOST_ITERATIONS: u32 = 1_000_000;
+const FEWEST_ITERATIONS: u32 = 4096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hash {
+    Sha256,
+    Sha512,
+}
+
+impl Hash {
+    fn digest(self, data: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Sha256 => Sha256::digest(data).to_vec(),
+            Self::Sha512 => Sha512::digest(data).to_vec(),
+        }
+    }
+
+    /// None never happens: the algorithm takes keys of any length.
+    fn mac(self, key: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+        Some(match self {
+            Self::Sha256 => {
+                let mac = Hmac::<Sha256>::new_from_slice(key).ok()?;
+                mac.chain_update(data).finalize().into_bytes().to_vec()
+            }
+            Self::Sha512 => {
+                let mac = Hmac::<Sha512>::new_from_slice(key).ok()?;
+                mac.chain_update(data).finalize().into_bytes().to_vec()
+            }
+        })
+    }
+
+    fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        match self {
+            Self::Sha256 => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
+            Self::Sha512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),
+        }
+    }
+}
+
+/// One authentication. Messages are made and read here, and travel elsewhere.
+pub(super) struct Scram<'a> {
+    hash: Hash,
+    password: &'a str,
+    nonce: String,
+    first_bare: String,
+}
+
+/// What the broker will say if it knows the password.
+pub(super) struct Expected(Vec<u8>);
+
+impl<'a> Scram<'a> {
+    /// `nonce`: printable, without a comma, never used twice.
+    pub(super) fn new(hash: Hash, user: &str, password: &'a str, nonce: String) -> Self {
+        let user = user.replace('=', "=3D").replace(',', "=2C");
+        Self {
+            hash,
+            password,
+            first_bare: format!("n={user},r={nonce}"),
+            nonce,
+        }
+    }
+
+    pub(super) fn first_message(&self) -> String {
+        format!("n,,{}", self.first_bare)
+    }
+
+    /// The proof for the broker's challenge.
+    ///
+    /// # Errors
+    /// What is wrong with the challenge.
+    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
+        let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is no text")?;
+        let fields = fields(challenge);
+        if fields.contains_key("m") {
+            return Err("an extension of SCRAM that is not known here".into());
+        }
+        let get = |name| fields.get(name).copied().ok_or("a challenge with a part missing");
+        let (nonce, salt, iterations) = (get("r")?, get("s")?, get("i")?);
+        // Otherwise it would be the answer to somebody else's question.
+        if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
+            return Err("a challenge that does not continue our nonce".into());
+        }
+        let salt = BASE64.decode(salt).map_err(|_| "a salt that cannot be read")?;
+        let iterations: u32 = iterations.parse().map_err(|_| "a number of iterations that is none")?;
+        if !(FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(&iterations) {
+            return Err(format!(
+                "{iterations} iterations, where {FEWEST_ITERATIONS} to {MOST_ITERATIONS} are accepted"
+            ));
+        }
+        let last_bare = format!("c=biws,r={nonce}");
+        let signed = format!("{},{challenge},{last_bare}", self.first_bare);
+        let salted = self.hash.salted(self.password.as_bytes(), &salt, iterations);
+        self.signatures(&salted, signed.as_bytes())
+            .map(|(proof, expected)| (format!("{last_bare},p={}", BASE64.encode(proof)), expected))
+            .ok_or_else(|| "no proof".into())
+    }
+
+    fn signatures(&self, salted: &[u8], signed: &[u8]) -> Option<(Vec<u8>, Expected)> {
+        let client_key = self.hash.mac(salted, b"Client Key")?;
+        let signature = self.hash.mac(&self.hash.digest(&client_key), signed)?;
+        let proof = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
+        let server_key = self.hash.mac(salted, b"Server Key")?;
+        Some((proof, Expected(self.hash.mac(&server_key, signed)?)))
+    }
+}
+
+impl Expected {
+    /// Whether the broker knows the password, too.
+    ///
+    /// # Errors
+    /// What it said instead of that.
+    pub(super) fn check(&self, last: &[u8]) -> Result<(), String> {
+        let last = std::str::from_utf8(last).map_err(|_| "a last message that is no text")?;
+        let fields = fields(last);
+        if let Some(error) = fields.get("e") {
+            return Err(format!("the error {error:?}"));
+        }
+        let signature = fields.get("v").and_then(|text| BASE64.decode(text).ok());
+        match signature {
+            Some(signature) if signature == self.0 => Ok(()),
+            _ => Err("no proof that it knows the password itself: it may be somebody else's server".into()),
+        }
+    }
+}
+
+/// `a=..,b=..`
+fn fields(message: &str) -> HashMap<&str, &str> {
+    message.split(',').filter_map(|field| field.split_once('=')).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::{Hash, Scram};
+
+    /// RFC 7677, section 3.
+    #[test]
+    fn the_example_of_the_standard_for_sha_256() {
+        let scram = Scram::new(Hash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO".into());
+        assert_eq!(scram.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
+        let (proof, expected) = scram.prove(challenge).expect("a challenge");
+        assert_eq!(
+            proof,
+            "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
+        );
+        let last = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
+        expected.check(last).expect("the broker's proof");
+        assert!(
+            expected
+                .check(b"v=AAAA")
+                .expect_err("no proof")
+                .contains("somebody else's")
+        );
+        assert!(
+            expected
+                .check(b"e=other-error")
+                .expect_err("refused")
+                .contains("other-error")
+        );
+    }
+
+    #[test]
+    fn names_are_escaped_and_passwords_may_be_anything() {
+        let scram = Scram::new(Hash::Sha512, "a=b,c", "p,ä=\"\\ ", "x".into());
+        assert_eq!(scram.first_message(), "n,,n=a=3Db=2Cc,r=x");
+        assert!(scram.prove(b"r=xy,s=AAAA,i=4096").is_ok());
+    }
+
+    #[test]
+    fn a_challenge_that_is_not_an_answer_to_ours_or_costs_too_much_is_refused() {
+        let scram = Scram::new(Hash::Sha256, "u", "p", "abc".into());
+        for bad in [
+            "r=abc,s=AAAA,i=4096",
+            "r=xyzabc,s=AAAA,i=4096",
+            "r=abcd,s=AAAA,i=1",
+            "r=abcd,s=AAAA,i=4000000000",
+            "r=abcd,s=AAAA",
+            "r=abcd,s=!,i=4096",
+            "m=x,r=abcd,s=AAAA,i=4096",
+            "",
+        ] {
+            assert!(scram.prove(bad.as_bytes()).is_err(), "{bad}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
+        #[test]
+        fn any_bytes_of_a_broker_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..64), text in "[rsiev=,0-9A]{0,40}") {
+            let scram = Scram::new(Hash::Sha256, "u", "p", "r".into());
+            for message in [&bytes[..], text.as_bytes()] {
+                if let Ok((_, expected)) = scram.prove(message) {
+                    assert!(expected.check(message).is_err());
+                }
+            }
+        }
+    }
+}

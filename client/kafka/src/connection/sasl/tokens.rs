@@ -1,0 +1,136 @@
+//! The token of the moment: asked for once, used by all connections, renewed before it expires.
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::{
+    runtime::Handle,
+    sync::Mutex,
+    task::{JoinHandle, spawn_blocking},
+    time::timeout,
+};
+
+use crate::connection::token::{SaslToken, SaslTokens};
+
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// A session should not begin with a token that is about to end.
+const LEAST_LIFE: Duration = Duration::from_secs(60);
+
+type Asked = JoinHandle<Result<SaslToken, String>>;
+
+#[derive(Default)]
+struct State {
+    token: Option<(SaslToken, SystemTime)>,
+    /// A question without an answer yet: nobody asks a second time meanwhile.
+    asked: Option<Asked>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Tokens {
+    source: SaslTokens,
+    state: Arc<Mutex<State>>,
+}
+
+impl Tokens {
+    pub(crate) fn new(source: SaslTokens) -> Self {
+        Self {
+            source,
+            state: Arc::default(),
+        }
+    }
+
+    /// # Errors
+    /// Why there is no token; in the provider's words, which it is asked to keep free of secrets.
+    pub(super) async fn current(&self) -> Result<SaslToken, String> {
+        let mut state = self.state.lock().await;
+        if let Some((token, renew)) = &state.token
+            && SystemTime::now() < *renew
+        {
+            return Ok(token.clone());
+        }
+        let asked = state.asked.get_or_insert_with(|| ask(&self.source));
+        let answer = timeout(LONGEST_WAIT, asked)
+            .await
+            .map_err(|_| format!("no answer within {LONGEST_WAIT:?}"))?;
+        state.asked = None;
+        let token = answer.map_err(|_| "the function that provides it has panicked")??;
+        let life = token.expires.duration_since(SystemTime::now()).unwrap_or_default();
+        if life.is_zero() {
+            return Err("the token that was provided has expired already".into());
+        }
+        // Short-lived tokens are renewed in their last quarter.
+        let renew = token.expires - LEAST_LIFE.min(life / 4);
+        state.token = Some((token.clone(), renew));
+        Ok(token)
+    }
+
+    /// A broker did not take it: the next one may be better.
+    pub(super) async fn forget(&self) {
+        self.state.lock().await.token = None;
+    }
+}
+
+/// On a thread of its own, so that one that blocks holds nothing up.
+fn ask(source: &SaslTokens) -> Asked {
+    let source = source.clone();
+    let runtime = Handle::current();
+    spawn_blocking(move || runtime.block_on(source.ask()).map_err(|error| error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering},
+        },
+        time::{Duration, SystemTime},
+    };
+
+    use super::Tokens;
+    use crate::connection::token::{SaslToken, SaslTokens};
+
+    fn counted(life: Duration) -> (Tokens, Arc<AtomicUsize>) {
+        let asked = Arc::new(AtomicUsize::new(0));
+        let count = asked.clone();
+        let source = SaslTokens::new(move || {
+            let number = count.fetch_add(1, Ordering::SeqCst);
+            async move {
+                match number {
+                    1 => Err("the second one is missing".into()),
+                    _ => Ok(SaslToken::new(format!("token {number}"), SystemTime::now() + life)),
+                }
+            }
+        });
+        (Tokens::new(source), asked)
+    }
+
+    #[tokio::test]
+    async fn a_token_is_used_until_it_is_about_to_expire_and_a_failure_is_not_kept() {
+        let (long, asked) = counted(Duration::from_secs(900));
+        for _ in 0..3 {
+            assert_eq!(long.current().await.expect("a token").value, "token 0");
+        }
+        assert_eq!(asked.load(Ordering::SeqCst), 1);
+        long.forget().await;
+        assert_eq!(long.current().await.expect_err("none"), "the second one is missing");
+        assert_eq!(long.current().await.expect("a token").value, "token 2");
+
+        let (short, asked) = counted(Duration::ZERO);
+        assert!(short.current().await.expect_err("old").contains("expired already"));
+        assert_eq!(asked.load(Ordering::SeqCst), 1);
+    }
+
+    #[tokio::test]
+    async fn a_provider_may_block_and_may_panic() {
+        let blocking = Tokens::new(SaslTokens::new(|| async {
+            std::thread::sleep(Duration::from_millis(20));
+            Ok(SaslToken::new("x", SystemTime::now() + Duration::from_secs(9)))
+        }));
+        let (a, b) = tokio::join!(blocking.current(), blocking.current());
+        assert!(a.is_ok() && b.is_ok());
+        let panicking = Tokens::new(SaslTokens::new(|| async { panic!("a fault of the application") }));
+        assert!(panicking.current().await.expect_err("none").contains("panicked"));
+    }
+}

@@ -1,0 +1,130 @@
+//! Rejects security settings that would not hold on every connection.
+//!
+//! Group and admin connections are native with either client, so a restriction that only librdkafka enforces is not enough.
+use millstream_cluster::Result;
+
+use super::{Properties, errors::fatal, names_of, reserved::bare_name, tls::policy};
+
+/// Beginnings of names that show the intent to use TLS.
+const OF_TLS: [&str; 9] = [
+    "ssl.ca.",
+    "ssl.certificate.",
+    "ssl.key.location",
+    "ssl.key.pem",
+    "ssl.crl.",
+    "ssl.cipher.",
+    "ssl.curves.",
+    "ssl.sigalgs.",
+    "ssl.enabled.",
+];
+/// The same for SASL.
+const OF_SASL: [&str; 4] = [
+    "sasl.username",
+    "sasl.password",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.keytab",
+];
+const PROVIDER: &str = "install a provider with `rustls::crypto::CryptoProvider::install_default`";
+/// Settings that rustls cannot enforce: the name, the values that restrict nothing, and the alternative.
+const UNSUPPORTED: [(&str, &[&str], &str); 7] = [
+    ("ssl.sigalgs.list", &[], PROVIDER),
+    ("ssl.providers", &["default", "legacy", "base"], PROVIDER),
+    ("ssl.provider", &[], PROVIDER),
+    ("security.providers", &[], PROVIDER),
+    ("ssl.engine.location", &[], PROVIDER),
+    ("ssl.engine.id", &["dynamic"], PROVIDER),
+    ("ssl.ca.certificate.stores", &["Root"], "set ssl.ca.location"),
+];
+
+/// Whether a property, named without its prefix, concerns encryption or authentication.
+pub fn is_security(name: &str) -> bool {
+    let name = name.strip_prefix("enable.").unwrap_or(name);
+    starts_with_any(name, &["security.", "ssl.", "sasl."])
+}
+
+/// Whether a property gives consumers or producers an identity of their own, which librdkafka supports.
+pub(crate) fn is_prefixed_credential(name: &str) -> bool {
+    let bare = bare_name(name);
+    bare != name && (OF_SASL.contains(&bare) || starts_with_any(bare, &["ssl.certificate.", "ssl.key."]))
+}
+
+fn starts_with_any(name: &str, starts: &[&str]) -> bool {
+    starts.iter().any(|start| name.starts_with(start))
+}
+
+/// # Errors
+/// `Fatal`, with the name of every such setting and without values.
+pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, authenticated: bool) -> Result<()> {
+    let mut wrong = Vec::new();
+    if !encrypted && bootstrap.to_ascii_uppercase().contains("SSL://") {
+        wrong.push(
+            "the scheme of a bootstrap server does not enable TLS: set security.protocol to SSL or SASL_SSL".into(),
+        );
+    }
+    let mut names: Vec<&str> = properties.pairs().iter().map(|(name, _)| name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    for name in names.into_iter().filter(|name| is_security(bare_name(name))) {
+        let (value, shown) = (properties.get(name).unwrap_or_default(), spellings(name));
+        if name != bare_name(name) {
+            if !repeats_common_value(properties, bare_name(name), value) {
+                wrong.push(format!(
+                    "{shown} would apply to some connections only: set it without the prefix"
+                ));
+            }
+            continue;
+        }
+        let unused = !encrypted && starts_with_any(name, &OF_TLS) || !authenticated && OF_SASL.contains(&name);
+        match properties.get("security.protocol") {
+            _ if !unused || value.trim().is_empty() => {}
+            // One file often serves several environments that differ in this setting alone.
+            Some(_) => tracing::warn!("{shown} has no effect with this security.protocol"),
+            None => wrong.push(format!(
+                "{shown} has no effect because security.protocol is not set: set it"
+            )),
+        }
+        if name == policy::SUITES && policy::entries(value).any(policy::is_expression) {
+            wrong.push(format!(
+                "an OpenSSL expression in {name} is understood by Client::Rdkafka only, and would not apply to group and \
+                 admin connections: list the suites by name"
+            ));
+        }
+        if let Some((_, harmless, instead)) = UNSUPPORTED.iter().find(|(known, ..)| encrypted && *known == name)
+            && !policy::entries(value).all(|entry| harmless.contains(&entry))
+        {
+            wrong.push(format!(
+                "{name} cannot be enforced on every connection: remove it, and {instead}"
+            ));
+        }
+    }
+    match wrong.is_empty() {
+        true => Ok(()),
+        false => Err(fatal(0, format!("invalid security settings: {}", wrong.join("; ")))),
+    }
+}
+
+fn repeats_common_value(properties: &Properties, name: &str, value: &str) -> bool {
+    let default = match name {
+        "security.protocol" => "PLAINTEXT",
+        "sasl.mechanism" => "",
+        "ssl.endpoint.identification.algorithm" => "https",
+        "enable.ssl.certificate.verification" => "true",
+        _ => return properties.get(name).unwrap_or_default() == value,
+    };
+    properties
+        .get(name)
+        .unwrap_or(default)
+        .trim()
+        .eq_ignore_ascii_case(value.trim())
+}
+
+/// A translated name, with the Java property that it may have come from.
+fn spellings(name: &str) -> String {
+    let bare = bare_name(name);
+    let prefix = name.strip_suffix(bare).unwrap_or_default();
+    match bare {
+        "ssl.certificate.location" | "ssl.key.location" => format!("{name} ({prefix}ssl.keystore.location)"),
+        _ if OF_SASL.contains(&bare) => format!("{name} ({prefix}sasl.jaas.config)"),
+        _ => format!("{prefix}{}", names_of(bare).replace('(', &format!("({prefix}"))),
+    }
+}

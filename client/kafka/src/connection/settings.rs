@@ -1,0 +1,337 @@
+//! How to reach the brokers: addresses, security and time-outs, from the properties a user has set.
+use std::{sync::Arc, time::Duration};
+
+use millstream_cluster::Result;
+use tokio::sync::Semaphore;
+
+#[cfg(feature = "kerberos")]
+use super::sasl::Kerberos;
+use super::{
+    Directory,
+    errors::fatal,
+    properties::Properties,
+    sasl::{Hash, Mechanism, Sasl, Tokens},
+    security,
+    tls::{Check, Files, Source, Tls},
+    token::SaslTokens,
+};
+
+/// Connections of one cluster that are being made at the same time; others wait for their turn. After an outage all clients come
+/// back at once, and handshakes are what costs brokers most.
+const OPENED_AT_ONCE: usize = 16;
+/// Brokers end connections that were idle for 10 minutes.
+const LONGEST_IDLE: Duration = Duration::from_secs(540);
+/// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Its default for other requests: a lost response must be retried well within a session and within `startup_timeout`.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Addresses, credentials and time-outs. Cheap to clone.
+#[derive(Clone)]
+pub struct Settings {
+    pub(crate) bootstrap: Vec<(String, u16)>,
+    pub(crate) directory: Arc<Directory>,
+    pub(super) tls: Option<Tls>,
+    pub(super) sasl: Option<Sasl>,
+    pub(super) connect_timeout: Duration,
+    pub(super) request_timeout: Duration,
+    pub(crate) produce_timeout: Duration,
+    pub(super) longest_idle: Duration,
+    pub(super) turns: Arc<Semaphore>,
+}
+
+/// Never shows credentials.
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings")
+            .field("bootstrap", &self.bootstrap)
+            .field("tls", &self.tls.is_some())
+            .field("sasl", &self.sasl.as_ref().map(|sasl| sasl.name()))
+            .finish_non_exhaustive()
+    }
+}
+
+impl Settings {
+    /// Understands the names of librdkafka and of Java: `security.protocol`, `sasl.*`, `ssl.*`, `socket.connection.setup.timeout.ms`,
+    /// `request.timeout.ms` and `connections.max.idle.ms`. Reads the certificates they name.
+    ///
+    /// # Errors
+    /// `Fatal` for an address without a port, a property that is not known, security that is not spoken or lacks a part, and a
+    /// file that cannot be read.
+    pub fn from_properties(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
+        Self::new(bootstrap, &Properties::read(properties)?, None)
+    }
+
+    pub(crate) fn new(bootstrap: &str, properties: &Properties, tokens: Option<SaslTokens>) -> Result<Self> {
+        let (encrypted, authenticated) = protocol(properties.get("security.protocol").unwrap_or("PLAINTEXT"))?;
+        security::check(bootstrap, properties, encrypted, authenticated)?;
+        if tokens.is_some() && !authenticated {
+            tracing::warn!("sasl_tokens has no effect unless security.protocol is SASL_SSL or SASL_PLAINTEXT");
+        }
+        let addresses = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty());
+        let bootstrap: Vec<_> = addresses.map(address).collect::<Result<_>>()?;
+        if bootstrap.is_empty() {
+            let message = "no bootstrap server given; expected host:port, comma-separated";
+            return Err(fatal(0, message.into()));
+        }
+        let idle = millis(properties, "connections.max.idle.ms")?.filter(|idle| !idle.is_zero());
+        let recovery = properties.get("metadata.recovery.strategy").unwrap_or_default();
+        let rebootstraps = !recovery.trim().eq_ignore_ascii_case("none");
+        Ok(Self {
+            directory: Arc::new(Directory::new(bootstrap.clone(), rebootstraps)),
+            bootstrap,
+            tls: encrypted.then(|| tls(properties)).transpose()?,
+            sasl: authenticated
+                .then(|| mechanism(properties, tokens))
+                .transpose()?
+                .map(Arc::new),
+            connect_timeout: millis(properties, "socket.connection.setup.timeout.ms")?
+                .unwrap_or(Duration::from_secs(5)),
+            request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),
+            produce_timeout: request_timeout(properties, "producer.")?.unwrap_or(RECORDS_TIMEOUT),
+            longest_idle: idle.unwrap_or(LONGEST_IDLE).min(LONGEST_IDLE),
+            turns: Arc::new(Semaphore::new(OPENED_AT_ONCE)),
+        })
+    }
+
+    /// The request timeout of the clients with this prefix, `consumer.` or `producer.`.
+    pub(crate) fn request_timeout_of(properties: &Properties, prefix: &str) -> Result<Duration> {
+        let default = if prefix == "producer." {
+            CONTROL_TIMEOUT
+        } else {
+            RECORDS_TIMEOUT
+        };
+        Ok(request_timeout(properties, prefix)?.unwrap_or(default))
+    }
+}
+
+fn request_timeout(properties: &Properties, prefix: &str) -> Result<Option<Duration>> {
+    let value = properties.of(prefix, "request.timeout.ms");
+    match value.map(|text| text.trim().parse::<u32>()) {
+        None => Ok(None),
+        Some(Ok(ms @ 1..)) => Ok(Some(Duration::from_millis(ms.into()))),
+        Some(_) => Err(fatal(
+            0,
+            "invalid request.timeout.ms: expected a positive number of milliseconds".into(),
+        )),
+    }
+}
+
+/// Whether it encrypts, and whether it authenticates by SASL.
+fn protocol(name: &str) -> Result<(bool, bool)> {
+    match name.trim().to_ascii_uppercase().as_str() {
+        "PLAINTEXT" => Ok((false, false)),
+        "SSL" => Ok((true, false)),
+        "SASL_PLAINTEXT" => Ok((false, true)),
+        "SASL_SSL" => Ok((true, true)),
+        _ => {
+            let message = "security.protocol is none of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL";
+            Err(fatal(0, message.into()))
+        }
+    }
+}
+
+fn millis(properties: &Properties, name: &str) -> Result<Option<Duration>> {
+    let parse = |text: &str| text.trim().parse().map(Duration::from_millis);
+    let value = properties.get(name).map(parse).transpose();
+    value.map_err(|_| fatal(0, format!("{name} is not a number of milliseconds")))
+}
+
+fn tls(properties: &Properties) -> Result<Tls> {
+    let get = |name| properties.get(name).filter(|value| !value.is_empty());
+    let source = |text: &'static str, file: &'static str| {
+        let text = get(text).map(|value| Source::Text(text, value));
+        text.or_else(|| get(file).map(|path| Source::File(file, path)))
+    };
+    let authorities = match source("ssl.ca.pem", "ssl.ca.location") {
+        // librdkafka's word for what is done anyway.
+        Some(Source::File(_, "probe")) => None,
+        other => other,
+    };
+    let identity = match (
+        source("ssl.certificate.pem", "ssl.certificate.location"),
+        source("ssl.key.pem", "ssl.key.location"),
+    ) {
+        (Some(certificate), Some(key)) => Some((certificate, key)),
+        (None, None) => None,
+        _ => {
+            let message = "a certificate of this client needs both ssl.certificate.location (or .pem) and ssl.key.location (or .pem)";
+            return Err(fatal(0, message.into()));
+        }
+    };
+    let is_off = |name, value: &str| get(name).is_some_and(|set| set.trim().eq_ignore_ascii_case(value));
+    let check = if is_off("enable.ssl.certificate.verification", "false") {
+        tracing::warn!("enable.ssl.certificate.verification=false: anybody can pose as a broker");
+        Check::Nothing
+    } else if is_off("ssl.endpoint.identification.algorithm", "none") {
+        Check::Authority
+    } else {
+        Check::Full
+    };
+    let files = Files {
+        authorities,
+        identity,
+        key_password: get("ssl.key.password"),
+        revoked: get("ssl.crl.location"),
+        check,
+    };
+    Tls::new(&files, properties)
+}
+
+fn mechanism(properties: &Properties, tokens: Option<SaslTokens>) -> Result<Mechanism> {
+    let wrong = |message: &str| Err(fatal(0, message.into()));
+    let name = properties.get("sasl.mechanism");
+    let name = name.unwrap_or_default().trim().to_ascii_uppercase();
+    let hash = match name.as_str() {
+        "PLAIN" => None,
+        "SCRAM-SHA-256" => Some(Hash::Sha256),
+        "SCRAM-SHA-512" => Some(Hash::Sha512),
+        "OAUTHBEARER" => {
+            return match tokens {
+                Some(tokens) => Ok(Mechanism::OauthBearer(Tokens::new(tokens))),
+                None => wrong(
+                    "sasl.mechanism=OAUTHBEARER needs `StreamsConfig::sasl_tokens`, whose function provides the tokens",
+                ),
+            };
+        }
+        "GSSAPI" => return kerberos(properties),
+        _ => {
+            return wrong("SASL needs sasl.mechanism: one of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI");
+        }
+    };
+    let (Some(user), Some(password)) = (properties.get("sasl.username"), properties.get("sasl.password")) else {
+        return wrong("SASL needs sasl.username and sasl.password, or sasl.jaas.config");
+    };
+    let (user, password) = (user.to_owned(), password.to_owned());
+    Ok(match hash {
+        Some(hash) => Mechanism::Scram { hash, user, password },
+        None if user.contains('\0') || password.contains('\0') => return wrong("SASL PLAIN takes no null characters"),
+        None => Mechanism::Plain { user, password },
+    })
+}
+
+#[cfg(feature = "kerberos")]
+fn kerberos(properties: &Properties) -> Result<Mechanism> {
+    let get = |name| properties.get(name).filter(|value| !value.is_empty());
+    let is_found = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    if get("sasl.kerberos.keytab").is_some() && !is_found("KRB5_CLIENT_KTNAME") {
+        let message = "sasl.kerberos.keytab: name the keytab in the environment variable KRB5_CLIENT_KTNAME, where \
+             Kerberos itself looks for it";
+        return Err(fatal(0, message.into()));
+    }
+    Ok(Mechanism::Gssapi(Kerberos {
+        service: get("sasl.kerberos.service.name").unwrap_or("kafka").to_owned(),
+        principal: get("sasl.kerberos.principal").map(str::to_owned),
+    }))
+}
+
+#[cfg(not(feature = "kerberos"))]
+fn kerberos(_: &Properties) -> Result<Mechanism> {
+    let message = "sasl.mechanism=GSSAPI: this build speaks no Kerberos; switch on the feature `kerberos` of the crate \
+         `millstream`, or use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
+    Err(fatal(0, message.into()))
+}
+
+fn address(text: &str) -> Result<(String, u16)> {
+    let bad = || fatal(0, format!("bootstrap server {text:?} is not of the form host:port"));
+    let text_without_protocol = text.rsplit("://").next().unwrap_or(text);
+    let (host, port) = text_without_protocol.rsplit_once(':').ok_or_else(bad)?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    match port.parse() {
+        Ok(port) if !host.is_empty() => Ok((host.into(), port)),
+        _ => Err(bad()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Settings;
+
+    fn settings(bootstrap: &str, properties: &[(&str, &str)]) -> Result<Settings, String> {
+        let properties: Vec<_> = properties
+            .iter()
+            .map(|&(n, v)| (n.to_string(), v.to_string()))
+            .collect();
+        Settings::from_properties(bootstrap, &properties).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn addresses_are_host_and_port() {
+        let parsed = settings("a:1, [::1]:9092,PLAINTEXT://b:2", &[]).expect("legal");
+        assert_eq!(
+            parsed.bootstrap,
+            [("a".into(), 1), ("::1".into(), 9092), ("b".into(), 2)]
+        );
+        for bad in ["", "a", "a:", ":1", "a:x", "a:70000"] {
+            assert!(settings(bad, &[]).is_err(), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn security_that_lacks_a_part_says_which() {
+        let sasl = ("security.protocol", "sasl_plaintext");
+        for (properties, part) in [
+            (&[("security.protocol", "TLS")][..], "none of PLAINTEXT, SSL"),
+            (&[sasl], "SASL needs sasl.mechanism"),
+            (&[sasl, ("sasl.mechanism", "OAUTHBEARER")], "StreamsConfig::sasl_tokens"),
+            (&[sasl, ("sasl.mechanism", "PLAIN")], "sasl.username and sasl.password"),
+            (
+                &[("security.protocol", "ssl"), ("ssl.ca.location", "/nowhere/ca.pem")],
+                "/nowhere/ca.pem cannot be read",
+            ),
+            (
+                &[("security.protocol", "ssl"), ("ssl.ca.pem", "canary")],
+                "ssl.ca.pem: no certificate",
+            ),
+            (&[("security.protocol", "ssl"), ("ssl.key.pem", "canary")], "needs both"),
+            (
+                &[("connections.max.idle.ms", "soon")],
+                "connections.max.idle.ms is not a number",
+            ),
+        ] {
+            let message = settings("a:1", properties).expect_err(part);
+            assert!(message.contains(part), "{message}");
+            assert!(!message.contains("canary"), "{message}");
+        }
+    }
+
+    #[cfg(not(feature = "kerberos"))]
+    #[test]
+    fn kerberos_needs_a_feature() {
+        let sasl = [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "GSSAPI")];
+        let message = settings("a:1", &sasl).expect_err("it is not in this build");
+        assert!(message.contains("feature `kerberos`"), "{message}");
+    }
+
+    #[cfg(feature = "kerberos")]
+    #[test]
+    fn kerberos_looks_for_keytabs_itself() {
+        let sasl = [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "gssapi")];
+        let shown = format!("{:?}", settings("a:1", &sasl).expect("legal"));
+        assert!(shown.contains("GSSAPI"), "{shown}");
+        let keytab = [&sasl[..], &[("sasl.kerberos.keytab", "canary")]].concat();
+        let message = settings("a:1", &keytab).expect_err("nobody reads it");
+        assert!(
+            message.contains("KRB5_CLIENT_KTNAME") && !message.contains("canary"),
+            "{message}"
+        );
+    }
+
+    #[test]
+    fn credentials_are_never_shown() {
+        for mechanism in ["PLAIN", "SCRAM-SHA-512"] {
+            let parsed = settings(
+                "a:1",
+                &[
+                    ("security.protocol", "SASL_PLAINTEXT"),
+                    ("sasl.mechanisms", mechanism),
+                    ("sasl.username", "me"),
+                    ("sasl.password", "hunter2"),
+                ],
+            )
+            .expect("legal");
+            let shown = format!("{parsed:?}");
+            assert!(shown.contains(mechanism) && !shown.contains("hunter2"), "{shown}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What a failed handshake means, and what to do about it.
+use rustls::{AlertDescription, CertificateError, Error};
+
+use super::verify::{is_authority, reason};
+
+const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.cipher.suites and ssl.curves.list";
+
+/// A sentence after "the broker at X ...". None: the connection broke, which may be passing.
+pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
+    let error = error.get_ref()?.downcast_ref::<Error>()?;
+    Some(match error {
+        Error::InvalidCertificate(why) => {
+            let what = certificate(error, why);
+            format!("shows a certificate that is not accepted: {what}")
+        }
+        Error::AlertReceived(alert) => refused(*alert),
+        Error::InvalidMessage(_) => {
+            "does not speak TLS there: set security.protocol to PLAINTEXT or SASL_PLAINTEXT, or use the port for TLS"
+                .into()
+        }
+        Error::PeerIncompatible(why) => {
+            format!("supports no TLS parameters that this client allows ({why:?}); {RESTRICTIONS}")
+        }
+        other => format!("does not keep to TLS: {other}"),
+    })
+}
+
+fn certificate(error: &Error, why: &CertificateError) -> String {
+    const AUTHORITY: &str = "set ssl.ca.location to a PEM file with the authority's certificate";
+    match why {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "it has expired (or the clock of this machine is wrong)".into()
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "it is not valid yet (or the clock of this machine is wrong)".into()
+        }
+        CertificateError::Revoked => "it has been revoked (ssl.crl.location)".into(),
+        CertificateError::UnknownRevocationStatus => "ssl.crl.location has no CRL of its issuer; add one".into(),
+        CertificateError::ExpiredRevocationList | CertificateError::ExpiredRevocationListContext { .. } => {
+            "the CRL of its issuer in ssl.crl.location has expired; replace the file".into()
+        }
+        CertificateError::UnknownIssuer => format!("the authority that signed it is not trusted; {AUTHORITY}"),
+        CertificateError::NotValidForName => "it is for another host name".into(),
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let names = match presented.is_empty() {
+                true => "no host (it has no subjectAltName)".into(),
+                false => presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", "),
+            };
+            format!(
+                "it is for {names}, not for {}; use an address that it names, or set ssl.endpoint.identification.algorithm=none",
+                expected.to_str()
+            )
+        }
+        CertificateError::BadSignature => format!("it was not signed by the authority it names; {AUTHORITY}"),
+        _ if is_authority(error) => {
+            format!("it signed itself and is not trusted; {AUTHORITY}, or with this very certificate")
+        }
+        _ => match reason(error) {
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "it is of the old version 1; sign it anew with extensions, subjectAltName among them".into()
+            }
+            Some(other) => format!("{other}"),
+            None => format!("{why}"),
+        },
+    }
+}
+
+/// Names come as `DnsName("a.example")` or `IpAddress(127.0.0.1)`.
+fn bare(name: &str) -> &str {
+    let inner = name.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
+    inner.unwrap_or(name).trim_matches('"')
+}
+
+fn refused(alert: AlertDescription) -> String {
+    match alert {
+        AlertDescription::CertificateRequired
+        | AlertDescription::BadCertificate
+        | AlertDescription::HandshakeFailure
+        | AlertDescription::NoCertificate => format!(
+            "ended the TLS handshake ({alert:?}): it may want a certificate of ours; set ssl.certificate.location and ssl.key.location, \
+             or {RESTRICTIONS}"
+        ),
+        AlertDescription::UnknownCA
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::CertificateExpired
+        | AlertDescription::CertificateRevoked
+        | AlertDescription::AccessDenied
+        | AlertDescription::UnsupportedCertificate => {
+            format!("does not accept our certificate ({alert:?}); see ssl.certificate.location")
+        }
+        AlertDescription::ProtocolVersion | AlertDescription::InsufficientSecurity => {
+            format!("ended the TLS handshake ({alert:?}); {RESTRICTIONS}")
+        }
+        other => format!("ended the TLS handshake ({other:?})"),
+    }
+}

@@ -1,0 +1,155 @@
+//! The answer to a Fetch request, versions 11 to 17. Read by hand: records are lent, and no length is believed that the bytes do not
+//! bear out.
+use bytes::{Buf, Bytes};
+use uuid::Uuid;
+
+use crate::{
+    batch::fetched::Aborted,
+    protocol::primitives::{
+        Decoded, Malformed, get_i16, get_i32, get_i64, get_nullable_array, get_nullable_string, get_varint, skip_tags,
+    },
+};
+
+/// From this version on lengths are compact, and there are tagged fields.
+const FLEXIBLE: i16 = 12;
+/// From this version on topics are named by their ids.
+pub(super) const WITH_IDS: i16 = 13;
+/// The tag of the place where the log of a new leader differs from what was read before.
+const DIVERGING_EPOCH: u32 = 0;
+
+/// An answer as a whole.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) throttle_ms: i32,
+    pub(super) error: i16,
+    pub(super) topics: Vec<Topic>,
+}
+
+#[derive(Debug)]
+pub(super) struct Topic {
+    pub(super) name: Option<String>,
+    pub(super) id: Uuid,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Debug)]
+pub(super) struct Partition {
+    pub(super) index: i32,
+    pub(super) error: i16,
+    pub(super) high_watermark: i64,
+    pub(super) last_stable_offset: i64,
+    pub(super) log_start: i64,
+    pub(super) aborted: Vec<Aborted>,
+    /// A replica nearer to the client that it should read from.
+    pub(super) replica: Option<i32>,
+    pub(super) records: Bytes,
+    /// The log ends here in the epoch that was read last: what was read behind it does not exist any more.
+    pub(super) diverges_at: Option<i64>,
+}
+
+impl Answer {
+    pub(super) fn read(from: &mut Bytes, version: i16) -> Decoded<Self> {
+        let (throttle_ms, error) = (get_i32(from)?, get_i16(from)?);
+        let _session = get_i32(from)?;
+        let topics = array(from, version, |from| topic(from, version))?.ok_or(Malformed)?;
+        end(from, version)?;
+        Ok(Self {
+            throttle_ms,
+            error,
+            topics,
+        })
+    }
+}
+
+fn topic(from: &mut Bytes, version: i16) -> Decoded<Topic> {
+    let (name, id) = if version < WITH_IDS {
+        (Some(name(from, version)?), Uuid::nil())
+    } else {
+        (None, Uuid::from_u128(from.try_get_u128().map_err(|_| Malformed)?))
+    };
+    let partitions = array(from, version, |from| partition(from, version))?.ok_or(Malformed)?;
+    end(from, version)?;
+    Ok(Topic { name, id, partitions })
+}
+
+fn partition(from: &mut Bytes, version: i16) -> Decoded<Partition> {
+    Ok(Partition {
+        index: get_i32(from)?,
+        error: get_i16(from)?,
+        high_watermark: get_i64(from)?,
+        last_stable_offset: get_i64(from)?,
+        log_start: get_i64(from)?,
+        aborted: array(from, version, |from| aborted(from, version))?.unwrap_or_default(),
+        replica: Some(get_i32(from)?).filter(|node| *node >= 0),
+        records: bytes(from, version)?,
+        diverges_at: if version < FLEXIBLE { None } else { diverges_at(from)? },
+    })
+}
+
+fn aborted(from: &mut Bytes, version: i16) -> Decoded<Aborted> {
+    let (producer_id, first_offset) = (get_i64(from)?, get_i64(from)?);
+    end(from, version)?;
+    Ok(Aborted {
+        producer_id,
+        first_offset,
+    })
+}
+
+fn array<T>(from: &mut Bytes, version: i16, mut get: impl FnMut(&mut Bytes) -> Decoded<T>) -> Decoded<Option<Vec<T>>> {
+    if version >= FLEXIBLE {
+        return get_nullable_array(from, get);
+    }
+    match usize::try_from(get_i32(from)?) {
+        Err(_) => Ok(None),
+        Ok(length) if length > from.len() => Err(Malformed),
+        Ok(length) => (0..length).map(|_| get(from)).collect::<Decoded<_>>().map(Some),
+    }
+}
+
+fn name(from: &mut Bytes, version: i16) -> Decoded<String> {
+    if version >= FLEXIBLE {
+        return get_nullable_string(from)?.ok_or(Malformed);
+    }
+    let length = usize::try_from(get_i16(from)?).map_err(|_| Malformed)?;
+    String::from_utf8(split(from, length)?.into()).map_err(|_| Malformed)
+}
+
+fn bytes(from: &mut Bytes, version: i16) -> Decoded<Bytes> {
+    let length = match version >= FLEXIBLE {
+        true => get_varint(from)?.saturating_sub(1) as usize,
+        // -1: null.
+        false => usize::try_from(get_i32(from)?).unwrap_or_default(),
+    };
+    split(from, length)
+}
+
+fn split(from: &mut Bytes, length: usize) -> Decoded<Bytes> {
+    if from.len() < length {
+        return Err(Malformed);
+    }
+    Ok(from.split_to(length))
+}
+
+/// Of a struct.
+fn end(from: &mut Bytes, version: i16) -> Decoded<()> {
+    if version < FLEXIBLE { Ok(()) } else { skip_tags(from) }
+}
+
+/// The tagged fields of a partition.
+fn diverges_at(from: &mut Bytes) -> Decoded<Option<i64>> {
+    let mut diverges = None;
+    for _ in 0..get_varint(from)? {
+        let tag = get_varint(from)?;
+        let size = get_varint(from)? as usize;
+        if from.len() < size {
+            return Err(Malformed);
+        }
+        let mut field = from.slice(..size);
+        from.advance(size);
+        if tag == DIVERGING_EPOCH {
+            let (epoch, end) = (get_i32(&mut field)?, get_i64(&mut field)?);
+            diverges = (epoch >= 0 || end >= 0).then_some(end);
+        }
+    }
+    Ok(diverges)
+}

@@ -1,0 +1,114 @@
+//! What goes wrong with a partition, and what follows: one table.
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+
+use crate::{batch::Damage, connection::codes::name};
+
+/// UNKNOWN_TOPIC_OR_PARTITION.
+pub(super) const UNKNOWN_TOPIC: i16 = 3;
+const OUT_OF_RANGE: i16 = 1;
+const CORRUPT_MESSAGE: i32 = 2;
+
+/// What an error code of a partition asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// Somebody else leads the partition: look who, and ask there.
+    LookAgain,
+    /// There is no such offset: the caller decides.
+    NoSuchOffset,
+    /// A person has to act.
+    GiveUp,
+    /// Retry; refresh the metadata as well if the partition fails again.
+    Wait,
+}
+
+pub(super) fn remedy(code: i16) -> Remedy {
+    match code {
+        OUT_OF_RANGE => Remedy::NoSuchOffset,
+        // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
+        // UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A topic is unknown to a broker that has just lost or not yet got it.
+        UNKNOWN_TOPIC | 5 | 6 | 9 | 74 | 75 | 100 | 103 => Remedy::LookAgain,
+        // KAFKA_STORAGE_ERROR, OFFSET_NOT_AVAILABLE: a broker with a failed disk keeps its connections, but not its partitions.
+        56 | 78 => Remedy::LookAgain,
+        // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
+        29 | 31 | 17 | 35 | 42 => Remedy::GiveUp,
+        _ => Remedy::Wait,
+    }
+}
+
+/// Describes an error code in a response.
+pub(super) fn describe(api: &str, code: i16) -> String {
+    format!("{api}: {} ({code})", name(code))
+}
+
+fn error(class: ErrorClass, code: i32, message: String, partition: &TopicPartition) -> ClusterError {
+    ClusterError {
+        class,
+        code,
+        message,
+        partition: Some(partition.clone()),
+    }
+}
+
+fn place(partition: &TopicPartition) -> String {
+    format!("{}-{}", partition.topic, partition.partition)
+}
+
+pub(super) fn refused(partition: &TopicPartition, code: i16) -> ClusterError {
+    let message = format!("reading {}: {} ({code})", place(partition), name(code));
+    error(ErrorClass::Fatal, i32::from(code), message, partition)
+}
+
+pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, end: i64) -> ClusterError {
+    let exist = if first >= 0 && end >= 0 {
+        format!("; there are {first} to {end}")
+    } else {
+        String::new()
+    };
+    let message = format!("reading {}: offset {offset} does not exist{exist}", place(partition));
+    error(ErrorClass::Corrupted, i32::from(OUT_OF_RANGE), message, partition)
+}
+
+pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {
+    let message = format!(
+        "reading {}: records up to offset {offset} were read, but the log was cut at {end} when its leader changed",
+        place(partition)
+    );
+    error(ErrorClass::Corrupted, ClusterError::LOG_TRUNCATED, message, partition)
+}
+
+pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError {
+    let message = format!(
+        "reading {}: the topic was deleted and recreated, so offset {offset} means another record",
+        place(partition)
+    );
+    error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)
+}
+
+pub(super) fn damaged(partition: &TopicPartition, damage: &Damage) -> ClusterError {
+    let message = format!(
+        "reading {}: {damage}. Nothing behind it was read; a healthy replica may have it, or it has to be passed over by \
+         committing a later offset",
+        place(partition)
+    );
+    error(ErrorClass::Fatal, CORRUPT_MESSAGE, message, partition)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Remedy, remedy};
+
+    #[test]
+    fn each_code_has_its_remedy() {
+        let table: [(&[i16], Remedy); 4] = [
+            (&[1], Remedy::NoSuchOffset),
+            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], Remedy::LookAgain),
+            (&[17, 29, 31, 35, 42], Remedy::GiveUp),
+            (&[-1, 2, 7, 13], Remedy::Wait),
+        ];
+        for (codes, expected) in table {
+            for code in codes {
+                assert_eq!(remedy(*code), expected, "{code}");
+            }
+        }
+    }
+}

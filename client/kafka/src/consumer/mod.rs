@@ -1,0 +1,227 @@
+//! Reads partitions: from several leaders at once, and no more than is taken.
+//!
+//! Records that have arrived stay in the frame they came in, and are decoded when they are asked for. The next request leaves
+//! before that. A partition with enough to take is left out of requests, which is all there is of flow control.
+mod answer;
+mod answered;
+mod ask;
+#[cfg(test)]
+mod error_code_tests;
+pub(crate) mod errors;
+mod partition;
+mod requests;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream_cluster::{
+    Admin, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, REPORT_INTERVAL, ReadFailures,
+    Result, StartOffset, TopicId, TopicPartition, Waker,
+};
+use rustc_hash::FxHashMap;
+
+pub(crate) use self::settings::Settings;
+use self::{
+    partition::{Assigned, Next},
+    requests::Asked,
+};
+use crate::{batch::compression::Decompressor, connection::Shared, polled::brokers::Brokers, wire::WireClient};
+
+const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// What was asked, to know the answer by.
+enum Question {
+    Records(Vec<Asked>),
+    Ends(Vec<Asked>),
+}
+
+/// A consumer of assigned partitions.
+pub(crate) struct NativeConsumer {
+    brokers: Brokers<Question>,
+    isolation: Isolation,
+    settings: Settings,
+    partitions: FxHashMap<TopicPartition, Assigned>,
+    decompressor: Decompressor,
+    last_number: u64,
+    /// Some partition may be worth a request.
+    is_hungry: bool,
+    waker: Arc<dyn Waker>,
+    /// The partition whose records are being asked for by the caller.
+    fetching: Option<u64>,
+    /// Something has arrived for others: the caller must not fall asleep before he has looked there.
+    has_others: bool,
+    /// When each lane was used last.
+    lanes: FxHashMap<(i32, u8), Instant>,
+    /// For `bounds`, which blocks. It connects when it is first used.
+    admin: Box<dyn Admin>,
+    failures: ReadFailures,
+    report_at: Instant,
+}
+
+impl NativeConsumer {
+    pub(crate) fn new(shared: Arc<Shared>, config: &ConsumerConfig, settings: Settings, waker: Arc<dyn Waker>) -> Self {
+        Self {
+            admin: Box::new(WireClient::on(shared.clone()).admin(&config.client_id)),
+            failures: ReadFailures::default(),
+            report_at: Instant::now(),
+            brokers: Brokers::new(shared, &config.client_id, waker.clone()),
+            waker,
+            fetching: None,
+            has_others: false,
+            isolation: config.isolation,
+            settings,
+            partitions: FxHashMap::default(),
+            decompressor: Decompressor::default(),
+            last_number: 0,
+            is_hungry: false,
+            lanes: FxHashMap::default(),
+        }
+    }
+
+    /// Takes answers over and asks for more. Costs next to nothing when nothing has happened.
+    fn turn(&mut self, fetching: Option<u64>) {
+        if !std::mem::take(&mut self.is_hungry) && !self.brokers.has_news() {
+            return;
+        }
+        let now = Instant::now();
+        self.fetching = fetching;
+        loop {
+            while let Some(event) = self.brokers.poll(now) {
+                self.answered(event, now);
+            }
+            if !self.ask(now) {
+                break;
+            }
+        }
+        if std::mem::take(&mut self.has_others) {
+            self.waker.wake();
+        }
+    }
+
+    fn start(&mut self, partition: &TopicPartition, next: Next) {
+        self.last_number += 1;
+        self.brokers.follow(&partition.topic, Instant::now());
+        self.partitions
+            .insert(partition.clone(), Assigned::new(self.last_number, next));
+        self.is_hungry = true;
+        self.turn(None);
+    }
+}
+
+impl Consumer for NativeConsumer {
+    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
+        self.start(partition, start.into());
+        Ok(())
+    }
+
+    fn unassign(&mut self, partition: &TopicPartition) {
+        if let Some(assigned) = self.partitions.remove(partition) {
+            assigned.report(partition, &self.failures, Instant::now());
+        }
+        if !self.partitions.keys().any(|other| other.topic == partition.topic) {
+            self.brokers.unfollow(&partition.topic);
+        }
+    }
+
+    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        if !self.partitions.contains_key(partition) {
+            let message = format!(
+                "{}-{} is not assigned to this consumer",
+                partition.topic, partition.partition
+            );
+            return Err(ClusterError {
+                class: ErrorClass::Fatal,
+                code: 42,
+                message,
+                partition: Some(partition.clone()),
+            });
+        }
+        self.start(partition, Next::At(offset));
+        Ok(())
+    }
+
+    fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
+        let Some(number) = self.partitions.get(partition).map(|assigned| assigned.number) else {
+            return Ok(Fetched::Nothing);
+        };
+        self.turn(Some(number));
+        let room = self.partition_bytes();
+        let Some(assigned) = self.partitions.get_mut(partition) else {
+            return Ok(Fetched::Nothing);
+        };
+        let was_wanted = assigned.is_wanted(room);
+        let taken = assigned.take(partition, max_records, &mut self.decompressor);
+        if !was_wanted && assigned.is_wanted(room) {
+            // The next request leaves before these records are looked at.
+            self.is_hungry = true;
+            self.turn(Some(number));
+        }
+        taken.inspect_err(|error| {
+            let now = Instant::now();
+            self.failures.failed(partition, &error.message, now, now);
+        })
+    }
+
+    fn serve(&mut self) -> Result<()> {
+        self.turn(None);
+        let now = Instant::now();
+        if now >= self.report_at {
+            self.report_at = now + REPORT_INTERVAL;
+            for (partition, assigned) in &self.partitions {
+                assigned.report(partition, &self.failures, now);
+            }
+        }
+        let Some(error) = self.brokers.take_trouble() else {
+            return Ok(());
+        };
+        let waiting = self
+            .partitions
+            .values_mut()
+            .filter(|assigned| assigned.waiting_since.is_some());
+        waiting.for_each(|assigned| assigned.last_error = Some(error.message.clone()));
+        Err(error)
+    }
+
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        self.failures = failures;
+    }
+
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        // Offsets above the last stable one exist too.
+        let partitions = std::slice::from_ref(partition);
+        Ok(self
+            .admin
+            .offsets(partitions, Isolation::ReadUncommitted, BOUNDS_TIMEOUT)?
+            .pop())
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.partitions.get(partition)?.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.partitions.get(partition)?.truncated_at
+    }
+
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        self.partitions.get(partition)?.epochs.below(position)
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(assigned) = self.partitions.get_mut(partition) {
+            self.last_number += 1;
+            assigned.validate(self.last_number, leader_epoch);
+            self.is_hungry = true;
+            self.turn(None);
+        }
+    }
+
+    fn end(&self, partition: &TopicPartition) -> Option<i64> {
+        self.partitions.get(partition)?.log_end
+    }
+}

@@ -1,0 +1,421 @@
+//! One partition that is read: what to ask for next, and what has arrived. It does no I/O.
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
+use millstream_cluster::{
+    ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition, repeated,
+};
+
+use super::{
+    answer,
+    errors::{Remedy, UNKNOWN_TOPIC, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
+};
+use crate::{
+    batch::{
+        Damage,
+        compression::Decompressor,
+        fetched::{Chunk, Records, extent, record_epochs},
+    },
+    leader_epochs::LeaderEpochs,
+    polled::{alarm::Backoff, metadata::Topic},
+};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How often a batch that cannot be read is asked for: bytes may have been damaged on their way.
+const ATTEMPTS: u32 = 3;
+/// For how long a nearer replica is read from before the leader is asked again for the best one.
+const REPLICA_FOR: Duration = Duration::from_secs(300);
+/// For how long the leader is read after a follower has failed. It recommends that follower for as long as it is in sync.
+const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
+/// For how long a new topic may be unknown to brokers that have not heard of it.
+const PROPAGATION: Duration = Duration::from_secs(3);
+/// How long a partition waits for a connection before its broker counts as unreachable.
+pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// Longer than any `fetch.wait.max.ms`.
+const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
+
+/// Where the next request begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    At(i64),
+    /// At an end of the log that has to be looked up: the timestamp that stands for it in ListOffsets.
+    Find(i64),
+}
+
+impl From<StartOffset> for Next {
+    fn from(start: StartOffset) -> Self {
+        match start {
+            StartOffset::At(offset) => Self::At(offset),
+            StartOffset::Latest => Self::Find(-1),
+            StartOffset::Earliest => Self::Find(-2),
+        }
+    }
+}
+
+/// A partition that somebody reads.
+pub(super) struct Assigned {
+    /// Answers to requests from before the last assignment or seek carry another number.
+    pub(super) number: u64,
+    /// Of the topic it was first found in.
+    pub(super) topic_id: Option<TopicId>,
+    pub(super) truncated_at: Option<i64>,
+    pub(super) epochs: LeaderEpochs,
+    pub(super) next: Next,
+    /// Of the last batch that was asked for; -1: none.
+    pub(super) last_epoch: i32,
+    /// A request is under way.
+    pub(super) is_asked: bool,
+    /// How many answers had records of it: who had fewer is asked for first.
+    pub(super) served: u64,
+    pub(super) not_before: Option<Instant>,
+    /// Since when the brokers know no such partition.
+    missing_since: Option<Instant>,
+    /// Since when it is wanted and has had no good response.
+    pub(super) waiting_since: Option<Instant>,
+    /// Since when its request waits for a connection.
+    pub(super) unsent_since: Option<Instant>,
+    /// Since the last good response.
+    pub(super) last_error: Option<String>,
+    leader_only_until: Option<Instant>,
+    replica: Option<(i32, Instant)>,
+    backoff: Backoff,
+    /// Behind the last record that was taken.
+    position: i64,
+    chunks: VecDeque<Chunk>,
+    /// Everything that has arrived ends here, and so did the log.
+    end: Option<i64>,
+    told_end: Option<i64>,
+    /// Where the log ended for this reader when the last answer came.
+    pub(super) log_end: Option<i64>,
+    attempts: u32,
+    /// Something behind what has arrived cannot be read.
+    is_damaged: bool,
+    failure: Option<ClusterError>,
+}
+
+impl Assigned {
+    pub(super) fn new(number: u64, next: Next) -> Self {
+        Self {
+            number,
+            topic_id: None,
+            truncated_at: None,
+            epochs: LeaderEpochs::default(),
+            next,
+            last_epoch: -1,
+            is_asked: false,
+            served: 0,
+            not_before: None,
+            missing_since: None,
+            waiting_since: None,
+            unsent_since: None,
+            last_error: None,
+            leader_only_until: None,
+            replica: None,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            position: match next {
+                Next::At(offset) => offset,
+                Next::Find(_) => 0,
+            },
+            chunks: VecDeque::new(),
+            end: None,
+            told_end: None,
+            log_end: None,
+            attempts: 0,
+            is_damaged: false,
+            failure: None,
+        }
+    }
+
+    /// Whether the next request should have it: not while more than `room` bytes of it wait to be taken.
+    pub(super) fn is_wanted(&self, room: usize) -> bool {
+        !self.is_asked
+            && !self.is_damaged
+            && self.failure.is_none()
+            && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= room
+    }
+
+    /// Nothing is known yet of where the log ends, so the first answer is not to wait for records.
+    pub(super) fn is_new(&self) -> bool {
+        self.log_end.is_none()
+    }
+
+    /// Nothing is left to be asked for, unless it was written after the last answer.
+    pub(super) fn is_at_end(&self) -> bool {
+        matches!((self.next, self.log_end), (Next::At(next), Some(end)) if next >= end)
+    }
+
+    /// Whether the next `fetch` may have something to tell.
+    pub(super) fn has_something(&self) -> bool {
+        !self.chunks.is_empty() || self.failure.is_some() || self.end.is_some_and(|end| self.told_end != Some(end))
+    }
+
+    /// Takes what waits out of the answers it came in.
+    pub(super) fn compact(&mut self) {
+        self.chunks.iter_mut().for_each(Chunk::compact);
+    }
+
+    /// Where to read from instead of the leader.
+    pub(super) fn replica(&self, now: Instant) -> Option<i32> {
+        self.replica.filter(|(_, until)| now < *until).map(|(node, _)| node)
+    }
+
+    /// Told by the next `fetch`, once; nothing is asked for until then.
+    pub(super) fn fail(&mut self, error: ClusterError) {
+        self.failure = Some(error);
+    }
+
+    /// Retries with the leader after a backoff.
+    pub(super) fn retry(&mut self, error: String, now: Instant) {
+        self.is_asked = false;
+        self.not_before = Some(now + self.backoff.failed());
+        self.return_to_leader(error, now);
+    }
+
+    fn return_to_leader(&mut self, error: String, now: Instant) {
+        self.last_error = Some(error);
+        if self.replica.take().is_some() {
+            self.leader_only_until = Some(now + LEADER_ONLY_FOR);
+        }
+    }
+
+    /// Whether a follower has failed recently, so that the leader should not recommend one.
+    pub(super) fn avoids_followers(&self, now: Instant) -> bool {
+        self.leader_only_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns true, and gives up a follower, if no request could be sent for a while. Without a connection no request fails,
+    /// so nothing else would notice.
+    pub(super) fn check_unreachable(&mut self, leader: i32, now: Instant) -> bool {
+        if now < *self.unsent_since.get_or_insert(now) + UNREACHABLE_AFTER {
+            return false;
+        }
+        self.unsent_since = Some(now);
+        let node = self.replica(now).unwrap_or(leader);
+        self.return_to_leader(format!("no connection to broker {node} is available"), now);
+        true
+    }
+
+    /// Checks the metadata of its topic. Returns whether the partition is in it.
+    pub(super) fn described(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
+        if remedy(topic.error) == Remedy::GiveUp {
+            return Err(refused(key, topic.error));
+        }
+        let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
+        if topic.unknown_since.is_some() || !is_listed {
+            // Other errors do not say whether the partition exists.
+            let is_missing = matches!(topic.error, 0 | UNKNOWN_TOPIC);
+            if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
+                return Err(refused(key, UNKNOWN_TOPIC));
+            }
+            self.last_error = Some(describe(
+                "Metadata",
+                if is_missing { UNKNOWN_TOPIC } else { topic.error },
+            ));
+            return Ok(false);
+        }
+        self.missing_since = None;
+        // During a rolling upgrade some brokers know the ID and others do not.
+        match (self.topic_id, TopicId::new(topic.id.as_u128()), self.next) {
+            (Some(known), Some(id), Next::At(offset)) if known != id => return Err(recreated(key, offset)),
+            (known, id, _) => self.topic_id = id.or(known),
+        }
+        Ok(true)
+    }
+
+    /// Applies a ListOffsets response. Returns true if the metadata should be refreshed.
+    pub(super) fn listed(&mut self, key: &TopicPartition, answer: &ListOffsetsPartitionResponse, now: Instant) -> bool {
+        self.is_asked = false;
+        match answer.error_code {
+            0 if answer.offset >= 0 => {
+                self.next = Next::At(answer.offset);
+                self.position = answer.offset;
+                self.last_epoch = answer.leader_epoch;
+                return false;
+            }
+            0 => self.retry("ListOffsets: the broker returned no offset".into(), now),
+            code => {
+                self.retry(describe("ListOffsets", code), now);
+                if remedy(code) == Remedy::GiveUp {
+                    self.fail(refused(key, code));
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Starts over under a new number, so that every response that counts has been checked against this epoch.
+    pub(super) fn validate(&mut self, number: u64, leader_epoch: i32) {
+        if let (Next::At(_), position @ 1..) = (self.next, self.position) {
+            *self = Self::new(number, Next::At(position));
+            self.last_epoch = leader_epoch;
+            self.epochs.record(position - 1..position, leader_epoch);
+        }
+    }
+
+    pub(super) fn report(&self, key: &TopicPartition, failures: &ReadFailures, now: Instant) {
+        match (self.waiting_since, &self.last_error) {
+            (Some(since), Some(error)) => failures.failed(key, error, since, now),
+            (Some(since), None) if now >= since + RESPONSE_OVERDUE => {
+                failures.failed(key, "no response from the brokers", since, now);
+            }
+            (_, None) if !self.is_new() => failures.recovered(key),
+            _ => {}
+        }
+    }
+
+    /// Takes an answer over. True: somebody else should be asked.
+    pub(super) fn answered(
+        &mut self,
+        key: &TopicPartition,
+        isolation: Isolation,
+        answer: answer::Partition,
+        now: Instant,
+    ) -> bool {
+        self.is_asked = false;
+        let Next::At(offset) = self.next else { return false };
+        if answer.error != 0 {
+            return self.failed(key, offset, &answer, now);
+        }
+        self.not_before = None;
+        if let Some(end) = answer.diverges_at {
+            self.diverged(key, offset, end, now);
+            return false;
+        }
+        if let Some(node) = answer.replica {
+            self.replica = Some((node, now + REPLICA_FOR));
+            return false;
+        }
+        self.backoff.succeeded();
+        self.waiting_since = None;
+        self.last_error = None;
+        let extent = extent(&answer.records);
+        let next = extent.next.unwrap_or(offset).max(offset);
+        if self.epochs.last() == Some(extent.leader_epoch) {
+            self.epochs.record(offset..next, extent.leader_epoch);
+        } else {
+            record_epochs(&answer.records, &mut self.epochs);
+        }
+        if extent.next.is_some() || extent.is_damaged {
+            self.served += 1;
+            self.chunks
+                .push_back(Chunk::new(answer.records, offset, answer.aborted));
+        }
+        if extent.next.is_some() {
+            self.next = Next::At(next);
+            self.last_epoch = extent.leader_epoch;
+        }
+        self.is_damaged = extent.is_damaged;
+        let end = match isolation {
+            Isolation::ReadCommitted if answer.last_stable_offset >= 0 => answer.last_stable_offset,
+            _ => answer.high_watermark,
+        };
+        self.log_end = Some(end);
+        self.end = (next >= end && !self.is_damaged).then_some(next);
+        false
+    }
+
+    /// The broker's log does not have the last fetched epoch at `offset`; the two agree up to `end`.
+    fn diverged(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
+        if self.replica.is_some() {
+            // A follower that is merely behind responds in the same way.
+            self.retry(format!("the log of the follower diverges at offset {end}"), now);
+        } else if (0..offset).contains(&end) {
+            self.truncated_at = Some(end);
+            self.fail(truncated(key, offset, end));
+        } else {
+            // Nothing is lost: ListOffsets named an epoch in which no record was written.
+            self.last_epoch = -1;
+        }
+    }
+
+    fn failed(&mut self, key: &TopicPartition, offset: i64, answer: &answer::Partition, now: Instant) -> bool {
+        let from_replica = self.replica.is_some();
+        let is_repeated = self.last_error.is_some();
+        let error = describe("Fetch", answer.error);
+        self.retry(error.clone(), now);
+        match remedy(answer.error) {
+            // A follower may be behind, or know less of the beginning.
+            Remedy::NoSuchOffset if from_replica => false,
+            // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
+            Remedy::NoSuchOffset if self.last_epoch >= 0 => {
+                if is_repeated {
+                    self.last_epoch = -1;
+                }
+                true
+            }
+            Remedy::NoSuchOffset => {
+                self.fail(out_of_range(key, offset, answer.log_start, answer.high_watermark));
+                false
+            }
+            Remedy::GiveUp => {
+                self.fail(refused(key, answer.error));
+                false
+            }
+            Remedy::LookAgain => true,
+            Remedy::Wait => {
+                let (topic, partition) = (&*key.topic, key.partition);
+                if let Some(left_out) = repeated::left_out(&format!("{topic} {error}")) {
+                    tracing::warn!(topic, partition, error, left_out, "could not fetch; retrying");
+                }
+                is_repeated
+            }
+        }
+    }
+
+    /// What has arrived, in its order.
+    pub(super) fn take(
+        &mut self,
+        key: &TopicPartition,
+        max: usize,
+        decompressor: &mut Decompressor,
+    ) -> Result<Fetched> {
+        while let Some(chunk) = self.chunks.front_mut() {
+            match chunk.take(max, decompressor) {
+                Ok(Some(records)) => return Ok(self.lend(records)),
+                Ok(None) => {
+                    self.chunks.pop_front();
+                }
+                Err(damage) => return self.damaged(key, &damage),
+            }
+        }
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
+        match self.end.take() {
+            Some(position) if self.told_end != Some(position) => {
+                self.told_end = Some(position);
+                self.position = position;
+                Ok(Fetched::End { position })
+            }
+            _ => Ok(Fetched::Nothing),
+        }
+    }
+
+    fn lend(&mut self, records: Records) -> Fetched {
+        self.position = records.next_offset();
+        self.attempts = 0;
+        Fetched::Records(Box::new(records))
+    }
+
+    /// Goes back to where the caller stands. The damage is told when it stays.
+    fn damaged(&mut self, key: &TopicPartition, damage: &Damage) -> Result<Fetched> {
+        self.chunks.clear();
+        self.end = None;
+        self.is_damaged = false;
+        self.next = Next::At(self.position);
+        self.last_epoch = -1;
+        self.attempts += 1;
+        let error = damaged(key, damage);
+        if damage.is_final || self.attempts >= ATTEMPTS {
+            self.attempts = 0;
+            return Err(error);
+        }
+        tracing::warn!(%error, "asking for it again");
+        Ok(Fetched::Nothing)
+    }
+}

@@ -1,0 +1,115 @@
+//! Requests of a consumer: records from where each partition stands, and where logs begin and end.
+//!
+//! Each Fetch request is whole by itself. Sessions would leave out what has not changed, but a partition whose records wait to be
+//! taken is not asked for, so nearly every request would change the session, and brokers keep only so many of them.
+use std::time::Duration;
+
+use kafka_protocol::{
+    messages::{
+        BrokerId, FetchRequest, ListOffsetsRequest, TopicName,
+        fetch_request::{FetchPartition, FetchTopic},
+        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+    },
+    protocol::StrBytes,
+};
+use millstream_cluster::{Isolation, TopicPartition};
+use uuid::Uuid;
+
+use super::{Settings, answer::WITH_IDS};
+
+/// From 13 on topics have ids.
+const FETCH: (i16, i16) = (11, 17);
+/// From this version on a broker notices by itself that its log differs from what was read.
+pub(super) const COMPARES_LOGS: i16 = 12;
+pub(super) const LIST_OFFSETS: (i16, i16) = (4, 9);
+
+/// A partition of a request, to be found again when the answer comes.
+#[derive(Clone, Debug)]
+pub(super) struct Asked {
+    pub(super) partition: TopicPartition,
+    pub(super) topic_id: Uuid,
+    pub(super) number: u64,
+    /// Or the timestamp that stands for an end of the log.
+    pub(super) offset: i64,
+    pub(super) last_epoch: i32,
+    pub(super) leader_epoch: i32,
+}
+
+fn topic_name(partition: &TopicPartition) -> TopicName {
+    TopicName(StrBytes::from_string(partition.topic.to_string()))
+}
+
+/// Partitions in their order, those of one topic next to each other put together.
+fn by_topic(asked: &[Asked]) -> impl Iterator<Item = &[Asked]> {
+    asked.chunk_by(|a, b| a.partition.topic == b.partition.topic)
+}
+
+/// Returns the versions of Fetch that can name these topics. Brokers offer Fetch by ID even while their
+/// `inter.broker.protocol.version` is too old for topics to have one.
+pub(super) fn fetch_versions(asked: &[Asked]) -> (i16, i16) {
+    if asked.iter().any(|asked| asked.topic_id.is_nil()) {
+        (FETCH.0, WITH_IDS - 1)
+    } else {
+        FETCH
+    }
+}
+
+pub(super) fn fetch(
+    asked: &[Asked],
+    isolation: Isolation,
+    settings: &Settings,
+    partition_bytes: usize,
+    wait: Duration,
+) -> FetchRequest {
+    let bytes = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
+    let topics = by_topic(asked).filter_map(|partitions| {
+        let first = partitions.first()?;
+        let partitions = partitions.iter().map(|asked| {
+            FetchPartition::default()
+                .with_partition(asked.partition.partition)
+                .with_current_leader_epoch(asked.leader_epoch)
+                .with_fetch_offset(asked.offset)
+                .with_last_fetched_epoch(asked.last_epoch)
+                .with_log_start_offset(-1)
+                .with_partition_max_bytes(bytes(partition_bytes))
+        });
+        let topic = FetchTopic::default()
+            .with_topic_id(first.topic_id)
+            .with_topic(topic_name(&first.partition));
+        Some(topic.with_partitions(partitions.collect()))
+    });
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
+        .with_min_bytes(settings.min_bytes)
+        .with_max_bytes(bytes(settings.answer_bytes))
+        .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
+        // No session is wanted.
+        .with_session_epoch(-1)
+        .with_topics(topics.collect())
+        .with_rack_id(settings.rack.clone())
+}
+
+/// For brokers that cannot compare them.
+pub(super) fn leave_out_epochs(request: &mut FetchRequest) {
+    let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    partitions.for_each(|partition| partition.last_fetched_epoch = -1);
+}
+
+pub(super) fn list_offsets(asked: &[Asked], isolation: Isolation) -> ListOffsetsRequest {
+    let topics = by_topic(asked).filter_map(|partitions| {
+        let first = partitions.first()?;
+        let partitions = partitions.iter().map(|asked| {
+            ListOffsetsPartition::default()
+                .with_partition_index(asked.partition.partition)
+                .with_current_leader_epoch(asked.leader_epoch)
+                .with_timestamp(asked.offset)
+        });
+        let topic = ListOffsetsTopic::default().with_name(topic_name(&first.partition));
+        Some(topic.with_partitions(partitions.collect()))
+    });
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
+        .with_topics(topics.collect())
+}

@@ -1,0 +1,112 @@
+//! How much a consumer asks for at once, and from where.
+use kafka_protocol::protocol::StrBytes;
+use millstream_cluster::Result;
+
+use crate::connection::{Properties, errors::fatal};
+
+/// What a number of the protocol can hold.
+const MOST: usize = i32::MAX as usize;
+
+/// Well below the time after which a broker that does not answer is given up.
+const LONGEST_WAIT_MS: usize = 5_000;
+
+/// The defaults are those that cost least on records of a hundred bytes, and bound the memory of many partitions.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// How long a broker waits for records.
+    pub(super) wait_ms: i32,
+    /// And for how many bytes.
+    pub(super) min_bytes: i32,
+    /// Of one partition. As much again may wait to be taken.
+    pub(super) partition_bytes: usize,
+    /// Of one answer.
+    pub(super) answer_bytes: usize,
+    /// Of all answers from which records are still to be taken. When it is reached, only partitions with nothing to take are asked
+    /// for.
+    pub(super) budget: usize,
+    /// Where this client is, as brokers call it; empty: nowhere.
+    pub(super) rack: StrBytes,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            wait_ms: 500,
+            min_bytes: 1,
+            partition_bytes: 1 << 20,
+            answer_bytes: 4 << 20,
+            budget: 64 << 20,
+            rack: StrBytes::default(),
+        }
+    }
+}
+
+impl Settings {
+    /// How long a healthy broker may delay its response to a fetch.
+    pub(crate) fn max_wait(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.wait_ms.unsigned_abs().into())
+    }
+
+    /// Reads `fetch.wait.max.ms`, `fetch.min.bytes`, `max.partition.fetch.bytes`, `fetch.max.bytes`, `queued.max.messages.kbytes` and
+    /// `client.rack`, by their names in librdkafka and Java; what is set for consumers goes first.
+    ///
+    /// # Errors
+    /// `Fatal` for a value that is no number in its bounds.
+    pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
+        let number = |name: &str, least: usize, default: usize| {
+            let Some(value) = properties.of("consumer.", name) else {
+                return Ok(default);
+            };
+            let parsed = value.trim().parse::<usize>().ok();
+            let number = parsed.filter(|number| (least..=MOST).contains(number));
+            number.ok_or_else(|| fatal(0, format!("{name} is not a number from {least} to {MOST}")))
+        };
+        let default = Self::default();
+        // Two names of librdkafka for one thing.
+        let partition_bytes = number("max.partition.fetch.bytes", 1024, default.partition_bytes)?;
+        Ok(Self {
+            wait_ms: number("fetch.wait.max.ms", 0, default.wait_ms as usize)?.min(LONGEST_WAIT_MS) as i32,
+            min_bytes: number("fetch.min.bytes", 1, default.min_bytes as usize)? as i32,
+            partition_bytes: number("fetch.message.max.bytes", 1024, partition_bytes)?,
+            answer_bytes: number("fetch.max.bytes", 1024, default.answer_bytes)?,
+            budget: number("queued.max.messages.kbytes", 1, default.budget >> 10)? << 10,
+            rack: properties
+                .of("consumer.", "client.rack")
+                .map_or_else(StrBytes::default, |rack| StrBytes::from_string(rack.to_owned())),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Properties, Settings};
+
+    #[test]
+    fn what_is_set_for_consumers_goes_first_and_wrong_values_are_named() {
+        let pairs = |pairs: &[(&str, &str)]| {
+            pairs
+                .iter()
+                .map(|(n, v)| ((*n).into(), (*v).into()))
+                .collect::<Vec<_>>()
+        };
+        let read = |set: &[(&str, &str)]| Settings::from_properties(&Properties::read(&pairs(set)).unwrap());
+        let set = [
+            ("fetch.wait.max.ms", "7"),
+            ("consumer.fetch.wait.max.ms", "9"),
+            ("fetch.min.bytes", "5"),
+        ];
+        let settings = read(&set).unwrap();
+        assert_eq!(
+            (settings.wait_ms, settings.min_bytes, settings.partition_bytes),
+            (9, 5, 1 << 20)
+        );
+        for bad in [
+            ("fetch.min.bytes", "0"),
+            ("fetch.max.bytes", "x"),
+            ("fetch.wait.max.ms", "-1"),
+        ] {
+            let message = read(&[bad]).unwrap_err().message;
+            assert!(message.starts_with(bad.0), "{message}");
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! A partition between the answers of brokers and the caller who takes records.
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::{
+    messages::{
+        FetchResponse, TopicName,
+        fetch_response::{AbortedTransaction, FetchableTopicResponse, PartitionData},
+    },
+    protocol::{Encodable, StrBytes},
+};
+use millstream_cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicId, TopicPartition};
+use uuid::Uuid;
+
+use super::{
+    answer::{Answer, Partition},
+    error_code_tests::topic,
+    partition::{Assigned, Next},
+};
+use crate::{
+    batch::{
+        compression::Decompressor,
+        tests::{Batch, batch},
+    },
+    replay::decode_everything,
+};
+
+pub(super) fn key() -> TopicPartition {
+    TopicPartition {
+        topic: "orders".into(),
+        partition: 3,
+    }
+}
+
+/// The log ends at `end`.
+fn answer(batches: &[Batch], end: i64) -> Partition {
+    Partition {
+        index: 3,
+        error: 0,
+        high_watermark: end,
+        last_stable_offset: end,
+        log_start: 0,
+        aborted: Vec::new(),
+        replica: None,
+        records: batches.iter().flat_map(Batch::bytes).collect::<Vec<u8>>().into(),
+        diverges_at: None,
+    }
+}
+
+pub(super) fn refusal(error: i16) -> Partition {
+    Partition {
+        error,
+        ..answer(&[], 50)
+    }
+}
+
+struct Reader {
+    assigned: Assigned,
+    now: Instant,
+}
+
+impl Reader {
+    fn at(offset: i64) -> Self {
+        Self {
+            assigned: Assigned::new(1, Next::At(offset)),
+            now: Instant::now(),
+        }
+    }
+
+    fn answered(&mut self, answer: Partition) -> bool {
+        self.assigned.is_asked = true;
+        self.assigned
+            .answered(&key(), Isolation::ReadCommitted, answer, self.now)
+    }
+
+    /// A number of records, the end as a negative number, or nothing.
+    fn take(&mut self, max: usize) -> Result<Option<i64>, ClusterError> {
+        let taken = self.assigned.take(&key(), max, &mut Decompressor::default())?;
+        Ok(match taken {
+            Fetched::Records(records) => Some(records.len() as i64),
+            Fetched::End { position } => Some(-position),
+            Fetched::Nothing => None,
+        })
+    }
+}
+
+#[test]
+fn the_end_is_told_once_and_never_in_front_of_records() {
+    let mut reader = Reader::at(0);
+    reader.answered(answer(&[batch(0, &["a", "b"])], 2));
+    reader.answered(answer(&[batch(2, &["c"])], 3));
+    let taken: Vec<_> = (0..4).map(|_| reader.take(10).unwrap()).collect();
+    assert_eq!(taken, [Some(2), Some(1), Some(-3), None]);
+    reader.answered(answer(&[], 3));
+    assert_eq!(reader.take(10).unwrap(), None, "told before");
+    reader.answered(answer(&[batch(3, &["d"])], 5));
+    assert_eq!(
+        (reader.take(10).unwrap(), reader.take(10).unwrap()),
+        (Some(1), None),
+        "there is more"
+    );
+    reader.answered(answer(&[batch(4, &["e"])], 5));
+    assert_eq!(
+        (reader.take(10).unwrap(), reader.take(10).unwrap()),
+        (Some(1), Some(-5))
+    );
+}
+
+#[test]
+fn what_is_not_taken_is_not_asked_for_again() {
+    let mut reader = Reader::at(0);
+    let bytes = batch(0, &["a", "b"]).bytes().len();
+    reader.answered(answer(&[batch(0, &["a", "b"])], 9));
+    assert!(reader.assigned.is_wanted(bytes), "one answer ahead");
+    reader.answered(answer(&[batch(2, &["c", "d"])], 9));
+    assert!(!reader.assigned.is_wanted(bytes));
+    reader.take(1).unwrap();
+    assert!(reader.assigned.is_wanted(bytes));
+    assert_eq!(reader.assigned.next, Next::At(4));
+}
+
+#[test]
+fn a_damaged_batch_is_asked_for_again_and_never_passed_over() {
+    let mut reader = Reader::at(0);
+    let damaged = |from: i64| {
+        let mut answer = answer(&[batch(0, &["a"]), batch(1, &["b"])], 2);
+        let mut bytes = answer.records.to_vec();
+        *bytes.last_mut().unwrap() ^= 1;
+        answer.records = if from == 0 {
+            bytes.into()
+        } else {
+            Bytes::from(bytes).slice(batch(0, &["a"]).bytes().len()..)
+        };
+        answer
+    };
+    reader.answered(damaged(0));
+    assert_eq!(reader.take(10).unwrap(), Some(1));
+    for _ in 0..2 {
+        assert_eq!(reader.take(10).unwrap(), None);
+        assert_eq!(reader.assigned.next, Next::At(1));
+        reader.answered(damaged(1));
+    }
+    let error = reader.take(10).unwrap_err();
+    assert_eq!(error.class, ErrorClass::Fatal);
+    assert!(
+        error
+            .message
+            .contains("orders-3: the batch at offset 1 cannot be read: its checksum is wrong"),
+        "{error}"
+    );
+    assert_eq!(reader.assigned.next, Next::At(1));
+    reader.answered(answer(&[batch(1, &["b"])], 2));
+    assert_eq!(
+        (reader.take(10).unwrap(), reader.take(10).unwrap()),
+        (Some(1), Some(-2)),
+        "it is whole again"
+    );
+}
+
+#[test]
+fn offsets_that_are_gone_are_for_the_caller_to_decide() {
+    let mut reader = Reader::at(70);
+    assert!(!reader.answered(refusal(1)));
+    assert!(!reader.assigned.is_wanted(100), "not before it is told");
+    let error = reader.take(10).unwrap_err();
+    assert_eq!((error.class, error.partition), (ErrorClass::Corrupted, Some(key())));
+    assert!(
+        error.message.contains("offset 70 does not exist; there are 0 to 50"),
+        "{}",
+        error.message
+    );
+
+    let mut reader = Reader::at(70);
+    let cut = Partition {
+        diverges_at: Some(60),
+        ..answer(&[], 65)
+    };
+    reader.answered(cut);
+    let error = reader.take(10).unwrap_err();
+    assert_eq!(error.class, ErrorClass::Corrupted);
+    assert!(error.message.contains("cut at 60"), "{error}");
+}
+
+#[test]
+fn a_nearer_replica_is_read_until_it_refuses() {
+    let mut reader = Reader::at(7);
+    let nearer = Partition {
+        replica: Some(2),
+        ..answer(&[], 50)
+    };
+    reader.answered(nearer);
+    assert_eq!(reader.assigned.replica(reader.now), Some(2));
+    assert_eq!(
+        reader.assigned.replica(reader.now + Duration::from_secs(301)),
+        None,
+        "the leader is asked for a better one"
+    );
+    reader.answered(refusal(1));
+    assert_eq!(reader.assigned.replica(reader.now), None);
+    assert_eq!(reader.take(10).unwrap(), None, "it may only have been behind");
+    assert!(reader.answered(refusal(6)), "somebody else leads");
+}
+
+#[test]
+fn an_answer_is_read_in_each_version() {
+    let partition = PartitionData::default()
+        .with_partition_index(3)
+        .with_high_watermark(50)
+        .with_last_stable_offset(40)
+        .with_log_start_offset(10)
+        .with_aborted_transactions(Some(vec![
+            AbortedTransaction::default()
+                .with_producer_id(7.into())
+                .with_first_offset(20),
+        ]))
+        .with_preferred_read_replica(2.into())
+        .with_records(Some(Bytes::from_static(b"records")));
+    let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
+    for version in 11..=17 {
+        let topic = match version {
+            11 | 12 => topic.clone().with_topic(TopicName(StrBytes::from_static_str("orders"))),
+            _ => topic.clone().with_topic_id(Uuid::from_u128(9)),
+        };
+        let mut bytes = BytesMut::new();
+        let response = FetchResponse::default()
+            .with_throttle_time_ms(5)
+            .with_responses(vec![topic]);
+        response.encode(&mut bytes, version).unwrap();
+        let mut bytes = bytes.freeze();
+        let whole = bytes.clone();
+        let answer = Answer::read(&mut bytes, version).unwrap();
+        assert_eq!(
+            (bytes.len(), answer.throttle_ms, answer.topics.len()),
+            (0, 5, 1),
+            "{version}"
+        );
+        let topic = &answer.topics[0];
+        match version {
+            11 | 12 => assert_eq!(topic.name.as_deref(), Some("orders")),
+            _ => assert_eq!(topic.id, Uuid::from_u128(9)),
+        }
+        let read = &topic.partitions[0];
+        assert_eq!(
+            (read.index, read.high_watermark, read.last_stable_offset, read.log_start),
+            (3, 50, 40, 10)
+        );
+        assert_eq!((read.aborted[0].producer_id, read.aborted[0].first_offset), (7, 20));
+        assert_eq!(
+            (read.replica, &*read.records, read.diverges_at),
+            (Some(2), &b"records"[..], None)
+        );
+        for cut in 0..whole.len() {
+            assert!(
+                Answer::read(&mut whole.slice(..cut), version).is_err(),
+                "version {version} cut at {cut}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_decoder_of_fetch_answers_survives_everything() {
+    decode_everything("fetch-answer", |bytes| {
+        for version in [11, 12, 17] {
+            let Ok(answer) = Answer::read(&mut Bytes::copy_from_slice(bytes), version) else {
+                continue;
+            };
+            let partitions: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();
+            assert!(partitions <= bytes.len());
+        }
+    });
+}
+
+#[test]
+fn a_diverging_epoch_is_a_truncation_only_if_it_ends_below_the_position() {
+    for (end, code) in [(9, Some(ClusterError::LOG_TRUNCATED)), (10, None), (11, None)] {
+        let mut reader = Reader::at(10);
+        reader.assigned.last_epoch = 4;
+        reader.answered(Partition {
+            diverges_at: Some(end),
+            ..answer(&[], 20)
+        });
+        assert_eq!(reader.take(10).err().map(|error| error.code), code, "end {end}");
+        assert_eq!(reader.assigned.last_epoch == -1, code.is_none());
+    }
+}
+
+#[test]
+fn a_follower_that_is_behind_is_no_truncation() {
+    let mut reader = Reader::at(10);
+    reader.answered(Partition {
+        replica: Some(2),
+        ..answer(&[], 20)
+    });
+    reader.answered(Partition {
+        diverges_at: Some(8),
+        ..answer(&[], 8)
+    });
+    assert_eq!(
+        (reader.take(10).unwrap(), reader.assigned.replica(reader.now)),
+        (None, None)
+    );
+}
+
+#[test]
+fn only_two_different_topic_ids_mean_a_recreated_topic() {
+    let Reader { mut assigned, now } = Reader::at(7);
+    for (id, known) in [(0, 0), (9, 9), (0, 9), (9, 9)] {
+        assert!(assigned.described(&key(), &topic(id, 0), now).unwrap());
+        assert_eq!(assigned.topic_id, TopicId::new(known));
+    }
+    let error = assigned.described(&key(), &topic(8, 0), now).unwrap_err();
+    assert_eq!(
+        (error.class, error.code),
+        (ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED)
+    );
+}
+
+#[test]
+fn a_follower_without_a_connection_is_avoided_for_a_while() {
+    let mut reader = Reader::at(7);
+    reader.answered(Partition {
+        replica: Some(2),
+        ..answer(&[], 50)
+    });
+    let Reader { mut assigned, now } = reader;
+    let at = |seconds| now + Duration::from_secs(seconds);
+    assert_eq!(
+        [0, 2, 3].map(|seconds| assigned.check_unreachable(1, at(seconds))),
+        [false, false, true]
+    );
+    assert_eq!(assigned.replica(at(3)), None);
+    assert!(assigned.avoids_followers(at(4)) && !assigned.avoids_followers(at(60)));
+}
+
+#[test]
+fn an_epoch_that_the_leader_cannot_look_up_does_not_put_the_offset_out_of_range() {
+    let mut reader = Reader::at(7);
+    reader.assigned.validate(2, 4);
+    for epoch_of_the_retry in [4, -1] {
+        reader.answered(refusal(1));
+        assert_eq!(
+            (reader.take(10).unwrap(), reader.assigned.last_epoch),
+            (None, epoch_of_the_retry)
+        );
+    }
+    reader.answered(answer(&[batch(7, &["a"])], 9));
+    reader.answered(answer(&[batch(8, &["b"])], 9));
+    let epochs = [6, 7, 8, 9, 10].map(|position| reader.assigned.epochs.below(position));
+    assert_eq!(epochs, [None, Some(4), Some(5), Some(5), None]);
+}

@@ -1,0 +1,206 @@
+//! The coordinator of one group: heartbeats and offsets, each request answered exactly once.
+//!
+//! A task on the wire thread takes requests from a channel, one after the other. An error's code tells whether the request can
+//! have been carried out (see `errors`).
+pub(crate) mod classic;
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use millstream_cluster::{
+    ClusterError, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, QueryEndpoint,
+    RequestId, Result, Waker,
+};
+use tokio::sync::mpsc;
+
+use crate::{
+    admin::groups::{committed, described},
+    connection::{
+        Connection, Shared,
+        errors::{fatal, malformed},
+    },
+    pool::{
+        Pool,
+        coordinator::Coordinator,
+        errors::{Call, broker_error, no_streams_groups},
+    },
+    protocol::{heartbeat, offsets},
+};
+
+const UNSUPPORTED_VERSION: i16 = 35;
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+
+type Answers = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
+/// What a heartbeat has said since somebody looked.
+type Endpoints = Arc<Mutex<Option<Vec<QueryEndpoint>>>>;
+
+/// The caller's end.
+pub(crate) struct WireGroup {
+    requests: mpsc::UnboundedSender<(RequestId, GroupRequest)>,
+    answers: Answers,
+    endpoints: Endpoints,
+    next_id: u64,
+    // Keeps the thread that serves the task.
+    _shared: Arc<Shared>,
+}
+
+impl WireGroup {
+    pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
+        let (requests, mut inbox) = mpsc::unbounded_channel();
+        let answers = Answers::default();
+        let outbox = answers.clone();
+        let endpoints = Endpoints::default();
+        let heard = endpoints.clone();
+        let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
+        shared.spawn(async move {
+            while let Some((id, request)) = inbox.recv().await {
+                let answer = answer(&mut coordinator, request, &heard).await;
+                outbox
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .push_back((id, answer));
+                waker.wake();
+            }
+        });
+        Self {
+            requests,
+            answers,
+            endpoints,
+            next_id: 0,
+            _shared: shared,
+        }
+    }
+}
+
+impl GroupClient for WireGroup {
+    fn send(&mut self, request: GroupRequest) -> RequestId {
+        let id = RequestId(self.next_id);
+        self.next_id += 1;
+        if self.requests.send((id, request)).is_err() {
+            let error = fatal(0, "the thread that talks to the group's coordinator has ended".into());
+            self.answers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push_back((id, Err(error)));
+        }
+        id
+    }
+
+    fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)> {
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+    }
+
+    fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
+        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+async fn answer(coordinator: &mut Coordinator, request: GroupRequest, heard: &Endpoints) -> Result<GroupResponse> {
+    let mut answer = attempt(coordinator, request, heard).await;
+    coordinator.heed(&mut answer);
+    answer
+}
+
+async fn attempt(coordinator: &mut Coordinator, request: GroupRequest, heard: &Endpoints) -> Result<GroupResponse> {
+    let group_id = coordinator.group_id.clone();
+    let connection = coordinator.connection().await?;
+    match request {
+        GroupRequest::Heartbeat(request) => beat(connection, &group_id, &request, heard).await,
+        GroupRequest::CommitOffsets { identity, offsets } => {
+            let request = offsets::commit_request(&identity, &offsets);
+            let answer = connection.request(&request, offsets::VERSIONS).await?;
+            offsets::commit_response(&identity.group_id, &answer).map(|()| GroupResponse::CommitOffsets)
+        }
+        GroupRequest::FetchOffsets {
+            identity,
+            partitions,
+            require_stable,
+        } => {
+            let (identity, partitions) = (identity.as_ref(), Some(&partitions[..]));
+            let offsets = committed(connection, &group_id, identity, partitions, require_stable).await;
+            offsets.map(GroupResponse::FetchOffsets)
+        }
+        GroupRequest::DescribeMember { member_id } => {
+            let members = described(connection, &group_id).await?.map(|group| group.members);
+            let found = members.into_iter().flatten().find(|member| member.id == member_id);
+            Ok(GroupResponse::Member(found.map(|member| member.description)))
+        }
+    }
+}
+
+async fn beat(
+    connection: &mut Connection,
+    group_id: &str,
+    request: &HeartbeatRequest,
+    heard: &Endpoints,
+) -> Result<GroupResponse> {
+    if connection.abilities.version(heartbeat::KEY, (0, 0)).is_none() {
+        return Err(no_streams_groups("it does not know StreamsGroupHeartbeat"));
+    }
+    if !connection.abilities.has_feature("streams.version", 1) {
+        return Err(no_streams_groups("feature streams.version is off"));
+    }
+    let mut answer = connection
+        .exchange(heartbeat::FRAME, |body| {
+            heartbeat::encode_request(group_id, request, body);
+            Ok(())
+        })
+        .await?;
+    let answer = heartbeat::decode_response(&mut answer).map_err(|_| malformed("StreamsGroupHeartbeat"))?;
+    if let Some(endpoints) = answer.endpoints {
+        *heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(endpoints);
+    }
+    match answer.error_code {
+        0 => match may_not_create(group_id, &answer.response) {
+            Some(error) => Err(error),
+            None => Ok(GroupResponse::Heartbeat(answer.response)),
+        },
+        UNSUPPORTED_VERSION => Err(no_streams_groups("it answers UNSUPPORTED_VERSION")),
+        code => {
+            let what = format!(
+                "heartbeat of member {} of group {group_id}{}",
+                request.member_id,
+                topics_of(request)
+            );
+            Err(broker_error(
+                Call::Heartbeat,
+                code,
+                &what,
+                answer.error_message.as_deref(),
+            ))
+        }
+    }
+}
+
+/// The coordinator makes internal topics in the name of the member. If it may not, it says so beside an answer that is good
+/// otherwise, and the group waits for ever.
+fn may_not_create(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
+    const REFUSAL: &str = "Unauthorized to CREATE on topics ";
+    let detail = response
+        .status
+        .iter()
+        .find_map(|(_, detail)| detail.split_once(REFUSAL));
+    let topics = detail?.1.trim_end_matches('.');
+    let what = format!("making the internal topics of group {group_id} ({topics})");
+    Some(broker_error(
+        Call::CreateTopics,
+        TOPIC_AUTHORIZATION_FAILED,
+        &what,
+        None,
+    ))
+}
+
+/// For refusals that do not say which topic they are about.
+fn topics_of(request: &HeartbeatRequest) -> String {
+    let names = request
+        .topology
+        .as_ref()
+        .map(|topology| topology.topic_names())
+        .unwrap_or_default();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!(" with the topics {}", Vec::from_iter(names).join(", ")),
+    }
+}

@@ -1,0 +1,34 @@
+//! Millstream's Kafka client: implements the traits of `millstream-cluster` for real brokers.
+#![deny(unsafe_code)]
+
+mod admin;
+mod batch;
+mod cluster;
+mod connection;
+mod consumer;
+mod group;
+mod leader_epochs;
+mod polled;
+mod pool;
+mod producer;
+mod protocol;
+#[cfg(feature = "rdkafka")]
+mod rdkafka;
+#[cfg(test)]
+#[path = "../../../fuzz/replay.rs"]
+mod replay;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub use cluster::{Client, KafkaCluster};
+pub use connection::token::{SaslToken, SaslTokens};
+pub use wire::{WireClient, WireConfig};
+
+/// For the crate `millstream` only. Not covered by the compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::connection::{
+        Verdict, closest_of, crypto_provider, is_security, judge, names, open_connections, same,
+    };
+}

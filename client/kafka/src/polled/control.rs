@@ -1,0 +1,359 @@
+//! Questions that any broker can answer: what the cluster looks like, and who coordinates a group or a transaction.
+use std::{
+    sync::Arc,
+    task::Context,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use kafka_protocol::{
+    messages::{MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic},
+    protocol::{Decodable, StrBytes},
+};
+use millstream_cluster::{ClusterError, ErrorClass, Result};
+
+use super::{
+    alarm::Backoff,
+    channel::Answer,
+    links::{Address, Link, Seen},
+    metadata::Metadata,
+};
+use crate::{
+    connection::{
+        Directory, Shared,
+        codes::{self, RetryBudget},
+        errors::malformed,
+    },
+    protocol::coordinator,
+};
+
+/// From 10 on topics have ids.
+const METADATA: (i16, i16) = (7, 13);
+/// From this version on leader epochs can be relied on.
+const WITH_EPOCHS: i16 = 9;
+const FIND_COORDINATOR: (i16, i16) = (3, 6);
+/// How old the picture of the cluster may become when nothing seems to have changed.
+const OLD: Duration = Duration::from_secs(300);
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a coordinator is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub(crate) enum Coordinated {
+    Group = 0,
+    Transaction = 1,
+}
+
+struct Coordinator {
+    of: Coordinated,
+    key: Arc<str>,
+    node: Option<i32>,
+    asked: bool,
+    not_before: Option<Instant>,
+    backoff: Backoff,
+}
+
+enum Question {
+    Metadata,
+    Coordinator(Coordinated, Arc<str>),
+}
+
+/// Asks one broker after the other until one answers.
+pub(super) struct Control {
+    directory: Arc<Directory>,
+    /// The generation of the directory that the connections and the metadata belong to.
+    generation: u64,
+    link: Link<Question>,
+    /// Where `link` leads.
+    address: Option<Address>,
+    /// Brokers that failed since one answered.
+    failures: usize,
+    pub(super) metadata: Metadata,
+    /// Grows with each picture of the cluster.
+    pub(super) version: u64,
+    topics: Vec<Arc<str>>,
+    /// When metadata is to be asked for; None: it is on its way.
+    ask_at: Option<Instant>,
+    last_asked: Option<Instant>,
+    backoff: Backoff,
+    coordinators: Vec<Coordinator>,
+    /// What went wrong since somebody looked.
+    pub(super) trouble: Option<ClusterError>,
+    /// A coordinator lookup that failed for good.
+    pub(super) rejected: Option<ClusterError>,
+    budget: RetryBudget,
+}
+
+impl Control {
+    pub(super) fn new(directory: Arc<Directory>, now: Instant) -> Self {
+        Self {
+            generation: directory.generation(),
+            directory,
+            link: Link::new(Arc::default()),
+            address: None,
+            failures: 0,
+            metadata: Metadata::default(),
+            version: 0,
+            topics: Vec::new(),
+            ask_at: Some(now),
+            last_asked: None,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            coordinators: Vec::new(),
+            trouble: None,
+            rejected: None,
+            budget: RetryBudget::default(),
+        }
+    }
+
+    pub(super) fn follow(&mut self, topic: &str, now: Instant) {
+        if !self.topics.iter().any(|known| **known == *topic) {
+            self.topics.push(topic.into());
+            self.ask_at = Some(now);
+        }
+    }
+
+    pub(super) fn unfollow(&mut self, topic: &str) {
+        self.topics.retain(|known| **known != *topic);
+        self.metadata.forget(topic);
+    }
+
+    /// Something has moved. Asked soon, but not for each partition that notices.
+    pub(super) fn refresh(&mut self, now: Instant) {
+        let at = self.last_asked.map_or(now, |last| now.max(last + FIRST_PAUSE));
+        if let Some(ask_at) = &mut self.ask_at {
+            *ask_at = at.min(*ask_at);
+        }
+    }
+
+    /// None: it is being looked for. One that has left the cluster is not the coordinator any more.
+    pub(super) fn coordinator(&mut self, of: Coordinated, key: &str) -> Option<i32> {
+        let known = self
+            .coordinators
+            .iter_mut()
+            .find(|known| known.of == of && *known.key == *key);
+        let Some(known) = known else {
+            self.coordinators.push(Coordinator {
+                of,
+                key: key.into(),
+                node: None,
+                asked: false,
+                not_before: None,
+                backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            });
+            return None;
+        };
+        known.node = known.node.filter(|node| self.metadata.node(*node).is_some());
+        known.node
+    }
+
+    /// A broker cannot be reached: what it coordinated may have moved.
+    pub(super) fn lost(&mut self, node: i32, now: Instant) {
+        self.forget(|known| known.node == Some(node), now);
+        self.refresh(now);
+    }
+
+    pub(super) fn forget_coordinator(&mut self, of: Coordinated, key: &str, now: Instant) {
+        self.forget(|known| known.of == of && *known.key == *key, now);
+    }
+
+    fn forget(&mut self, which: impl Fn(&Coordinator) -> bool, now: Instant) {
+        for known in self.coordinators.iter_mut().filter(|known| which(known)) {
+            if known.node.take().is_some() {
+                known.not_before = Some(now + known.backoff.failed());
+            }
+        }
+    }
+
+    /// Forgets all brokers if any client of the cluster was told to rebootstrap. Returns whether it did.
+    pub(super) fn rebootstrap(&mut self, now: Instant) -> bool {
+        let generation = self.directory.generation();
+        if std::mem::replace(&mut self.generation, generation) == generation {
+            return false;
+        }
+        self.address = None;
+        self.link.close();
+        self.metadata.forget_nodes();
+        self.forget(|_| true, now);
+        self.refresh(now);
+        true
+    }
+
+    /// Asks what is to be asked and takes answers over.
+    pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
+        loop {
+            if let Err(error) = self.ask(shared, client_id, now) {
+                self.trouble = Some(error);
+            }
+            let was_open = self.link.channel().is_some();
+            match self.link.poll(now, context) {
+                // What waits for the connection can leave at once.
+                None if !was_open && self.link.channel().is_some() => {}
+                None => break,
+                Some(Seen::Answer(answer)) => self.answered(answer, now),
+                Some(Seen::Failed(error)) => self.failed(error),
+            }
+        }
+    }
+
+    pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        let coordinators = self.coordinators.iter().filter(|c| c.node.is_none() && !c.asked);
+        let coordinators = coordinators.filter_map(|c| c.not_before).min();
+        let times = [self.link.wake_at(), self.ask_at, coordinators];
+        times.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    fn ask(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant) -> Result<()> {
+        let metadata = self.ask_at.is_some_and(|at| at <= now);
+        let wanting = |c: &Coordinator| c.node.is_none() && !c.asked && c.not_before.is_none_or(|at| at <= now);
+        if !metadata && !self.coordinators.iter().any(wanting) {
+            return Ok(());
+        }
+        if let Some(address) = self.directory.candidates().into_iter().next()
+            && self.link.opens(shared, client_id, &address, now)
+        {
+            self.address = Some(address);
+        }
+        let Some(channel) = self.link.channel() else {
+            return Ok(());
+        };
+        if metadata {
+            let topics = self.topics.iter().map(|name| {
+                let name = TopicName(StrBytes::from_string(name.to_string()));
+                MetadataRequestTopic::default().with_name(Some(name))
+            });
+            let request = MetadataRequest::default()
+                .with_topics(Some(topics.collect()))
+                .with_allow_auto_topic_creation(false);
+            self.ask_at = None;
+            self.last_asked = Some(now);
+            channel.request(&request, METADATA, Question::Metadata, now)?;
+        }
+        for wanted in self.coordinators.iter_mut().filter(|c| wanting(c)) {
+            let version = channel.frame::<coordinator::Request>(FIND_COORDINATOR)?.version;
+            let request = coordinator::request(version, wanted.of as i8, &wanted.key);
+            wanted.asked = true;
+            let question = Question::Coordinator(wanted.of, wanted.key.clone());
+            channel.request(&request, (version, version), question, now)?;
+        }
+        Ok(())
+    }
+
+    fn answered(&mut self, answer: Answer<Question>, now: Instant) {
+        let Answer { tag, version, body } = answer;
+        let outcome = match tag {
+            Question::Metadata => {
+                let known = body.and_then(|body| described(body, version));
+                let known = known.and_then(|answer| self.directory.learn(&answer).map(|()| answer));
+                let complete = known.as_ref().is_ok_and(|answer| self.metadata.learn(answer, now));
+                self.version += u64::from(known.is_ok());
+                let pause = if complete {
+                    self.backoff.succeeded();
+                    OLD
+                } else {
+                    self.backoff.failed()
+                };
+                // A topic that was followed meanwhile has set a time of its own.
+                self.ask_at = Some(self.ask_at.map_or(now + pause, |at| at.min(now + pause)));
+                known.map(drop)
+            }
+            Question::Coordinator(of, key) => {
+                let found = body.and_then(|mut body| {
+                    let answer = coordinator::Response::decode(&mut body, version);
+                    let found = answer.map(|answer| coordinator::found(version, answer));
+                    found.map_err(|_| malformed("FindCoordinator"))
+                });
+                self.found(of, &key, found, now)
+            }
+        };
+        match outcome {
+            Ok(()) => self.failures = 0,
+            Err(error) => self.failed(error),
+        }
+    }
+
+    fn found(
+        &mut self,
+        of: Coordinated,
+        key: &str,
+        answer: Result<Option<coordinator::Found>>,
+        now: Instant,
+    ) -> Result<()> {
+        let known = self
+            .coordinators
+            .iter_mut()
+            .find(|known| known.of == of && *known.key == *key);
+        let Some(known) = known else { return Ok(()) };
+        known.asked = false;
+        let answer = answer.inspect_err(|_| known.not_before = Some(now + known.backoff.failed()))?;
+        match answer {
+            Some(found) if found.error_code == 0 => {
+                known.node = Some(found.node_id.0);
+                known.backoff.succeeded();
+                self.budget.succeeded();
+                self.metadata.learn_node(found.node_id.0, &found.host, found.port);
+            }
+            found => {
+                known.not_before = Some(now + known.backoff.failed());
+                let code = found.map_or(-1, |found| found.error_code);
+                let mut error = refused(of, key, code);
+                if code == codes::UNKNOWN_SERVER_ERROR {
+                    self.budget.failed(&mut error, now);
+                }
+                if error.class == ErrorClass::Fatal {
+                    self.rejected = Some(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// `Fatal` at once, everything else only when no broker is left that might do better.
+    pub(super) fn take_trouble(&mut self) -> Option<ClusterError> {
+        let trouble = self.trouble.take()?;
+        let nobody_left = self.failures > self.directory.candidates().len();
+        (nobody_left || trouble.class == ErrorClass::Fatal).then_some(trouble)
+    }
+
+    /// The next broker is asked instead.
+    fn failed(&mut self, error: ClusterError) {
+        if let Some(address) = self.address.take() {
+            self.directory.failed(address);
+        }
+        self.link.close();
+        self.failures += 1;
+        self.trouble = Some(error);
+    }
+}
+
+fn described(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
+    let mut answer = MetadataResponse::decode(&mut body, version).map_err(|_| malformed("Metadata"))?;
+    if version < WITH_EPOCHS {
+        let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.for_each(|partition| partition.leader_epoch = -1);
+    }
+    Ok(answer)
+}
+
+pub(crate) fn refused(of: Coordinated, key: &str, code: i16) -> ClusterError {
+    let what = match of {
+        Coordinated::Group => "group",
+        Coordinated::Transaction => "transactional id",
+    };
+    let name = codes::name(code);
+    let advice = if matches!(code, 30 | 53) {
+        "; grant DESCRIBE on it"
+    } else {
+        ""
+    };
+    ClusterError {
+        class: if codes::is_transient(code) {
+            ErrorClass::Retry
+        } else {
+            ErrorClass::Fatal
+        },
+        code: i32::from(code),
+        message: format!("finding the coordinator of the {what} {key}: {name} ({code}){advice}"),
+        partition: None,
+    }
+}

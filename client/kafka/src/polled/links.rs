@@ -1,0 +1,164 @@
+//! The connections of one client: one for each broker and purpose, opened when it is asked for, and again after a pause.
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+
+use millstream_cluster::{ClusterError, Result};
+use tokio::sync::oneshot;
+
+use super::{
+    alarm::Backoff,
+    channel::{Answer, Channel},
+    frames::Frames,
+};
+pub(super) use crate::connection::Address;
+use crate::connection::{Connection, Parts, Shared};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+enum State<T> {
+    Closed { until: Option<Instant> },
+    Opening(oneshot::Receiver<Result<Parts>>),
+    Open(Box<Channel<T>>),
+}
+
+/// The connection to one address for one purpose.
+pub(super) struct Link<T> {
+    state: State<T>,
+    /// A channel whose session ends, until what it was asked is answered.
+    ending: Option<Box<Channel<T>>>,
+    backoff: Backoff,
+    frames: Arc<Frames>,
+}
+
+/// What may come of a look at a link.
+pub(super) enum Seen<T> {
+    Answer(Answer<T>),
+    /// No connection could be made, or an idle one is gone.
+    Failed(ClusterError),
+}
+
+impl<T> Link<T> {
+    /// `frames`: where the buffers of its channels come from.
+    pub(super) fn new(frames: Arc<Frames>) -> Self {
+        Self {
+            state: State::Closed { until: None },
+            ending: None,
+            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            frames,
+        }
+    }
+
+    /// Opens a channel where there is none, if the pause is over, or when the session of the present one ends. True: it has begun
+    /// to, and [`Self::poll`] has to be called.
+    pub(super) fn opens(&mut self, shared: &Arc<Shared>, client_id: &str, address: &Address, now: Instant) -> bool {
+        if let State::Open(channel) = &self.state
+            && channel.is_ending(now)
+            && self.ending.is_none()
+            && let State::Open(channel) = std::mem::replace(&mut self.state, State::Closed { until: None })
+        {
+            self.ending = Some(channel);
+        }
+        let begins = matches!(self.state, State::Closed { until } if until.is_none_or(|until| until <= now));
+        if begins {
+            self.state = State::Opening(open(shared, client_id, address));
+        }
+        begins
+    }
+
+    pub(super) fn channel(&mut self) -> Option<&mut Channel<T>> {
+        match &mut self.state {
+            State::Open(channel) if !channel.is_lost() => Some(channel),
+            _ => None,
+        }
+    }
+
+    /// Call until it gives none.
+    pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<Seen<T>> {
+        if let Some(channel) = &mut self.ending {
+            if let Some(answer) = channel.poll(now, context) {
+                return Some(Seen::Answer(answer));
+            }
+            if channel.in_flight() == 0 {
+                self.ending = None;
+            }
+        }
+        if let State::Opening(receiver) = &mut self.state {
+            match Pin::new(receiver).poll(context) {
+                Poll::Pending => return None,
+                Poll::Ready(Ok(Ok(parts))) => {
+                    self.state = State::Open(Box::new(Channel::new(parts, self.frames.clone(), now)))
+                }
+                // The second kind only when the thread that opens connections has ended.
+                Poll::Ready(failed) => {
+                    let until = Some(now + self.backoff.failed());
+                    self.state = State::Closed { until };
+                    return failed.ok().and_then(Result::err).map(Seen::Failed);
+                }
+            }
+        }
+        if let State::Closed { until: Some(until) } = self.state
+            && until <= now
+        {
+            self.state = State::Closed { until: None };
+        }
+        let State::Open(channel) = &mut self.state else {
+            return None;
+        };
+        if let Some(answer) = channel.poll(now, context) {
+            if answer.body.is_ok() {
+                self.backoff.succeeded();
+            }
+            return Some(Seen::Answer(answer));
+        }
+        if channel.is_lost() {
+            let until = Some(now + self.backoff.failed());
+            self.state = State::Closed { until };
+        }
+        None
+    }
+
+    /// Closes its connections. [`Self::poll`] returns the failures of the requests in flight.
+    pub(super) fn close(&mut self) {
+        if let Some(channel) = &mut self.ending {
+            channel.close();
+        }
+        match &mut self.state {
+            State::Open(channel) => channel.close(),
+            State::Opening(_) => self.state = State::Closed { until: None },
+            State::Closed { .. } => {}
+        }
+    }
+
+    pub(super) fn be_silent(&mut self, until: Instant) {
+        if let State::Open(channel) = &mut self.state {
+            channel.be_silent_until(until);
+        }
+    }
+
+    /// When something is to be done even though nothing arrives.
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        let ending = self.ending.as_ref().and_then(|channel| channel.wake_at());
+        let own = match &self.state {
+            State::Closed { until } => *until,
+            State::Opening(_) => None,
+            State::Open(channel) => channel.wake_at(),
+        };
+        [ending, own].into_iter().flatten().min()
+    }
+}
+
+fn open(shared: &Arc<Shared>, client_id: &str, (host, port): &Address) -> oneshot::Receiver<Result<Parts>> {
+    let (sender, receiver) = oneshot::channel();
+    let (settings, client_id, host, port) = (shared.settings.clone(), client_id.to_owned(), host.clone(), *port);
+    shared.spawn(async move {
+        let opened = Connection::open(&settings, &client_id, &host, port).await;
+        // Nobody may be waiting any more.
+        let _ = sender.send(opened.map(Connection::into_parts));
+    });
+    receiver
+}

@@ -1,0 +1,205 @@
+//! What the cluster looks like: where its brokers are, and who leads which partition since when.
+use std::{sync::Arc, time::Instant};
+
+use kafka_protocol::messages::{MetadataResponse, metadata_response::MetadataResponseTopic};
+use rustc_hash::FxHashMap;
+use uuid::Uuid;
+
+use super::links::Address;
+
+/// UNKNOWN_TOPIC_OR_PARTITION.
+const UNKNOWN_TOPIC: i16 = 3;
+
+/// Who leads a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Leader {
+    /// None while there is no leader.
+    pub(crate) node: Option<i32>,
+    /// Grows with each new leader.
+    pub(crate) epoch: i32,
+}
+
+/// A topic as a broker described it last.
+#[derive(Clone, Debug)]
+pub(crate) struct Topic {
+    /// Another one after the topic was deleted and made anew.
+    pub(crate) id: Uuid,
+    /// By partition number.
+    pub(crate) leaders: Vec<Leader>,
+    /// Kafka's error code, 0 if there is none.
+    pub(crate) error: i16,
+    /// Since when every broker asked says that there is no such topic. New topics are not known everywhere at once.
+    pub(crate) unknown_since: Option<Instant>,
+}
+
+impl Topic {
+    /// Whether asking again may tell more.
+    fn is_complete(&self) -> bool {
+        self.error == 0 && self.leaders.iter().all(|leader| leader.node.is_some())
+    }
+}
+
+/// All that brokers have told.
+#[derive(Default)]
+pub(crate) struct Metadata {
+    nodes: FxHashMap<i32, Address>,
+    topics: FxHashMap<Arc<str>, Topic>,
+}
+
+impl Metadata {
+    pub(crate) fn node(&self, node: i32) -> Option<&Address> {
+        self.nodes.get(&node)
+    }
+
+    pub(crate) fn forget_nodes(&mut self) {
+        self.nodes.clear();
+    }
+
+    pub(crate) fn topic(&self, name: &str) -> Option<&Topic> {
+        self.topics.get(name)
+    }
+
+    pub(crate) fn forget(&mut self, name: &str) {
+        self.topics.remove(name);
+    }
+
+    /// A broker that was named outside of metadata.
+    pub(crate) fn learn_node(&mut self, node: i32, host: &str, port: i32) {
+        if let Ok(port) = u16::try_from(port) {
+            self.nodes.insert(node, (host.into(), port));
+        }
+    }
+
+    /// Takes an answer over. False: it is to be asked again soon.
+    pub(crate) fn learn(&mut self, answer: &MetadataResponse, now: Instant) -> bool {
+        if !answer.brokers.is_empty() {
+            self.nodes.clear();
+        }
+        for broker in &answer.brokers {
+            self.learn_node(broker.node_id.0, &broker.host, broker.port);
+        }
+        let mut complete = !answer.brokers.is_empty();
+        for described in &answer.topics {
+            let Some(name) = &described.name else { continue };
+            let former = self.topics.get(&***name);
+            let topic = topic(described, former, now);
+            complete &= topic.is_complete();
+            self.topics.insert((&***name).into(), topic);
+        }
+        complete
+    }
+}
+
+fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant) -> Topic {
+    let unknown = described.error_code == UNKNOWN_TOPIC;
+    let unknown_since = unknown.then(|| former.and_then(|former| former.unknown_since).unwrap_or(now));
+    if let (Some(former), true) = (former, described.partitions.is_empty() && described.error_code != 0) {
+        return Topic {
+            error: described.error_code,
+            unknown_since,
+            ..former.clone()
+        };
+    }
+    let former = former.filter(|former| former.id == described.topic_id);
+    let nobody = Leader { node: None, epoch: -1 };
+    let mut leaders = vec![nobody; described.partitions.len()];
+    for partition in &described.partitions {
+        let at = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
+        let Some(leader) = leaders.get_mut(at) else { continue };
+        *leader = Leader {
+            node: Some(partition.leader_id.0).filter(|node| *node >= 0),
+            epoch: partition.leader_epoch,
+        };
+        // The broker that was asked may not have heard yet of what another one told before.
+        if let Some(newer) = former.and_then(|former| former.leaders.get(at))
+            && newer.epoch > leader.epoch
+        {
+            *leader = *newer;
+        }
+    }
+    Topic {
+        id: described.topic_id,
+        leaders,
+        error: described.error_code,
+        unknown_since,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use kafka_protocol::{
+        messages::{
+            BrokerId, MetadataResponse, TopicName,
+            metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
+        },
+        protocol::StrBytes,
+    };
+    use uuid::Uuid;
+
+    use super::{Leader, Metadata, UNKNOWN_TOPIC};
+
+    fn answer(id: u128, leaders: &[(i32, i32)], error: i16) -> MetadataResponse {
+        let partitions = leaders.iter().enumerate().map(|(index, (node, epoch))| {
+            MetadataResponsePartition::default()
+                .with_partition_index(index as i32)
+                .with_leader_id(BrokerId(*node))
+                .with_leader_epoch(*epoch)
+        });
+        let topic = MetadataResponseTopic::default()
+            .with_name(Some(TopicName(StrBytes::from_static_str("t"))))
+            .with_topic_id(Uuid::from_u128(id))
+            .with_error_code(error)
+            .with_partitions(partitions.collect());
+        let broker = MetadataResponseBroker::default()
+            .with_node_id(BrokerId(1))
+            .with_host(StrBytes::from_static_str("h"))
+            .with_port(9092);
+        MetadataResponse::default()
+            .with_brokers(vec![broker])
+            .with_topics(vec![topic])
+    }
+
+    fn leader(metadata: &Metadata) -> Leader {
+        metadata.topic("t").unwrap().leaders[0]
+    }
+
+    #[test]
+    fn an_older_leader_is_not_believed_unless_the_topic_is_another_one() {
+        let now = Instant::now();
+        let mut metadata = Metadata::default();
+        assert!(metadata.learn(&answer(7, &[(1, 5)], 0), now));
+        assert!(metadata.learn(&answer(7, &[(2, 4)], 0), now));
+        let first = Leader {
+            node: Some(1),
+            epoch: 5,
+        };
+        assert_eq!(leader(&metadata), first);
+        assert!(metadata.learn(&answer(8, &[(2, 0)], 0), now));
+        assert_eq!(
+            leader(&metadata),
+            Leader {
+                node: Some(2),
+                epoch: 0
+            }
+        );
+        assert!(
+            !metadata.learn(&answer(8, &[(-1, 1)], 0), now),
+            "asked again until there is a leader"
+        );
+        assert_eq!(leader(&metadata), Leader { node: None, epoch: 1 });
+    }
+
+    #[test]
+    fn a_topic_is_unknown_since_the_first_broker_said_so() {
+        let now = Instant::now();
+        let later = now + Duration::from_secs(1);
+        let mut metadata = Metadata::default();
+        assert!(!metadata.learn(&answer(0, &[], UNKNOWN_TOPIC), now));
+        assert!(!metadata.learn(&answer(0, &[], UNKNOWN_TOPIC), later));
+        assert_eq!(metadata.topic("t").unwrap().unknown_since, Some(now));
+        assert!(metadata.learn(&answer(1, &[(1, 0)], 0), later));
+        assert_eq!(metadata.topic("t").unwrap().unknown_since, None);
+    }
+}

@@ -1,0 +1,156 @@
+//! What is to be written to a socket: small things are copied together, large ones are lent.
+use std::{
+    collections::VecDeque,
+    io::{ErrorKind, IoSlice},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use kafka_protocol::{
+    messages::RequestHeader,
+    protocol::{Encodable, StrBytes},
+};
+use millstream_cluster::Result;
+use tokio::io::AsyncWrite;
+
+use crate::connection::{Frame, errors::fatal};
+
+/// How many pieces go to the operating system at once.
+const PIECES: usize = 32;
+/// MESSAGE_TOO_LARGE, for a request whose length has no place in its frame.
+const TOO_LARGE: i32 = 10;
+
+/// A request that is being written.
+pub(crate) struct Body {
+    small: BytesMut,
+    /// What is lent, and behind how many bytes of `small` it belongs.
+    lent: Vec<(usize, Bytes)>,
+}
+
+impl Body {
+    /// Begins with the length, which is not known yet, and the header.
+    pub(crate) fn begin(frame: Frame, correlation: i32, client_id: &StrBytes) -> Result<Self> {
+        let mut small = BytesMut::with_capacity(512);
+        small.extend_from_slice(&[0; 4]);
+        let header = RequestHeader::default()
+            .with_request_api_key(frame.key)
+            .with_request_api_version(frame.version)
+            .with_correlation_id(correlation)
+            .with_client_id(Some(client_id.clone()));
+        let mut body = Self {
+            small,
+            lent: Vec::new(),
+        };
+        body.encode(&header, frame.request_header)?;
+        Ok(body)
+    }
+
+    /// Appends a message of the `kafka-protocol` crate.
+    pub(crate) fn encode(&mut self, value: &impl Encodable, version: i16) -> Result<()> {
+        value
+            .encode(&mut self.small, version)
+            .map_err(|error| fatal(0, format!("a request could not be encoded: {error}")))
+    }
+
+    /// For writing small things by hand.
+    pub(crate) fn small(&mut self) -> &mut BytesMut {
+        &mut self.small
+    }
+
+    /// Appends bytes without copying them.
+    pub(crate) fn lend(&mut self, bytes: Bytes) {
+        if !bytes.is_empty() {
+            self.lent.push((self.small.len(), bytes));
+        }
+    }
+}
+
+/// The bytes that wait for room in the socket.
+#[derive(Default)]
+pub(crate) struct Outgoing {
+    pieces: VecDeque<Bytes>,
+    /// Bytes in `pieces`.
+    waiting: usize,
+    /// Bytes the socket has taken since it was opened.
+    written: u64,
+    /// What was written may still lie in a buffer of the transport.
+    unflushed: bool,
+}
+
+impl Outgoing {
+    /// Bytes the socket has not taken yet.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    pub(crate) fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Appends a whole request. Gives the place in the stream where it begins.
+    pub(crate) fn push(&mut self, body: Body) -> Result<u64> {
+        let Body { mut small, lent } = body;
+        let total = small.len() + lent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        let length = i32::try_from(total - 4).map_err(|_| fatal(TOO_LARGE, "a request is too large".into()))?;
+        small[..4].copy_from_slice(&length.to_be_bytes());
+        let begins = self.written + self.waiting as u64;
+        self.waiting += total;
+        let mut small = small.freeze();
+        let mut taken = 0;
+        for (behind, bytes) in lent {
+            if behind > taken {
+                self.pieces.push_back(small.split_to(behind - taken));
+                taken = behind;
+            }
+            self.pieces.push_back(bytes);
+        }
+        if !small.is_empty() {
+            self.pieces.push_back(small);
+        }
+        Ok(begins)
+    }
+
+    /// Writes as much as the socket takes.
+    pub(crate) fn write(
+        &mut self,
+        transport: &mut (impl AsyncWrite + Unpin),
+        context: &mut Context<'_>,
+    ) -> std::io::Result<()> {
+        while !self.pieces.is_empty() {
+            let mut slices = [IoSlice::new(&[]); PIECES];
+            let mut count = 0;
+            for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
+                *slice = IoSlice::new(piece);
+                count += 1;
+            }
+            let slices = slices.get(..count).unwrap_or_default();
+            match Pin::new(&mut *transport).poll_write_vectored(context, slices) {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(Ok(0)) => return Err(ErrorKind::WriteZero.into()),
+                Poll::Ready(written) => self.took(written?),
+            }
+        }
+        if self.unflushed
+            && let Poll::Ready(flushed) = Pin::new(transport).poll_flush(context)
+        {
+            flushed?;
+            self.unflushed = false;
+        }
+        Ok(())
+    }
+
+    fn took(&mut self, mut bytes: usize) {
+        self.unflushed = true;
+        self.written += bytes as u64;
+        self.waiting -= bytes;
+        while let Some(piece) = self.pieces.front_mut() {
+            if bytes < piece.len() {
+                piece.advance(bytes);
+                return;
+            }
+            bytes -= piece.len();
+            self.pieces.pop_front();
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Channels and brokers against servers that misbehave.
+use std::{
+    io::{Read, Write},
+    net::{TcpListener, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::{Buf, BytesMut};
+use kafka_protocol::{
+    messages::{
+        ApiVersionsResponse, BrokerId, FindCoordinatorResponse, ListOffsetsRequest, MetadataResponse, TopicName,
+        api_versions_response::ApiVersion,
+        find_coordinator_response::Coordinator,
+        metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
+    },
+    protocol::{Encodable, StrBytes},
+};
+use millstream_cluster::Waker;
+
+use super::brokers::{Brokers, Coordinated, Event, Purpose};
+use crate::connection::{
+    Settings, Shared,
+    errors::{LOST, NOT_SENT, TIMED_OUT},
+};
+
+/// What comes of a request that is not about the cluster itself.
+#[derive(Clone, Copy)]
+enum Reply {
+    /// As many bytes behind the header.
+    Bytes(usize),
+    Silence,
+    HangUp,
+}
+
+/// A cluster of one broker which leads partition 0 of every topic and coordinates everything. `reply` gets the number of the
+/// request. Gives its port.
+fn broker(reply: impl Fn(usize) -> Reply + Send + Sync + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let shared = Arc::new((reply, AtomicUsize::new(0)));
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let shared = shared.clone();
+            std::thread::spawn(move || serve(stream, port, || (shared.0)(shared.1.fetch_add(1, SeqCst))));
+        }
+    });
+    port
+}
+
+fn serve(mut stream: TcpStream, port: u16, reply: impl Fn() -> Reply) -> std::io::Result<()> {
+    loop {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut request = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut request)?;
+        let mut request = &request[..];
+        let (key, version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
+        let mut answer = BytesMut::new();
+        answer.extend_from_slice(&correlation.to_be_bytes());
+        match (key, reply_about_cluster(key, version, port, &mut answer)) {
+            (_, true) => {}
+            _ => match reply() {
+                Reply::Bytes(count) => answer.resize(4 + 1 + count, 0),
+                Reply::Silence => continue,
+                Reply::HangUp => return Ok(()),
+            },
+        }
+        stream.write_all(&(answer.len() as u32).to_be_bytes())?;
+        stream.write_all(&answer)?;
+    }
+}
+
+fn reply_about_cluster(key: i16, version: i16, port: u16, answer: &mut BytesMut) -> bool {
+    let host = StrBytes::from_static_str("127.0.0.1");
+    match key {
+        18 => {
+            let api = |key: i16| ApiVersion::default().with_api_key(key).with_max_version(12);
+            let response = ApiVersionsResponse::default().with_api_keys([2, 3, 10, 18].map(api).to_vec());
+            response.encode(answer, 3).unwrap();
+        }
+        3 => {
+            answer.extend_from_slice(&[0]);
+            let broker = MetadataResponseBroker::default()
+                .with_node_id(BrokerId(7))
+                .with_host(host);
+            let partition = MetadataResponsePartition::default()
+                .with_leader_id(BrokerId(7))
+                .with_leader_epoch(3);
+            let topic = MetadataResponseTopic::default()
+                .with_name(Some(TopicName(StrBytes::from_static_str("t"))))
+                .with_partitions(vec![partition]);
+            let response = MetadataResponse::default().with_brokers(vec![broker.with_port(i32::from(port))]);
+            response.with_topics(vec![topic]).encode(answer, version).unwrap();
+        }
+        10 => {
+            answer.extend_from_slice(&[0]);
+            let here = Coordinator::default().with_node_id(BrokerId(7)).with_host(host);
+            let response = FindCoordinatorResponse::default();
+            let response = response.with_coordinators(vec![here.with_port(i32::from(port))]);
+            response.encode(answer, version).unwrap();
+        }
+        _ => return false,
+    }
+    true
+}
+
+/// Unparks the thread of the test.
+struct Bell(std::thread::Thread);
+
+impl Waker for Bell {
+    fn wake(&self) {
+        self.0.unpark();
+    }
+}
+
+struct Client {
+    brokers: Brokers<u32>,
+}
+
+impl Client {
+    fn new(ports: &[u16]) -> Self {
+        let bootstrap: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let shared = Shared::start(Settings::from_properties(&bootstrap.join(","), &[]).unwrap()).unwrap();
+        let bell = Arc::new(Bell(std::thread::current()));
+        let mut brokers = Brokers::new(shared, "c", bell);
+        brokers.follow("t", Instant::now());
+        Self { brokers }
+    }
+
+    /// Sleeps between two looks until it is woken: a wake-up that is missing ends the test.
+    fn until<R>(&mut self, mut found: impl FnMut(&mut Brokers<u32>, Option<Event<u32>>) -> Option<R>) -> R {
+        let start = Instant::now();
+        loop {
+            let event = self.brokers.poll(Instant::now());
+            let idle = event.is_none();
+            if let Some(found) = found(&mut self.brokers, event) {
+                return found;
+            }
+            assert!(start.elapsed() < Duration::from_secs(20), "nobody has woken the client");
+            if idle {
+                std::thread::park_timeout(Duration::from_secs(20));
+            }
+        }
+    }
+
+    fn leader(&mut self) -> i32 {
+        self.until(|brokers, _| brokers.leader("t", 0)?.node)
+    }
+
+    /// Asks all at once, with these times to answer in milliseconds, and gives length or error of each answer.
+    fn ask(&mut self, limits_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
+        let node = self.leader();
+        self.until(|brokers, _| {
+            let now = Instant::now();
+            let channel = brokers.channel(node, Purpose::Ask, now)?;
+            let frame = channel.frame::<ListOffsetsRequest>((6, 7)).unwrap();
+            for (tag, limit) in limits_ms.iter().enumerate() {
+                let deadline = now + Duration::from_millis(*limit);
+                let written = channel.write(frame, tag as u32, deadline, |body| {
+                    body.small().extend_from_slice(b"small");
+                    body.lend(vec![0; 100_000].into());
+                    body.small().extend_from_slice(b"and small again");
+                    Ok(())
+                });
+                written.unwrap();
+            }
+            assert_eq!(channel.in_flight(), limits_ms.len());
+            assert!(channel.waiting_bytes() > 100_000 * limits_ms.len());
+            Some(())
+        });
+        let mut answers = Vec::new();
+        self.until(|_, event| {
+            if let Some(event) = event {
+                assert_eq!((event.node, event.purpose), (7, Purpose::Ask));
+                let body = event.answer.body.map(|body| body.len()).map_err(|error| error.code);
+                answers.push((event.answer.tag, body));
+            }
+            (answers.len() == limits_ms.len()).then_some(())
+        });
+        answers
+    }
+}
+
+#[test]
+fn requests_leave_without_waiting_and_are_answered_in_their_order() {
+    let port = broker(|number| Reply::Bytes(number * 300_000));
+    let answers = Client::new(&[port]).ask(&[10_000; 4]);
+    let expected = [(0, Ok(0)), (1, Ok(300_000)), (2, Ok(600_000)), (3, Ok(900_000))];
+    assert_eq!(answers, expected);
+}
+
+#[test]
+fn a_lost_connection_answers_every_request_and_a_new_one_serves_the_next() {
+    let port = broker(|number| if number == 1 { Reply::HangUp } else { Reply::Bytes(1) });
+    let mut client = Client::new(&[port]);
+    let answers = client.ask(&[10_000; 3]);
+    assert_eq!(answers[0], (0, Ok(1)));
+    for (tag, answer) in &answers[1..] {
+        assert!(matches!(answer, Err(LOST | NOT_SENT)), "{tag}: {answer:?}");
+    }
+    assert_eq!(client.ask(&[10_000; 2]), [(0, Ok(1)), (1, Ok(1))]);
+}
+
+#[test]
+fn a_broker_that_never_answers_costs_no_more_than_the_time_given() {
+    let port = broker(|_| Reply::Silence);
+    let start = Instant::now();
+    let answers = Client::new(&[port]).ask(&[10_000, 300]);
+    assert_eq!(answers, [(0, Err(TIMED_OUT)), (1, Err(TIMED_OUT))]);
+    assert!(start.elapsed() < Duration::from_secs(5));
+}
+
+#[test]
+fn a_dead_bootstrap_server_is_passed_over_and_only_reported_when_there_is_no_other() {
+    let dead = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = broker(|_| Reply::Bytes(0));
+    let mut client = Client::new(&[dead(), port]);
+    assert_eq!(client.leader(), 7);
+    assert!(client.brokers.take_trouble().is_none());
+    let dead = dead();
+    let trouble = Client::new(&[dead]).until(|brokers, _| brokers.take_trouble());
+    assert!(trouble.message.contains(&dead.to_string()), "{trouble}");
+}
+
+#[test]
+fn a_coordinator_is_found_and_looked_up_again_after_it_moved() {
+    let mut client = Client::new(&[broker(|_| Reply::Bytes(0))]);
+    let find = |brokers: &mut Brokers<u32>, _| brokers.coordinator(Coordinated::Transaction, "id");
+    assert_eq!(client.until(find), 7);
+    client
+        .brokers
+        .forget_coordinator(Coordinated::Transaction, "id", Instant::now());
+    assert_eq!(client.brokers.coordinator(Coordinated::Transaction, "id"), None);
+    assert_eq!(client.until(find), 7);
+}

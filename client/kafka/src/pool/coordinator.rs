@@ -1,0 +1,143 @@
+//! The way to a group's coordinator: found, connected to, and found again when it has moved.
+use std::time::Duration;
+
+use millstream_cluster::{ClusterError, ErrorClass, Result};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    Address, Pool,
+    errors::{Call, broker_error, coordinator_may_have_moved},
+};
+use crate::{
+    connection::{
+        Connection,
+        codes::{RetryBudget, UNKNOWN_SERVER_ERROR},
+        errors::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, malformed, retry},
+    },
+    protocol::coordinator,
+};
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Looked for again whenever a broker says that it is not the coordinator, or does not answer. The request at hand is then
+/// answered with `Retry`: the caller decides whether to repeat it.
+pub(crate) struct Coordinator {
+    pub(crate) group_id: String,
+    pool: Pool,
+    address: Option<Address>,
+    /// The generation of the directory in which `address` was found.
+    generation: u64,
+    budget: RetryBudget,
+    failures: u32,
+    not_before: Instant,
+}
+
+impl Coordinator {
+    pub(crate) fn new(pool: Pool, group_id: &str) -> Self {
+        Self {
+            group_id: group_id.into(),
+            pool,
+            address: None,
+            generation: 0,
+            budget: RetryBudget::default(),
+            failures: 0,
+            not_before: Instant::now(),
+        }
+    }
+
+    /// The connection to it, found and opened if need be.
+    pub(crate) async fn connection(&mut self) -> Result<&mut Connection> {
+        let generation = self.pool.directory().generation();
+        let address = match &self.address {
+            Some(address) if self.generation == generation => address.clone(),
+            _ => {
+                sleep_until(self.not_before).await;
+                let mut found = find_coordinator(&mut self.pool, &self.group_id).await;
+                self.limit_retries(&mut found);
+                let found = found.map_err(unsent)?;
+                if !self.pool.directory().knows_brokers() {
+                    // Only for a later failover, in which the bootstrap servers may be gone.
+                    let _ = self.pool.metadata([]).await;
+                }
+                self.generation = generation;
+                self.address = Some(found.clone());
+                found
+            }
+        };
+        self.pool.at(&address).await.map_err(unsent)
+    }
+
+    fn limit_retries<T>(&mut self, answer: &mut Result<T>) {
+        if let Err(error) = answer
+            && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR.into())
+        {
+            self.budget.failed(error, Instant::now().into_std());
+        }
+    }
+
+    /// Forgets what an error shows to be wrong, and spaces out attempts. An error that persists may become `Fatal`.
+    pub(crate) fn heed<T>(&mut self, answer: &mut Result<T>) {
+        self.limit_retries(answer);
+        let code = match answer {
+            Ok(_) => {
+                self.failures = 0;
+                self.budget.succeeded();
+                return;
+            }
+            Err(error) => error.code,
+        };
+        if [NOT_SENT, LOST, TIMED_OUT, MALFORMED].contains(&code) {
+            if let Some(address) = self.address.take() {
+                self.pool.forget(&address);
+            }
+        } else if coordinator_may_have_moved(code) {
+            self.address = None;
+        } else {
+            return;
+        }
+        let backoff = FIRST_BACKOFF
+            .saturating_mul(1 << self.failures.min(5))
+            .min(LONGEST_BACKOFF);
+        self.failures = self.failures.saturating_add(1);
+        self.not_before = Instant::now() + backoff;
+    }
+
+    /// For a request that was given up on before its answer came: what is asked next goes over another connection.
+    pub(crate) fn hang_up(&mut self) {
+        self.pool.hang_up();
+    }
+}
+
+/// Whatever broke on the way to the coordinator, the caller's own request was not sent.
+fn unsent(error: ClusterError) -> ClusterError {
+    match error.class {
+        ErrorClass::Retry if error.code < 0 => retry(NOT_SENT, error.message),
+        _ => error,
+    }
+}
+
+/// Where the coordinator of a group is.
+pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
+    let any = pool.any().await?;
+    let answer = ask(pool.at(&any).await?, group_id).await;
+    let found = answer.inspect_err(|_| pool.forget(&any))?;
+    if found.error_code != 0 {
+        let what = format!("finding the coordinator of group {group_id}");
+        return Err(broker_error(
+            Call::FindCoordinator,
+            found.error_code,
+            &what,
+            found.error_message.as_deref(),
+        ));
+    }
+    let port = u16::try_from(found.port).map_err(|_| malformed("a coordinator's port"))?;
+    Ok((found.host.to_string(), port))
+}
+
+async fn ask(connection: &mut Connection, group_id: &str) -> Result<coordinator::Found> {
+    let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
+    let request = coordinator::request(version, coordinator::GROUP, group_id);
+    let answer = connection.request(&request, (version, version)).await?;
+    coordinator::found(version, answer).ok_or_else(|| malformed("FindCoordinator"))
+}

@@ -1,0 +1,156 @@
+//! What an error of a broker means for the caller: one table.
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+
+use crate::connection::{codes, errors::fatal};
+
+/// Whether the coordinator is looked up again: UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT, COORDINATOR_NOT_AVAILABLE and
+/// NOT_COORDINATOR.
+pub(crate) fn coordinator_may_have_moved(code: i32) -> bool {
+    matches!(code, -1 | 7 | 15 | 16)
+}
+
+/// What was asked of the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Call {
+    /// Of a streams group.
+    Heartbeat,
+    /// JoinGroup, SyncGroup, Heartbeat and LeaveGroup of a classic group.
+    Membership,
+    CommitOffsets,
+    FetchOffsets,
+    DescribeGroup,
+    DeleteGroup,
+    FindCoordinator,
+    /// Metadata and DescribeConfigs.
+    DescribeTopics,
+    ListOffsets,
+    CreateTopics,
+    AlterTopics,
+    DeleteTopics,
+    DeleteRecords,
+}
+
+pub(crate) fn classify(call: Call, code: i16) -> ErrorClass {
+    match (call, code) {
+        // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata lags behind.
+        (Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics, 3) => ErrorClass::Fatal,
+        // Each of these requests can be repeated, as it is after a lost connection.
+        _ if codes::is_transient(code) => ErrorClass::Retry,
+        // UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH
+        (Call::Heartbeat, 25 | 110) => ErrorClass::Migrated,
+        // UNKNOWN_MEMBER_ID
+        (Call::Membership, 25) => ErrorClass::Migrated,
+        // ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS: the member joins again and keeps its tasks
+        (Call::Membership, 22 | 23 | 27) => ErrorClass::Retry,
+        // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID, FENCED and STALE_MEMBER_EPOCH
+        (Call::CommitOffsets | Call::FetchOffsets, 22 | 25 | 69 | 82 | 110 | 113) => ErrorClass::Migrated,
+        // REBALANCE_IN_PROGRESS
+        (Call::CommitOffsets, 27) => ErrorClass::Retry,
+        _ => ErrorClass::Fatal,
+    }
+}
+
+/// What an authorizer wants to have been granted: TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
+fn missing_right(call: Call, code: i16) -> Option<&'static str> {
+    Some(match (call, code) {
+        (Call::CreateTopics, 29 | 31) => "CREATE on the topic or on the cluster",
+        (Call::AlterTopics, 29 | 31) => "ALTER_CONFIGS on the topic",
+        (Call::DeleteTopics | Call::DeleteRecords, 29) => "DELETE on the topic",
+        (Call::CommitOffsets, 29) => "READ on the topic",
+        (_, 29) => "DESCRIBE on the topic",
+        (Call::Heartbeat | Call::Membership | Call::CommitOffsets, 30) => "READ on the group",
+        (Call::DeleteGroup, 30) => "DELETE on the group",
+        (_, 30) => "DESCRIBE on the group",
+        _ => return None,
+    })
+}
+
+/// What a person can do about it.
+fn advice(call: Call, code: i16) -> Option<&'static str> {
+    Some(match (call, code) {
+        (Call::Membership, 23) => {
+            "the group has members of another kind: stop them, or give this application another id. Those that have left \
+             without a word are forgotten after their session time-out"
+        }
+        (Call::Membership, 24) => "give this application an id that is not empty",
+        (Call::Membership, 26) => {
+            "the session time-out has to be between group.min.session.timeout.ms and group.max.session.timeout.ms of the brokers"
+        }
+        (Call::Membership, 81) => "the group is full: raise group.max.size of the brokers, or run fewer threads",
+        (Call::Membership, 82) => {
+            "another process has joined under the same group.instance.id: each needs one of its own"
+        }
+        _ => return None,
+    })
+}
+
+/// An error code of a response. `what` names the topic or the group, unless `with_partition` does.
+pub(crate) fn broker_error(call: Call, code: i16, what: &str, detail: Option<&str>) -> ClusterError {
+    let class = classify(call, code);
+    let name = codes::name(code);
+    let detail = detail.filter(|text| !text.is_empty());
+    let detail = detail.map(|text| format!(" {text}")).unwrap_or_default();
+    let name = match missing_right(call, code) {
+        Some(right) => format!("this application lacks the right {right}: {name}"),
+        None => name,
+    };
+    let advice = advice(call, code).map(|text| format!("; {text}")).unwrap_or_default();
+    ClusterError {
+        class,
+        code: i32::from(code),
+        message: format!("{what}: {name} ({code}){detail}{advice}"),
+        partition: None,
+    }
+}
+
+pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i32) -> ClusterError {
+    error.message = format!("{} for {topic}-{partition}", error.message);
+    error.partition = Some(TopicPartition {
+        topic: topic.into(),
+        partition,
+    });
+    error
+}
+
+/// The broker does not know the protocol, or it is switched off.
+pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
+    let message = format!(
+        "this broker offers no streams groups ({found}), and the default group protocol needs Kafka 4.2 or newer with streams groups \
+         enabled: choose group_protocol(GroupProtocol::Classic), which every cluster has, or \
+         use Kafka 4.2 or newer with streams groups enabled (feature streams.version at 1 and protocol `streams` in \
+         group.coordinator.rebalance.protocols)"
+    );
+    fatal(35, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Call, classify};
+    use millstream_cluster::ErrorClass::{self, Fatal, Migrated, Retry};
+
+    #[test]
+    fn each_code_of_each_call_says_what_to_do() {
+        let table: [(Call, &[i16], ErrorClass); 15] = [
+            (Call::Heartbeat, &[-1, 14, 15, 16], Retry),
+            (Call::Heartbeat, &[25, 110], Migrated),
+            (Call::Heartbeat, &[30, 35, 42, 69, 81, 130], Fatal),
+            (Call::Membership, &[-1, 14, 15, 16, 22, 23, 27], Retry),
+            (Call::Membership, &[25], Migrated),
+            (Call::Membership, &[24, 26, 30, 35, 81, 82], Fatal),
+            (Call::CommitOffsets, &[22, 25, 69, 82, 110, 113], Migrated),
+            (Call::CommitOffsets, &[3, 7, 14, 15, 16, 27], Retry),
+            (Call::CommitOffsets, &[12, 28, 29, 30], Fatal),
+            (Call::FetchOffsets, &[88, 14, 16], Retry),
+            (Call::FetchOffsets, &[25, 113], Migrated),
+            (Call::DescribeGroup, &[14, 15, 16], Retry),
+            (Call::DescribeGroup, &[30, 35], Fatal),
+            (Call::CreateTopics, &[29, 37, 38, 44, 3], Fatal),
+            (Call::DescribeTopics, &[5, 6, 41, 74, 78], Retry),
+        ];
+        for (call, codes, class) in table {
+            for &code in codes {
+                assert_eq!(classify(call, code), class, "{call:?} {code}");
+            }
+        }
+    }
+}

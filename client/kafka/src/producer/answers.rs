@@ -1,0 +1,236 @@
+//! What the answers of brokers mean for a producer.
+use std::time::{Duration, Instant};
+
+use millstream_cluster::{ErrorClass, Result, Step, failpoint::fail_point};
+
+use super::{
+    NativeProducer,
+    drive::Tag,
+    errors::{Call, TOO_LATE, Verdict, describe, error, verdict},
+    outbox::{Flight, Reply},
+    refused::{is_about_records, refused},
+    requests::{self, Said},
+    transaction::{Answered, Ended, Transaction},
+};
+use crate::{
+    connection::{
+        codes::{UNKNOWN_SERVER_ERROR, is_retriable, warn_of_retry},
+        errors::NOT_SENT,
+    },
+    polled::{
+        brokers::{Coordinated, Event, Purpose},
+        channel::Answer,
+    },
+};
+
+/// Between two attempts to get a producer id.
+const IDENTIFY_AGAIN: Duration = Duration::from_millis(20);
+
+impl NativeProducer {
+    pub(super) fn answered(&mut self, event: Event<Tag>, now: Instant) {
+        let Event { node, answer, .. } = event;
+        let Answer { tag, version, body } = answer;
+        match tag {
+            Tag::Produce(flights) => self.produced(node, &flights, version, body, now),
+            Tag::Identify => {
+                self.identifying = false;
+                self.identify_at = now + IDENTIFY_AGAIN;
+                let read = body.and_then(|body| requests::coordinated(Call::Initialise, body, version));
+                match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
+                    Ok((_, Some(identity))) => self.outbox.identify(identity),
+                    Ok((code, None)) => {
+                        if let Verdict::Failed(class) = verdict(Call::Initialise, code) {
+                            let message = format!("no producer id: {}", describe(code.into()));
+                            self.failed.get_or_insert(error(class, code.into(), message, None));
+                        }
+                    }
+                    Err(error) => tracing::debug!(%error, "asking for a producer id again"),
+                }
+            }
+            Tag::Coordinate(call, round) => self.coordinated(call, round, version, body, now),
+        }
+    }
+
+    /// Fails the producer if an error persists that is retried although the protocol does not call it retriable.
+    fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
+        if code == 0 {
+            self.budget.succeeded();
+        } else if verdict(call, code) == Verdict::Again && !is_retriable(code) {
+            let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
+            let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
+            let mut error = error(ErrorClass::Retry, code.into(), message, None);
+            self.budget.failed(&mut error, now);
+            if error.class == ErrorClass::Fatal {
+                self.failed.get_or_insert(error);
+            }
+        }
+    }
+
+    fn produced(&mut self, node: i32, flights: &[Flight], version: i16, body: Result<bytes::Bytes>, now: Instant) {
+        self.hold.answered(now);
+        let (names, outbox) = (&self.names, &mut self.outbox);
+        let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
+        let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
+        let mut each = |flight: Flight, reply: Reply, said: Option<Said>| {
+            if let Reply::Code(code @ UNKNOWN_SERVER_ERROR, _) = reply {
+                warn_of_retry(&format!(
+                    "writing to topic {}: {}",
+                    name(flight.topic),
+                    describe(code.into())
+                ));
+            }
+            match outbox.answered(flight, reply, now) {
+                Some(Verdict::Elsewhere) => moved = true,
+                Some(Verdict::Ambiguous) => ambiguous = true,
+                _ => {}
+            }
+            if outbox.failure().is_some() && explanation.is_none() {
+                explanation = said;
+            }
+        };
+        let read = body.and_then(|body| requests::produced(body, version, flights, name, &mut each));
+        match read {
+            Ok(0) => {}
+            Ok(throttled_ms) => {
+                let until = now + Duration::from_millis(u64::try_from(throttled_ms).unwrap_or(0));
+                if let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) {
+                    channel.be_silent_until(until);
+                }
+            }
+            Err(_) => {
+                flights.iter().for_each(|flight| each(*flight, Reply::Lost, None));
+                moved = true;
+            }
+        }
+        self.outbox.landed(node);
+        if moved {
+            self.brokers.refresh(now);
+        }
+        self.report_failure(explanation);
+        if ambiguous {
+            self.decide();
+        }
+    }
+
+    /// Something was refused for its epoch.
+    fn decide(&mut self) {
+        match &mut self.transaction {
+            Some(transaction) => {
+                transaction.decide();
+                self.outbox.discard();
+            }
+            None => {
+                let message = "the producer's epoch is not valid any more".into();
+                self.failed
+                    .get_or_insert(error(ErrorClass::AbortTransaction, 47, message, None));
+            }
+        }
+    }
+
+    pub(super) fn report_failure(&mut self, said: Option<Said>) {
+        let Some(failure) = self.outbox.failure().filter(|_| self.failed.is_none()) else {
+            return;
+        };
+        let partition = self.partition(failure.topic, failure.partition);
+        let to = format!("{}-{}", partition.topic, partition.partition);
+        let Said { message, records } = said.unwrap_or_default();
+        let message = match failure.record_bytes {
+            Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
+            None => {
+                let last = match failure.refused.filter(|_| failure.code == TOO_LATE) {
+                    Some(0) => "; the connection was lost".to_owned(),
+                    Some(code) => format!("; the last answer was {}", describe(code.into())),
+                    None => String::new(),
+                };
+                let count = failure.records;
+                let said = message.map_or_else(String::new, |message| format!(": {message}"));
+                let why = describe(failure.code);
+                format!("{count} record(s) for {to} could not be delivered: {why}{last}{said}")
+            }
+        };
+        if is_about_records(failure.code) {
+            let batch = self.outbox.failed_batch().unwrap_or_default();
+            self.refused = refused(batch, self.outbox.largest_batch(), &records, &partition, &message);
+        }
+        let class = match i16::try_from(failure.code).map(|code| verdict(Call::Produce, code)) {
+            Ok(Verdict::Failed(class)) => class,
+            Ok(Verdict::Split) => ErrorClass::Fatal,
+            _ => ErrorClass::AbortTransaction,
+        };
+        self.failed = Some(error(class, failure.code, message, Some(partition)));
+    }
+
+    fn coordinated(&mut self, call: Call, round: u32, version: i16, body: Result<bytes::Bytes>, now: Instant) {
+        let read = body.and_then(|body| requests::coordinated(call, body, version));
+        let read = read.inspect(|(code, _)| self.limit_retries(call, *code, now));
+        let Some(transaction) = &mut self.transaction else {
+            return;
+        };
+        let (answer, code) = match read {
+            Ok((UNKNOWN_SERVER_ERROR, _)) => (Answered::Lost, 0),
+            Ok((code, identity)) => match verdict(call, code) {
+                Verdict::Done => (Answered::Yes(identity), 0),
+                verdict => (Answered::No(verdict), code),
+            },
+            Err(error) if error.code == NOT_SENT => (Answered::NotSent, 0),
+            Err(_) => (Answered::Lost, 0),
+        };
+        if matches!(
+            answer,
+            Answered::No(Verdict::Elsewhere) | Answered::NotSent | Answered::Lost
+        ) {
+            let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
+            match (call, group) {
+                (Call::CommitOffsets, Some(group)) => self.brokers.forget_coordinator(Coordinated::Group, &group, now),
+                _ => {
+                    let id = self.transactional_id.as_deref().unwrap_or_default();
+                    self.brokers.forget_coordinator(Coordinated::Transaction, id, now);
+                }
+            }
+        }
+        let ended = transaction.answered(call, round, answer, now);
+        match (call, answer) {
+            (Call::AddPartitions, Answered::Yes(_)) => self.outbox.added(&std::mem::take(&mut self.adding)),
+            (Call::CommitOffsets, Answered::Yes(_)) => {
+                fail_point("commit.offsets_sent");
+            }
+            (_, Answered::No(Verdict::Ambiguous)) => self.outbox.discard(),
+            _ => {}
+        }
+        if let Some(ended) = ended {
+            self.end(call, ended, code, now);
+        }
+    }
+
+    fn end(&mut self, call: Call, ended: Ended, code: i16, now: Instant) {
+        if let Some(identity) = self.transaction.as_ref().and_then(Transaction::identity) {
+            self.outbox.identify(identity);
+        }
+        match ended {
+            Ended::AsAsked => {
+                if call == Call::End {
+                    self.outbox.hold_until(self.hold.ended(now));
+                }
+                self.ended = Some(ended);
+            }
+            Ended::TimedOut => {
+                let message = "the transaction has timed out (transaction.timeout.ms) and was aborted";
+                self.failed = Some(error(ErrorClass::AbortTransaction, 47, message.into(), None));
+            }
+            Ended::Failed(class) => {
+                let id = self.transactional_id.as_deref().unwrap_or_default();
+                let what = call.activity();
+                let message = format!("{what} of {id}: {}", describe(code.into()));
+                self.failed.get_or_insert(error(class, code.into(), message, None));
+            }
+        }
+    }
+
+    /// Whether what the caller waits for has come to its end.
+    pub(super) fn outcome(&mut self) -> Step<()> {
+        match self.ended.take() {
+            Some(_) => Step::Done(()),
+            None => Step::Pending,
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Steps the cores of a producer: asks the brokers what is due.
+use std::time::{Duration, Instant};
+
+use millstream_cluster::{ErrorClass, Result};
+
+use super::{
+    GONE_FOR, NativeProducer,
+    errors::{Call, error},
+    outbox::{Flight, Reply},
+    requests,
+    transaction::{Ended, Records, Transaction},
+};
+use crate::polled::brokers::{Coordinated, Purpose};
+
+/// How often records are looked at that wait for too long.
+const CHECK_DELIVERY: Duration = Duration::from_millis(100);
+/// What an answer belongs to.
+pub(super) enum Tag {
+    Produce(Vec<Flight>),
+    /// InitProducerId without a transactional id.
+    Identify,
+    /// With the number of the transaction.
+    Coordinate(Call, u32),
+}
+
+impl NativeProducer {
+    /// Sends what can be sent and takes what has arrived, until neither is left.
+    pub(super) fn advance(&mut self, now: Instant) {
+        self.outbox.tick(now);
+        loop {
+            while let Some(event) = self.brokers.poll(now) {
+                self.answered(event, now);
+            }
+            if let Some(error) = self.brokers.take_rejected_lookup() {
+                self.failed.get_or_insert(error);
+            }
+            self.learn(now);
+            match self.ask(now) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => {
+                    self.failed.get_or_insert(error);
+                    break;
+                }
+            }
+        }
+        if now >= self.check_delivery_at {
+            self.check_delivery_at = now + CHECK_DELIVERY;
+            self.outbox.expire(now);
+            self.report_failure(None);
+        }
+        let pauses = self.transaction.as_ref().and_then(Transaction::wake_at);
+        let identify = (!self.outbox.is_empty()).then_some(self.identify_at);
+        let times = [pauses, identify, self.outbox.wake_at(now)];
+        let at = times.into_iter().flatten().filter(|at| *at > now).min();
+        if let Some(at) = at {
+            self.alarm.set(at, now);
+        }
+    }
+
+    /// Takes a new picture of the cluster over.
+    fn learn(&mut self, now: Instant) {
+        if self.seen_version == self.brokers.version() {
+            return;
+        }
+        self.seen_version = self.brokers.version();
+        for (number, name) in (0..).zip(&self.names) {
+            let Some(topic) = self.brokers.topic(name) else {
+                continue;
+            };
+            self.outbox.lead(number, topic.leaders.iter().map(|leader| leader.node));
+            let gone = topic.unknown_since.is_some_and(|since| now >= since + GONE_FOR);
+            if gone && self.outbox.waits_for(number) {
+                let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
+                self.failed.get_or_insert(error(ErrorClass::Fatal, 3, message, None));
+            }
+        }
+    }
+
+    /// True: something was asked, and a look at the connections is worth it.
+    fn ask(&mut self, now: Instant) -> Result<bool> {
+        if self.failed.is_some() {
+            return Ok(false);
+        }
+        let mut asked = false;
+        if self.transaction.is_some() {
+            while let Some(call) = self.due(now) {
+                if !self.coordinate(call, now)? {
+                    break;
+                }
+                asked = true;
+            }
+            let records = self.records();
+            if let Some(transaction) = &mut self.transaction
+                && transaction.ends_by_itself(records)
+            {
+                self.ended = Some(Ended::AsAsked);
+            }
+            if let Some(transaction) = &mut self.transaction
+                && transaction.is_given_up(records)
+            {
+                let message =
+                    "records of the transaction got no answer and may still be written: the next producer ends it";
+                self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
+            }
+        } else if !self.identifying && now >= self.identify_at && self.outbox.identity().is_none() {
+            asked = self.identify(now)?;
+        }
+        if self.transaction.as_ref().is_none_or(Transaction::may_send) {
+            asked |= self.produce(now)?;
+        }
+        Ok(asked)
+    }
+
+    fn records(&self) -> Records {
+        let explicit = self
+            .transaction
+            .as_ref()
+            .is_some_and(|transaction| !transaction.is_implicit());
+        Records {
+            to_add: explicit && !self.outbox.to_add().is_empty(),
+            all_acknowledged: self.outbox.is_empty(),
+            quiet: self.outbox.is_quiet(),
+            lost: self.outbox.may_be_written_late(),
+        }
+    }
+
+    fn due(&self, now: Instant) -> Option<Call> {
+        self.transaction.as_ref()?.due(self.records(), now)
+    }
+
+    /// Any broker gives out identities; one that will get records is asked.
+    fn identify(&mut self, now: Instant) -> Result<bool> {
+        let Some(node) = self.outbox.any_leader() else {
+            return Ok(false);
+        };
+        let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) else {
+            return Ok(false);
+        };
+        let request = requests::initialise(None, self.transaction_timeout_ms, None);
+        channel.request(&request, requests::INITIALISE, Tag::Identify, now)?;
+        self.identifying = true;
+        Ok(true)
+    }
+
+    fn produce(&mut self, now: Instant) -> Result<bool> {
+        let implicit = self.transaction.as_ref().map(Transaction::is_implicit);
+        let versions = match implicit {
+            None => requests::PRODUCE,
+            Some(true) => requests::PRODUCE_IMPLICIT,
+            Some(false) => requests::PRODUCE_EXPLICIT,
+        };
+        let mut asked = false;
+        loop {
+            let brokers = &mut self.brokers;
+            let mut reachable = |node| brokers.channel(node, Purpose::Produce, now).is_some();
+            let request = self.outbox.next_request(now, implicit == Some(false), &mut reachable);
+            let Some(request) = request else {
+                return Ok(asked);
+            };
+            let flights: Vec<Flight> = request.batches.iter().map(|(flight, _)| *flight).collect();
+            let Some(channel) = self.brokers.channel(request.node, Purpose::Produce, now) else {
+                for flight in flights {
+                    self.outbox.answered(flight, Reply::Lost, now);
+                }
+                self.outbox.landed(request.node);
+                return Ok(asked);
+            };
+            let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
+            let (names, id) = (&self.names, self.transactional_id.as_deref());
+            let timeout = self.produce_timeout;
+            // The broker gives up on its replicas a little earlier, so that its error arrives.
+            let replication_ms = i32::try_from(timeout.as_millis() * 5 / 6).unwrap_or(i32::MAX);
+            channel.write(frame, Tag::Produce(flights), now + timeout, |body| {
+                let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
+                requests::produce(body, frame.version, id, replication_ms, &request.batches, name);
+                Ok(())
+            })?;
+            if let Some(transaction) = &mut self.transaction {
+                transaction.sends();
+                self.hold.sent(now);
+            }
+            asked = true;
+        }
+    }
+
+    /// Asks a coordinator. False: it is being looked for, or connected to.
+    fn coordinate(&mut self, call: Call, now: Instant) -> Result<bool> {
+        let (Some(transaction), Some(id)) = (&mut self.transaction, self.transactional_id.as_deref()) else {
+            return Ok(false);
+        };
+        let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
+        let group = group.as_deref().unwrap_or_default();
+        let (of, key, purpose) = match call {
+            Call::CommitOffsets => (Coordinated::Group, group, Purpose::Group),
+            _ => (Coordinated::Transaction, id, Purpose::Transaction),
+        };
+        let Some(node) = self.brokers.coordinator(of, key) else {
+            return Ok(false);
+        };
+        let Some(channel) = self.brokers.channel(node, purpose, now) else {
+            return Ok(false);
+        };
+        if call == Call::Initialise && transaction.identity().is_none() {
+            // A broker that does not say so is told about each partition, which works everywhere.
+            let abilities = channel.abilities();
+            let versions = abilities.version(0, requests::PRODUCE_IMPLICIT).is_some()
+                && abilities.version(26, requests::END_IMPLICIT).is_some()
+                && abilities.version(28, requests::COMMIT_OFFSETS_IMPLICIT).is_some();
+            transaction.set_implicit(versions && abilities.finalized("transaction.version") >= Some(2));
+        }
+        let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinate(call, transaction.round()));
+        let either = |new, old| if implicit { new } else { old };
+        let identity = transaction.identity();
+        match (call, identity) {
+            (Call::Initialise, known) => {
+                let request = requests::initialise(Some(id), self.transaction_timeout_ms, known);
+                channel.request(&request, requests::INITIALISE, tag, now)?;
+            }
+            (Call::AddPartitions, Some(producer)) => {
+                let names = &self.names;
+                let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
+                self.adding = self.outbox.to_add();
+                let request = requests::add_partitions(id, producer, &self.adding, name);
+                channel.request(&request, requests::ADD_PARTITIONS, tag, now)?;
+            }
+            (Call::AddOffsets, Some(producer)) => {
+                let request = requests::add_offsets(id, producer, group);
+                channel.request(&request, requests::ADD_OFFSETS, tag, now)?;
+            }
+            (Call::CommitOffsets, Some(producer)) => {
+                let Some((offsets, group)) = transaction.offsets() else {
+                    return Ok(false);
+                };
+                let request = requests::commit_offsets(id, producer, offsets, group);
+                let versions = either(requests::COMMIT_OFFSETS_IMPLICIT, requests::COMMIT_OFFSETS_EXPLICIT);
+                channel.request(&request, versions, tag, now)?;
+            }
+            (Call::End, Some(producer)) => {
+                let request = requests::end(id, producer, transaction.commits());
+                channel.request(
+                    &request,
+                    either(requests::END_IMPLICIT, requests::END_EXPLICIT),
+                    tag,
+                    now,
+                )?;
+            }
+            (Call::Produce, _) | (_, None) => return Ok(false),
+        }
+        transaction.asked(call);
+        Ok(true)
+    }
+}

@@ -1,0 +1,356 @@
+//! Writes records over our own connections, in transactions if the producer has a transactional id.
+//!
+//! `outbox` knows what is to be sent and `transaction` what the coordinator is to be asked: both are stepped, without clock and
+//! I/O. `drive` steps them, `answers` brings the answers of the brokers. The thread that owns the producer does all of it.
+mod answers;
+mod drive;
+pub(crate) mod errors;
+mod hold;
+mod outbox;
+mod refused;
+mod requests;
+mod settings;
+mod transaction;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use drive::Tag;
+use errors::{INVALID_TXN_STATE, MESSAGE_TOO_LARGE, describe, error};
+use hold::Hold;
+use millstream_cluster::{
+    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
+    RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+};
+use outbox::{Outbox, Pushed};
+use rustc_hash::FxHashMap;
+pub(crate) use settings::Settings;
+use transaction::{Ended, Transaction};
+
+use crate::{
+    batch::size::RecordSizer,
+    connection::{Shared, codes::RetryBudget},
+    polled::{alarm::Alarm, brokers::Brokers},
+};
+
+/// How long a topic's partitions are waited for.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long all brokers have to say that there is no such topic: new ones are not known everywhere at once.
+const UNKNOWN_FOR: Duration = Duration::from_millis(500);
+/// The same, for a topic that records are waiting for.
+const GONE_FOR: Duration = Duration::from_secs(30);
+
+pub(crate) struct NativeProducer {
+    brokers: Brokers<Tag>,
+    alarm: Alarm,
+    outbox: Outbox,
+    transaction: Option<Transaction>,
+    transactional_id: Option<String>,
+    transaction_timeout_ms: i32,
+    produce_timeout: Duration,
+    hold: Hold,
+    budget: RetryBudget,
+    names: Vec<Arc<str>>,
+    numbers: FxHashMap<Arc<str>, u32>,
+    /// The picture of the cluster that the outbox knows.
+    seen_version: u64,
+    /// InitProducerId is on its way, without a transactional id.
+    identifying: bool,
+    /// Not asked for before then.
+    identify_at: Instant,
+    /// Largest record, for the error that says so.
+    request_bytes: usize,
+    sizer: RecordSizer,
+    check_delivery_at: Instant,
+    /// Partitions that the coordinator is being told about.
+    adding: Vec<(u32, i32)>,
+    ended: Option<Ended>,
+    /// Records that are the reason of the error below.
+    refused: Vec<RefusedRecord>,
+    /// The error that finished this producer.
+    failed: Option<ClusterError>,
+}
+
+impl NativeProducer {
+    /// Connects when something is asked.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        config: &ProducerConfig,
+        settings: &Settings,
+        waker: Arc<dyn Waker>,
+    ) -> Self {
+        let produce_timeout = shared.settings.produce_timeout;
+        let transactional = config.transactional_id.is_some();
+        let limits = settings.limits(transactional.then_some(config.transaction_timeout));
+        let now = Instant::now();
+        let brokers = Brokers::new(shared, &config.client_id, waker);
+        Self {
+            alarm: brokers.alarm(),
+            brokers,
+            outbox: Outbox::new(limits, transactional, now),
+            transaction: transactional.then(Transaction::new),
+            transactional_id: config.transactional_id.clone(),
+            transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
+            produce_timeout,
+            hold: Hold::new(),
+            budget: RetryBudget::default(),
+            names: Vec::new(),
+            numbers: FxHashMap::default(),
+            seen_version: 0,
+            identifying: false,
+            identify_at: now,
+            request_bytes: limits.request_bytes,
+            sizer: RecordSizer::native(limits.request_bytes, limits.codec, limits.level),
+            check_delivery_at: now,
+            adding: Vec::new(),
+            ended: None,
+            refused: Vec::new(),
+            failed: None,
+        }
+    }
+
+    fn partition(&self, topic: u32, partition: i32) -> TopicPartition {
+        TopicPartition {
+            topic: self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into()),
+            partition,
+        }
+    }
+
+    /// Moves everything on, then tells what is wrong.
+    fn step(&mut self) -> Result<()> {
+        if self.failed.is_none() {
+            self.advance(Instant::now());
+        }
+        match &self.failed {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+
+    fn transaction(&mut self) -> Result<&mut Transaction> {
+        let none = || {
+            error(
+                ErrorClass::Fatal,
+                INVALID_TXN_STATE,
+                "this producer has no transactional id".into(),
+                None,
+            )
+        };
+        self.transaction.as_mut().ok_or_else(none)
+    }
+
+    /// Waits for the partitions of a topic. `outdated`: a picture of the cluster that is not good enough.
+    fn count_partitions(&mut self, topic: TopicHandle, outdated: Option<u64>) -> Result<i32> {
+        let start = Instant::now();
+        let Some(name) = self.names.get(topic.0 as usize).cloned() else {
+            return Err(wrong_state("a topic handle of another producer"));
+        };
+        loop {
+            let now = Instant::now();
+            self.advance(now);
+            let known = self.brokers.topic(&name);
+            let count = known.map_or(0, |known| known.leaders.len());
+            if count > 0 && outdated != Some(self.brokers.version()) {
+                return Ok(i32::try_from(count).unwrap_or(i32::MAX));
+            }
+            let refused = known.map(|known| (known.error, known.unknown_since));
+            let transient = refused.map(|(code, _)| i32::from(code)).filter(|code| *code != 0);
+            let refused = refused.filter(|(code, unknown_since)| match code {
+                0 => false,
+                3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_FOR),
+                _ => errors::is_fatal_for_topic(*code),
+            });
+            let (class, code, why) = match (refused, self.brokers.take_trouble()) {
+                (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
+                (None, Some(trouble)) if trouble.class == ErrorClass::Fatal => {
+                    (trouble.class, trouble.code, trouble.message)
+                }
+                (None, trouble) if now >= start + METADATA_TIMEOUT => {
+                    let why = trouble.map(|trouble| trouble.message).or(transient.map(describe));
+                    let why = why.unwrap_or_else(|| "no broker has answered".into());
+                    (ErrorClass::Retry, errors::TOO_LATE, why)
+                }
+                _ => {
+                    std::thread::sleep(Duration::from_millis(1));
+                    continue;
+                }
+            };
+            let message = format!("topic {name} to write to: {why}; create it, or check its name and the rights");
+            return Err(error(class, code, message, None));
+        }
+    }
+
+    /// A record that nobody can write. The producer goes on with others.
+    #[cold]
+    fn refused(&self, record: &ProducerRecord<'_>, pushed: Pushed) -> ClusterError {
+        let partition = self.partition(record.topic.0, record.partition);
+        let to = format!("{}-{}", partition.topic, partition.partition);
+        let (code, message) = match pushed {
+            Pushed::TooLarge(bytes) => {
+                let limit = self.request_bytes;
+                let what = format!("a record of {bytes} bytes for {to} is larger than max.request.size, {limit} bytes");
+                (MESSAGE_TOO_LARGE, what)
+            }
+            _ => (3, format!("{to}: the topic has no such partition")),
+        };
+        error(ErrorClass::Refused, code, message, Some(partition))
+    }
+}
+
+fn wrong_state(message: &str) -> ClusterError {
+    error(ErrorClass::Fatal, INVALID_TXN_STATE, message.into(), None)
+}
+
+fn wall_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl Producer for NativeProducer {
+    fn topic(&mut self, name: &str) -> Result<TopicHandle> {
+        if let Some(&number) = self.numbers.get(name) {
+            return Ok(TopicHandle(number));
+        }
+        self.brokers.follow(name, Instant::now());
+        let number = self.outbox.add_topic();
+        let name: Arc<str> = name.into();
+        self.names.push(name.clone());
+        self.numbers.insert(name, number);
+        Ok(TopicHandle(number))
+    }
+
+    fn partition_count(&mut self, topic: TopicHandle) -> Result<i32> {
+        self.count_partitions(topic, None)
+    }
+
+    fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
+        self.brokers.refresh(Instant::now());
+        self.count_partitions(topic, Some(self.brokers.version()))
+    }
+
+    fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        match &self.transaction {
+            Some(transaction) if transaction.is_deciding() => return Ok(Sent::Full),
+            Some(transaction) if !transaction.is_open() => return Err(wrong_state("no transaction has been begun")),
+            _ => {}
+        }
+        let timestamp = record.timestamp.unwrap_or_else(wall_ms);
+        match self.outbox.push(record, timestamp) {
+            Pushed::Taken => Ok(Sent::Queued),
+            Pushed::Ripe => {
+                // What goes wrong is said by `serve`: this record has been taken.
+                self.advance(Instant::now());
+                Ok(Sent::Queued)
+            }
+            Pushed::Full => Ok(Sent::Full),
+            Pushed::NoSuchPartition if self.outbox.partitions(record.topic.0) == 0 => {
+                self.partition_count(record.topic)?;
+                match self.outbox.push(record, timestamp) {
+                    Pushed::Taken | Pushed::Ripe => Ok(Sent::Queued),
+                    Pushed::Full => Ok(Sent::Full),
+                    refused => Err(self.refused(record, refused)),
+                }
+            }
+            refused => Err(self.refused(record, refused)),
+        }
+    }
+
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
+        self.sizer.measure(record, above)
+    }
+
+    fn take_refused(&mut self) -> Vec<RefusedRecord> {
+        std::mem::take(&mut self.refused)
+    }
+
+    fn serve(&mut self) -> Result<()> {
+        self.step()
+    }
+
+    fn poll_init_transactions(&mut self) -> Result<Step<()>> {
+        if self.ended.take().is_some() {
+            return Ok(Step::Done(()));
+        }
+        let transaction = self.transaction()?;
+        if !transaction.is_new() && !transaction.is_initialising() {
+            return Err(wrong_state("transactions have been initialised before"));
+        }
+        transaction.initialise();
+        self.step()?;
+        Ok(self.outcome())
+    }
+
+    fn begin_transaction(&mut self) -> Result<()> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        let transaction = self.transaction()?;
+        if !transaction.is_ready() {
+            return Err(wrong_state(
+                "a transaction cannot be begun: one is open, or the producer is not initialised",
+            ));
+        }
+        transaction.begin();
+        self.outbox.forget_added();
+        self.ended = None;
+        Ok(())
+    }
+
+    fn poll_flush(&mut self) -> Result<Step<()>> {
+        self.outbox.close_all();
+        self.step()?;
+        Ok(if self.outbox.is_empty() {
+            Step::Done(())
+        } else {
+            Step::Pending
+        })
+    }
+
+    fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        if self.ended.take().is_some() {
+            return Ok(Step::Done(()));
+        }
+        let transaction = self.transaction()?;
+        if transaction.is_ready() || transaction.is_new() {
+            return Err(wrong_state("no transaction has been begun"));
+        }
+        transaction.commit(offsets, group);
+        self.outbox.close_all();
+        self.step()?;
+        Ok(self.outcome())
+    }
+
+    fn is_settled(&self) -> bool {
+        self.transaction.as_ref().is_none_or(Transaction::is_settled)
+    }
+
+    fn poll_abort(&mut self) -> Result<Step<()>> {
+        let transaction = self.transaction()?;
+        if transaction.is_ready() {
+            // Its time-out has done it.
+            self.failed = None;
+            return Ok(Step::Done(()));
+        }
+        if transaction.may_send() {
+            // An abort is how a failed transaction is ended.
+            transaction.abort();
+            self.outbox.discard();
+            self.failed = None;
+        }
+        self.step()?;
+        Ok(self.outcome())
+    }
+
+    fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
+        self.outbox
+            .take_acknowledged(&mut |topic, partition, offset| f(TopicHandle(topic), partition, offset));
+    }
+}

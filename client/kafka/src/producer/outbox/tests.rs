@@ -1,0 +1,413 @@
+//! A model: brokers that know a producer's last five batches, connections that break, leaders that move, all from a seed. Every
+//! accepted record must be in its partition once and in order, or there is a failure that says otherwise.
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use kafka_protocol::records::RecordBatchDecoder;
+use millstream_cluster::{ProducerRecord, TopicHandle};
+
+use super::{Codec, Failure, Flight, Limits, Outbox, ProducerIdentity, Pushed, Reply};
+
+const IDENTITY: ProducerIdentity = ProducerIdentity { id: 7, epoch: 1 };
+const PARTITIONS: i32 = 3;
+const NODES: i32 = 3;
+
+fn limits() -> Limits {
+    Limits {
+        batch_bytes: 400,
+        linger: Duration::from_millis(5),
+        request_bytes: 2_000,
+        memory_bytes: 6_000,
+        delivery: Duration::from_secs(3_600),
+        codec: Codec::None,
+        level: None,
+    }
+}
+
+struct Dice(u64);
+
+impl Dice {
+    fn roll(&mut self, sides: u64) -> u64 {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % sides
+    }
+
+    fn one_in(&mut self, sides: u64) -> bool {
+        self.roll(sides) == 0
+    }
+}
+
+/// A partition as the cluster has it. What is acknowledged is never lost.
+#[derive(Default)]
+struct Log {
+    leader: i32,
+    records: Vec<u64>,
+    /// First and last sequence number, and offset, of the producer's last batches.
+    batches: VecDeque<(i32, i32, i64)>,
+}
+
+impl Log {
+    /// As brokers do it: a producer nobody knows may begin anywhere.
+    fn append(&mut self, batch: &Bytes, largest: usize) -> Reply {
+        if batch.len() > largest {
+            return Reply::Code(10, -1);
+        }
+        let read = RecordBatchDecoder::decode(&mut batch.clone()).unwrap().records;
+        let (first, last) = (read[0].sequence, read[read.len() - 1].sequence);
+        if let Some((_, _, offset)) = self.batches.iter().find(|(f, l, _)| (*f, *l) == (first, last)) {
+            return Reply::Code(0, *offset);
+        }
+        if self.batches.back().is_some_and(|(_, before, _)| first != before + 1) {
+            return Reply::Code(45, -1);
+        }
+        let offset = self.records.len() as i64;
+        let number = |value: &Bytes| u64::from_be_bytes(value[..8].try_into().unwrap());
+        self.records
+            .extend(read.iter().map(|record| number(record.value.as_ref().unwrap())));
+        self.batches.push_back((first, last, offset));
+        if self.batches.len() > 5 {
+            self.batches.pop_front();
+        }
+        Reply::Code(0, offset)
+    }
+}
+
+/// One connection: requests arrive in their order, and so do answers.
+struct Connection {
+    node: i32,
+    requests: VecDeque<Vec<(Flight, Bytes)>>,
+    answers: VecDeque<Vec<(Flight, Reply)>>,
+    /// The client has given it up; what it sent may still arrive.
+    broken: bool,
+}
+
+struct World {
+    dice: Dice,
+    outbox: Outbox,
+    now: Instant,
+    logs: Vec<Log>,
+    connections: Vec<Connection>,
+    pushed: Vec<Vec<u64>>,
+    faults: bool,
+    largest: usize,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let now = Instant::now();
+        let mut outbox = Outbox::new(limits(), false, now);
+        outbox.add_topic();
+        outbox.identify(IDENTITY);
+        let mut world = Self {
+            dice: Dice(seed),
+            outbox,
+            now,
+            logs: (0..PARTITIONS).map(|_| Log::default()).collect(),
+            connections: Vec::new(),
+            pushed: vec![Vec::new(); PARTITIONS as usize],
+            faults: true,
+            largest: 10_000,
+        };
+        world.tell_leaders();
+        world
+    }
+
+    fn tell_leaders(&mut self) {
+        self.outbox.lead(0, self.logs.iter().map(|log| Some(log.leader)));
+    }
+
+    fn push(&mut self, number: u64) {
+        let partition = self.dice.roll(PARTITIONS as u64) as i32;
+        let mut value = number.to_be_bytes().to_vec();
+        value.resize(8 + self.dice.roll(120) as usize, 0);
+        let record = ProducerRecord {
+            topic: TopicHandle(0),
+            partition,
+            key: None,
+            value: Some(&value),
+            timestamp: None,
+            headers: None,
+        };
+        match self.outbox.push(&record, 1) {
+            Pushed::Taken | Pushed::Ripe => self.pushed[partition as usize].push(number),
+            Pushed::Full => {}
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn send(&mut self) {
+        while let Some(request) = self.outbox.next_request(self.now, false, &mut |_| true) {
+            let open = self
+                .connections
+                .iter()
+                .rposition(|c| c.node == request.node && !c.broken);
+            // Sometimes a second connection takes over while the first still has requests.
+            let at = open
+                .filter(|_| !self.faults || !self.dice.one_in(15))
+                .unwrap_or_else(|| {
+                    self.connections.push(Connection {
+                        node: request.node,
+                        requests: VecDeque::new(),
+                        answers: VecDeque::new(),
+                        broken: false,
+                    });
+                    self.connections.len() - 1
+                });
+            self.connections[at].requests.push_back(request.batches);
+        }
+    }
+
+    /// A broker takes the next request of a connection.
+    fn arrive(&mut self, at: usize) {
+        let connection = &mut self.connections[at];
+        let Some(request) = connection.requests.pop_front() else {
+            return;
+        };
+        let mut answer = Vec::new();
+        for (flight, batch) in request {
+            let log = &mut self.logs[flight.partition as usize];
+            let fault = if self.faults { self.dice.roll(20) } else { 99 };
+            let reply = match fault {
+                _ if log.leader != connection.node => Reply::Code(6, -1),
+                0 => Reply::Code(19, -1),
+                // Written, but the replicas were late.
+                1 if matches!(log.append(&batch, self.largest), Reply::Code(0, _)) => Reply::Code(20, -1),
+                _ => log.append(&batch, self.largest),
+            };
+            answer.push((flight, reply));
+        }
+        if !connection.broken {
+            connection.answers.push_back(answer);
+        }
+    }
+
+    fn answer(&mut self, at: usize) {
+        let node = self.connections[at].node;
+        let Some(answer) = self.connections[at].answers.pop_front() else {
+            return;
+        };
+        for (flight, reply) in answer {
+            self.outbox.answered(flight, reply, self.now);
+        }
+        self.outbox.landed(node);
+    }
+
+    fn break_off(&mut self, at: usize) {
+        let connection = &mut self.connections[at];
+        if std::mem::replace(&mut connection.broken, true) {
+            return;
+        }
+        let (node, answers) = (connection.node, std::mem::take(&mut connection.answers));
+        let unanswered = connection
+            .requests
+            .iter()
+            .map(|r| r.iter().map(|(f, _)| *f).collect::<Vec<_>>());
+        let lost = answers
+            .into_iter()
+            .map(|a| a.into_iter().map(|(f, _)| f).collect())
+            .chain(unanswered);
+        for flights in lost.collect::<Vec<Vec<Flight>>>() {
+            for flight in flights {
+                self.outbox.answered(flight, Reply::Lost, self.now);
+            }
+            self.outbox.landed(node);
+        }
+        if self.dice.one_in(2) {
+            self.connections[at].requests.clear();
+        }
+    }
+
+    fn step(&mut self) {
+        self.now += Duration::from_millis(self.dice.roll(4));
+        self.outbox.tick(self.now);
+        self.send();
+        if self.connections.is_empty() {
+            return;
+        }
+        let at = self.dice.roll(self.connections.len() as u64) as usize;
+        match self.dice.roll(40) {
+            0 if self.faults => self.break_off(at),
+            1 if self.faults => {
+                let moved = self.dice.roll(PARTITIONS as u64) as usize;
+                self.logs[moved].leader = self.dice.roll(NODES as u64) as i32;
+            }
+            // News of leaders come late.
+            2 | 3 => self.tell_leaders(),
+            n if n % 2 == 0 => self.arrive(at),
+            _ => self.answer(at),
+        }
+        if self.outbox.is_quiet() {
+            self.connections.retain(|c| !c.requests.is_empty());
+        }
+    }
+
+    /// Without new faults everything comes to its end.
+    fn settle(&mut self) {
+        self.faults = false;
+        for _ in 0..200_000 {
+            if self.outbox.failure().is_some() || self.outbox.is_empty() {
+                return;
+            }
+            self.outbox.close_all();
+            self.step();
+        }
+        panic!("records are stuck: {:?}", self.outbox.wake_at(self.now));
+    }
+
+    fn written(&self) -> Vec<Vec<u64>> {
+        self.logs.iter().map(|log| log.records.clone()).collect()
+    }
+}
+
+#[test]
+fn every_record_arrives_once_and_in_order_whatever_happens_on_the_way() {
+    let mut total = 0;
+    for seed in 0..400 {
+        let mut world = World::new(seed);
+        for number in 0..300 {
+            world.push(number);
+            for _ in 0..world.dice.roll(5) {
+                world.step();
+            }
+        }
+        world.settle();
+        assert_eq!(world.outbox.failure(), None, "seed {seed}");
+        assert_eq!(world.written(), world.pushed, "seed {seed}");
+        total += world.pushed.iter().map(Vec::len).sum::<usize>();
+        let mut highest = Vec::new();
+        world
+            .outbox
+            .take_acknowledged(&mut |_, partition, offset| highest.push((partition, offset)));
+        let ends = (0..).zip(&world.pushed).filter(|(_, records)| !records.is_empty());
+        let ends: Vec<_> = ends
+            .map(|(partition, records)| (partition, records.len() as i64 - 1))
+            .collect();
+        assert_eq!(highest, ends, "seed {seed}");
+    }
+    assert!(total > 400 * 150, "{total}: brokers were away most of the time");
+}
+
+#[test]
+fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reported() {
+    for seed in 0..100 {
+        let mut world = World::new(seed);
+        // Every record fits alone.
+        world.largest = 61 + 140;
+        for number in 0..100 {
+            world.push(number);
+            for _ in 0..world.dice.roll(6) {
+                world.step();
+            }
+        }
+        world.settle();
+        assert_eq!(world.outbox.failure(), None, "seed {seed}");
+        assert_eq!(world.written(), world.pushed, "seed {seed}");
+
+        world.largest = 61 + 5;
+        world.push(1_000);
+        world.settle();
+        let Some(Failure {
+            code: 10,
+            record_bytes: Some(bytes),
+            records: 1,
+            ..
+        }) = world.outbox.failure()
+        else {
+            panic!("seed {seed}: {:?}", world.outbox.failure());
+        };
+        assert!(*bytes > 61 + 8);
+        assert_eq!(world.written().concat().len(), 100.min(world.written().concat().len()));
+    }
+}
+
+#[test]
+fn records_that_wait_for_too_long_are_one_failure() {
+    let mut world = World::new(1);
+    for number in 0..10 {
+        world.push(number);
+    }
+    world.now += limits().delivery - Duration::from_millis(1);
+    world.outbox.expire(world.now);
+    assert_eq!(world.outbox.failure(), None);
+    world.now += Duration::from_millis(1);
+    world.outbox.close_all();
+    let request = world.outbox.next_request(world.now, false, &mut |_| true).unwrap();
+    for (flight, _) in request.batches {
+        world.outbox.answered(flight, Reply::Code(19, -1), world.now);
+    }
+    world.outbox.expire(world.now);
+    let failure = world.outbox.failure().unwrap().clone();
+    assert_eq!(failure.refused, Some(19), "why it took so long");
+    assert_eq!(failure.code, super::TOO_LATE);
+    assert_eq!(failure.records, world.pushed[failure.partition as usize].len() as u64);
+    assert!(world.outbox.next_request(world.now, false, &mut |_| true).is_none());
+}
+
+#[test]
+fn memory_is_bounded_and_who_waits_for_room_does_not_wait_for_more_records() {
+    let mut world = World::new(3);
+    for number in 0..10_000 {
+        world.push(number);
+    }
+    let taken: usize = world.pushed.iter().map(Vec::len).sum();
+    assert!((40..120).contains(&taken), "{taken}");
+    // Not one of the batches has waited for `linger`.
+    let mut sent = 0;
+    while let Some(request) = world.outbox.next_request(world.now, false, &mut |_| true) {
+        sent += request.batches.len();
+    }
+    assert!(sent > 0);
+}
+
+#[test]
+fn only_the_first_batch_leaves_until_the_partition_knows_the_producer() {
+    let mut world = World::new(5);
+    for number in 0..40 {
+        world.push(number);
+    }
+    world.outbox.close_all();
+    let first = world.outbox.next_request(world.now, false, &mut |_| true).unwrap();
+    assert_eq!(first.batches.len(), PARTITIONS as usize);
+    assert!(world.outbox.next_request(world.now, false, &mut |_| true).is_none());
+    for (flight, _) in &first.batches {
+        world.outbox.answered(*flight, Reply::Code(0, 0), world.now);
+    }
+    world.outbox.landed(first.node);
+    let mut more = 0;
+    while world.outbox.next_request(world.now, false, &mut |_| true).is_some() {
+        more += 1;
+    }
+    assert!(more > 1, "{more}");
+}
+
+#[test]
+fn another_identity_begins_its_numbers_anew() {
+    let mut world = World::new(5);
+    let mut sequences = Vec::new();
+    for (epoch, number) in [(1, 0), (1, 1), (2, 2)] {
+        world.outbox.identify(ProducerIdentity { id: 7, epoch });
+        let pushed = world.pushed.iter().map(Vec::len).sum::<usize>();
+        while world.pushed[0].len() <= number as usize {
+            world.push(number);
+        }
+        assert!(world.pushed.iter().map(Vec::len).sum::<usize>() > pushed);
+        world.outbox.close_all();
+        while let Some(request) = world.outbox.next_request(world.now, false, &mut |_| true) {
+            for (flight, _) in &request.batches {
+                if flight.partition == 0 {
+                    sequences.push(flight.sequence);
+                }
+                world.outbox.answered(*flight, Reply::Code(0, 0), world.now);
+            }
+            world.outbox.landed(request.node);
+        }
+        assert!(world.outbox.is_empty());
+    }
+    assert_eq!(sequences, [0, 1, 0]);
+}

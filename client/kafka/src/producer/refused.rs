@@ -1,0 +1,97 @@
+//! Records that a broker has refused for what they are, as they are known again when their input is processed once more.
+use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
+
+use crate::batch::{
+    decode::{NULL, record},
+    opened,
+};
+
+/// MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD: it is about the record alone, not its topic or producer.
+pub(super) fn is_about_records(code: i32) -> bool {
+    matches!(code, 10 | 32 | 87)
+}
+
+/// Those that a refused batch may owe it to: the ones the broker has named by their places, or all of them.
+pub(super) fn refused(
+    batch: &[u8],
+    limit: usize,
+    named: &[i32],
+    partition: &TopicPartition,
+    message: &str,
+) -> Vec<RefusedRecord> {
+    let prints = prints(batch, limit).unwrap_or_default();
+    let alone = prints.len() == 1;
+    let is_named = |at: &i32| named.is_empty() || named.contains(at);
+    let records = (0..).zip(prints).filter(|(at, _)| alone || is_named(at));
+    let records = records.map(|(_, print)| {
+        let record = RefusedRecord::new(partition.clone(), print, message);
+        if alone || !named.is_empty() {
+            record
+        } else {
+            record.in_a_batch()
+        }
+    });
+    records.collect()
+}
+
+fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
+    let (header, records) = opened(batch, limit)?;
+    let (mut prints, mut at) = (Vec::new(), 0);
+    while at < records.len() {
+        let (place, next) = record(&records, at)?;
+        let part = |(at, length): (u32, u32)| match length {
+            NULL => None,
+            length => records.get(at as usize..)?.get(..length as usize),
+        };
+        let timestamp = header.base_timestamp.wrapping_add(place.timestamp_delta);
+        prints.push(RecordPrint::of(part(place.key), part(place.value), Some(timestamp)));
+        at = next;
+    }
+    Some(prints)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::refused;
+    use crate::batch::{
+        compression::{Codec, Compressor},
+        encode::Builder,
+    };
+    use millstream_cluster::{RecordPrint, TopicPartition};
+
+    type Record<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
+
+    /// Which of the records are suspected, and whether it is certain.
+    fn suspects(records: &[Record<'_>], named: &[i32]) -> Vec<(usize, bool)> {
+        let mut builder = Builder::new(Vec::new());
+        for (timestamp, key, value) in records {
+            builder.push(*timestamp, *key, *value, None);
+        }
+        let batch = builder.seal(&mut Compressor::new(Codec::Lz4, None), &mut Vec::new());
+        let partition = TopicPartition {
+            topic: "t".into(),
+            partition: 0,
+        };
+        let found = refused(&batch.bytes, 1 << 20, named, &partition, "why");
+        let place = |print| {
+            let is_it = |(timestamp, key, value): &Record<'_>| RecordPrint::of(*key, *value, Some(*timestamp)) == print;
+            records.iter().position(is_it).unwrap()
+        };
+        found
+            .into_iter()
+            .map(|record| (place(record.print), record.certain))
+            .collect()
+    }
+
+    #[test]
+    fn those_that_the_broker_names_are_the_reason_and_else_each_of_the_batch_may_be() {
+        let records: [Record<'_>; 3] = [
+            (5, Some(b"a"), Some(b"value value value value value value")),
+            (3, None, Some(b"value value value value value value")),
+            (9, Some(b"c"), None),
+        ];
+        assert_eq!(suspects(&records, &[1]), [(1, true)]);
+        assert_eq!(suspects(&records, &[]), [(0, false), (1, false), (2, false)]);
+        assert_eq!(suspects(&records[..1], &[]), [(0, true)]);
+    }
+}

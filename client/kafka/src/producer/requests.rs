@@ -1,0 +1,357 @@
+//! Requests of a producer as they are written, and what their answers say.
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::{
+    messages::{
+        AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+        EndTxnRequest, EndTxnResponse, GroupId, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse,
+        ProducerId, TopicName, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+        add_partitions_to_txn_request::AddPartitionsToTxnTopic,
+        txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic},
+    },
+    protocol::{Decodable, StrBytes},
+};
+use millstream_cluster::{GroupIdentity, OffsetToCommit, Result};
+
+use super::{
+    errors::Call,
+    outbox::{Flight, Reply},
+};
+use crate::{
+    batch::encode::ProducerIdentity,
+    connection::errors::malformed,
+    polled::outgoing::Body,
+    protocol::primitives::{put_nullable_string, put_tags, put_varint},
+};
+
+/// Versions of Produce. From 12 on a partition becomes part of a transaction by being written.
+pub(super) const PRODUCE: (i16, i16) = (7, 12);
+pub(super) const PRODUCE_IMPLICIT: (i16, i16) = (12, 12);
+pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
+/// From this version on the lengths in a Produce request are compact, and there are tagged fields.
+const FLEXIBLE: i16 = 9;
+/// From 3 on a producer may name the identity it has.
+pub(super) const INITIALISE: (i16, i16) = (3, 5);
+/// Higher ones are for brokers.
+pub(super) const ADD_PARTITIONS: (i16, i16) = (1, 3);
+pub(super) const ADD_OFFSETS: (i16, i16) = (1, 4);
+/// From 5 on offsets become part of a transaction by being committed in it, and each end brings a new epoch.
+pub(super) const COMMIT_OFFSETS_IMPLICIT: (i16, i16) = (5, 5);
+pub(super) const COMMIT_OFFSETS_EXPLICIT: (i16, i16) = (3, 4);
+pub(super) const END_IMPLICIT: (i16, i16) = (5, 5);
+pub(super) const END_EXPLICIT: (i16, i16) = (1, 4);
+
+const ALL_REPLICAS: i16 = -1;
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+/// Writes a Produce request; batches are lent, not copied. They are sorted by topic.
+pub(super) fn produce<'a>(
+    body: &mut Body,
+    version: i16,
+    transactional_id: Option<&str>,
+    timeout_ms: i32,
+    batches: &[(Flight, Bytes)],
+    name: impl Fn(u32) -> &'a str,
+) {
+    let out = body.small();
+    put_name(out, version, transactional_id);
+    out.put_i16(ALL_REPLICAS);
+    out.put_i32(timeout_ms);
+    let topics = batches.chunk_by(|(a, _), (b, _)| a.topic == b.topic);
+    put_length(out, version, topics.clone().count());
+    for topic in topics {
+        let Some((first, _)) = topic.first() else { continue };
+        put_name(body.small(), version, Some(name(first.topic)));
+        put_length(body.small(), version, topic.len());
+        for (flight, batch) in topic {
+            body.small().put_i32(flight.partition);
+            put_length(body.small(), version, batch.len());
+            body.lend(batch.clone());
+            put_end(body.small(), version);
+        }
+        put_end(body.small(), version);
+    }
+    put_end(body.small(), version);
+}
+
+fn put_name(out: &mut BytesMut, version: i16, name: Option<&str>) {
+    match name {
+        name if version >= FLEXIBLE => put_nullable_string(out, name),
+        Some(name) => {
+            out.put_i16(name.len() as i16);
+            out.put_slice(name.as_bytes());
+        }
+        None => out.put_i16(-1),
+    }
+}
+
+/// Of an array, or of bytes.
+fn put_length(out: &mut BytesMut, version: i16, length: usize) {
+    match version >= FLEXIBLE {
+        true => put_varint(out, length as u32 + 1),
+        false => out.put_i32(length as i32),
+    }
+}
+
+/// Of a struct.
+fn put_end(out: &mut BytesMut, version: i16) {
+    if version >= FLEXIBLE {
+        put_tags(out);
+    }
+}
+
+/// What a broker adds to an error code.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Said {
+    pub(super) message: Option<String>,
+    /// Places of the records in their batch that are the reason.
+    pub(super) records: Vec<i32>,
+}
+
+/// Calls `each` with what became of every batch, and with what the broker has to say about a refusal. Gives for how many
+/// milliseconds it wants to be left alone.
+pub(super) fn produced<'a>(
+    mut body: Bytes,
+    version: i16,
+    flights: &[Flight],
+    name: impl Fn(u32) -> &'a str,
+    mut each: impl FnMut(Flight, Reply, Option<Said>),
+) -> Result<i32> {
+    let answer = ProduceResponse::decode(&mut body, version).map_err(|_| malformed("Produce"))?;
+    let answers = answer.responses.iter().flat_map(|topic| {
+        let partitions = topic.partition_responses.iter();
+        partitions.map(|partition| ((&**topic.name, partition.index), partition))
+    });
+    // Brokers answer in an order of their own.
+    let mut answers: Vec<_> = answers.collect();
+    answers.sort_unstable_by_key(|(place, _)| *place);
+    for flight in flights {
+        let place = (name(flight.topic), flight.partition);
+        let own = answers.binary_search_by_key(&place, |(place, _)| *place).ok();
+        let own = own.and_then(|at| answers.get(at));
+        match own {
+            Some((_, partition)) => {
+                let reply = Reply::Code(partition.error_code, partition.base_offset);
+                let said = (partition.error_code != 0).then(|| Said {
+                    message: partition.error_message.as_deref().map(str::to_owned),
+                    records: partition
+                        .record_errors
+                        .iter()
+                        .map(|record| record.batch_index)
+                        .collect(),
+                });
+                each(*flight, reply, said);
+            }
+            None => each(*flight, Reply::Lost, None),
+        }
+    }
+    Ok(answer.throttle_time_ms)
+}
+
+pub(super) fn initialise(id: Option<&str>, timeout_ms: i32, known: Option<ProducerIdentity>) -> InitProducerIdRequest {
+    let known = known.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
+    InitProducerIdRequest::default()
+        .with_transactional_id(id.map(|id| TransactionalId(text(id))))
+        .with_transaction_timeout_ms(timeout_ms)
+        .with_producer_id(ProducerId(known.id))
+        .with_producer_epoch(known.epoch)
+}
+
+pub(super) fn add_partitions<'a>(
+    id: &str,
+    producer: ProducerIdentity,
+    partitions: &[(u32, i32)],
+    name: impl Fn(u32) -> &'a str,
+) -> AddPartitionsToTxnRequest {
+    let mut sorted = partitions.to_vec();
+    sorted.sort_unstable();
+    let topics = sorted.chunk_by(|a, b| a.0 == b.0).filter_map(|partitions| {
+        let numbers = partitions.iter().map(|(_, number)| *number).collect();
+        let topic = AddPartitionsToTxnTopic::default().with_partitions(numbers);
+        Some(topic.with_name(TopicName(text(name(partitions.first()?.0)))))
+    });
+    AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(TransactionalId(text(id)))
+        .with_v3_and_below_producer_id(ProducerId(producer.id))
+        .with_v3_and_below_producer_epoch(producer.epoch)
+        .with_v3_and_below_topics(topics.collect())
+}
+
+pub(super) fn add_offsets(id: &str, producer: ProducerIdentity, group: &str) -> AddOffsetsToTxnRequest {
+    AddOffsetsToTxnRequest::default()
+        .with_transactional_id(TransactionalId(text(id)))
+        .with_producer_id(ProducerId(producer.id))
+        .with_producer_epoch(producer.epoch)
+        .with_group_id(GroupId(text(group)))
+}
+
+pub(super) fn commit_offsets(
+    id: &str,
+    producer: ProducerIdentity,
+    offsets: &[OffsetToCommit],
+    group: &GroupIdentity,
+) -> TxnOffsetCommitRequest {
+    let mut sorted: Vec<&OffsetToCommit> = offsets.iter().collect();
+    sorted.sort_by(|a, b| a.partition.cmp(&b.partition));
+    let topics = sorted.chunk_by(|a, b| a.partition.topic == b.partition.topic);
+    let topics = topics.filter_map(|offsets| {
+        let partitions = offsets.iter().map(|offset| {
+            TxnOffsetCommitRequestPartition::default()
+                .with_partition_index(offset.partition.partition)
+                .with_committed_offset(offset.offset)
+                .with_committed_leader_epoch(-1)
+                .with_committed_metadata(Some(text(&offset.metadata)))
+        });
+        let topic = TxnOffsetCommitRequestTopic::default().with_partitions(partitions.collect());
+        Some(topic.with_name(TopicName(text(&offsets.first()?.partition.topic))))
+    });
+    TxnOffsetCommitRequest::default()
+        .with_transactional_id(TransactionalId(text(id)))
+        .with_group_id(GroupId(text(&group.group_id)))
+        .with_producer_id(ProducerId(producer.id))
+        .with_producer_epoch(producer.epoch)
+        .with_generation_id(group.member_epoch)
+        .with_member_id(text(&group.member_id))
+        .with_topics(topics.collect())
+}
+
+pub(super) fn end(id: &str, producer: ProducerIdentity, commit: bool) -> EndTxnRequest {
+    EndTxnRequest::default()
+        .with_transactional_id(TransactionalId(text(id)))
+        .with_producer_id(ProducerId(producer.id))
+        .with_producer_epoch(producer.epoch)
+        .with_committed(commit)
+}
+
+/// The code of an answer, the worst of its partitions, and the identity to go on under, if there is one in it.
+pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(i16, Option<ProducerIdentity>)> {
+    let identity = |code: i16, id: ProducerId, epoch: i16| {
+        let identity = ProducerIdentity { id: id.0, epoch };
+        (code, (code == 0 && id.0 >= 0).then_some(identity))
+    };
+    let body = &mut body;
+    let answer = match call {
+        Call::Initialise => InitProducerIdResponse::decode(body, version)
+            .map(|answer| identity(answer.error_code, answer.producer_id, answer.producer_epoch)),
+        Call::End => EndTxnResponse::decode(body, version)
+            .map(|answer| identity(answer.error_code, answer.producer_id, answer.producer_epoch)),
+        Call::AddOffsets => AddOffsetsToTxnResponse::decode(body, version).map(|answer| (answer.error_code, None)),
+        Call::AddPartitions => AddPartitionsToTxnResponse::decode(body, version).map(|answer| {
+            let topics = answer.results_by_topic_v3_and_below.iter();
+            let partitions = topics.flat_map(|topic| &topic.results_by_partition);
+            (worst(partitions.map(|partition| partition.partition_error_code)), None)
+        }),
+        Call::Produce | Call::CommitOffsets => TxnOffsetCommitResponse::decode(body, version).map(|answer| {
+            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            (worst(partitions.map(|partition| partition.error_code)), None)
+        }),
+    };
+    answer.map_err(|_| malformed(&format!("{call:?}")))
+}
+
+/// Partitions that were not tried because of another one say so: the reason counts.
+fn worst(codes: impl Iterator<Item = i16>) -> i16 {
+    const NOT_ATTEMPTED: i16 = 55;
+    codes
+        .filter(|code| *code != 0)
+        .min_by_key(|code| *code == NOT_ATTEMPTED)
+        .unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use kafka_protocol::{
+        messages::{
+            ProduceRequest, RequestHeader,
+            produce_response::{PartitionProduceResponse, TopicProduceResponse},
+        },
+        protocol::{Encodable, HeaderVersion},
+    };
+
+    use super::*;
+    use crate::{connection::Frame, polled::outgoing::Outgoing};
+
+    fn flight(topic: u32, partition: i32) -> Flight {
+        let mut flight = Flight::default();
+        (flight.topic, flight.partition) = (topic, partition);
+        flight
+    }
+
+    #[test]
+    fn batches_are_written_in_each_version() {
+        let batches = [
+            (flight(0, 1), "first"),
+            (flight(0, 2), "second"),
+            (flight(1, 0), "third"),
+        ];
+        let batches = batches.map(|(flight, batch)| (flight, Bytes::from_static(batch.as_bytes())));
+        for version in PRODUCE.0..=PRODUCE.1 {
+            for id in [None, Some("id")] {
+                let frame = Frame {
+                    key: 0,
+                    version,
+                    request_header: ProduceRequest::header_version(version),
+                    response_header: 0,
+                };
+                let mut body = Body::begin(frame, 1, &text("client")).unwrap();
+                produce(&mut body, version, id, 7, &batches, |topic| ["a", "b"][topic as usize]);
+                let (mut out, mut written) = (Outgoing::default(), Vec::new());
+                out.push(body).unwrap();
+                out.write(&mut written, &mut Context::from_waker(Waker::noop()))
+                    .unwrap();
+
+                let mut bytes = Bytes::from(written).split_off(4);
+                RequestHeader::decode(&mut bytes, frame.request_header).unwrap();
+                let read = ProduceRequest::decode(&mut bytes, version).unwrap();
+                assert!(bytes.is_empty(), "{version}");
+                assert_eq!(read.transactional_id.as_ref().map(|id| &***id), id);
+                assert_eq!((read.acks, read.timeout_ms), (-1, 7));
+                let partitions = read.topic_data.iter().flat_map(|topic| {
+                    let partitions = topic.partition_data.iter();
+                    partitions.map(|p| (&**topic.name, p.index, p.records.as_deref().unwrap_or_default()))
+                });
+                let expected: [(&str, i32, &[u8]); 3] = [("a", 1, b"first"), ("a", 2, b"second"), ("b", 0, b"third")];
+                assert_eq!(partitions.collect::<Vec<_>>(), expected, "{version}");
+            }
+        }
+    }
+
+    #[test]
+    fn each_batch_finds_its_answer_whatever_the_order() {
+        let names = ["b", "a"];
+        let asked = [flight(0, 1), flight(0, 2), flight(0, 10), flight(1, 0), flight(1, 7)];
+        let partition = |index: i32| {
+            let partition = PartitionProduceResponse::default().with_index(index);
+            partition.with_base_offset(100 + i64::from(index))
+        };
+        let topic = |name: &'static str, partitions: &[i32]| {
+            let topic = TopicProduceResponse::default().with_name(TopicName(StrBytes::from_static_str(name)));
+            topic.with_partition_responses(partitions.iter().map(|index| partition(*index)).collect())
+        };
+        let answer = ProduceResponse::default().with_throttle_time_ms(3).with_responses(vec![
+            topic("a", &[7]),
+            topic("b", &[10, 1]),
+            topic("a", &[0]),
+        ]);
+        let mut body = BytesMut::new();
+        answer.encode(&mut body, PRODUCE.1).unwrap();
+        let mut replies = Vec::new();
+        let throttled = produced(
+            body.freeze(),
+            PRODUCE.1,
+            &asked,
+            |topic| names[topic as usize],
+            |flight, reply, _| replies.push((flight.partition, reply)),
+        );
+        assert_eq!(throttled.unwrap(), 3);
+        let written = |index: i32| (index, Reply::Code(0, 100 + i64::from(index)));
+        assert_eq!(
+            replies,
+            [written(1), (2, Reply::Lost), written(10), written(0), written(7)]
+        );
+    }
+}

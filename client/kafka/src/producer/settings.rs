@@ -1,0 +1,219 @@
+//! What a producer reads from the properties.
+use std::{ops::RangeInclusive, time::Duration};
+
+use millstream_cluster::Result;
+
+use super::outbox::Limits;
+use crate::{
+    batch::compression::Codec,
+    connection::{Properties, errors::fatal, names_of},
+};
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+const FOR_EVER_MS: u64 = i32::MAX as u64;
+
+/// What is gathered before it is sent, and what is too much.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    limits: Limits,
+    linger: Option<Duration>,
+}
+
+/// Finds a property by one of its names; gives the name as well.
+struct Found<'a>(&'a Properties);
+
+impl<'a> Found<'a> {
+    fn text(&self, names: &[&'static str]) -> Option<(&'static str, &'a str)> {
+        let found = names
+            .iter()
+            .find_map(|name| Some((*name, self.0.of("producer.", name)?)));
+        found.map(|(name, text)| (name, text.trim()))
+    }
+
+    fn number(&self, names: &[&'static str], range: RangeInclusive<u64>) -> Result<Option<u64>> {
+        let Some((name, text)) = self.text(names) else {
+            return Ok(None);
+        };
+        let number = text.parse().ok().filter(|number| range.contains(number));
+        // Without the value: nobody knows what was put there by mistake.
+        let wrong = || {
+            fatal(
+                0,
+                format!(
+                    "{} is not a number from {} to {}",
+                    names_of(name),
+                    range.start(),
+                    range.end()
+                ),
+            )
+        };
+        number.ok_or_else(wrong).map(Some)
+    }
+
+    fn bytes(&self, names: &[&'static str], least: u64, default: usize) -> Result<usize> {
+        let set = self.number(names, least..=1 << 30)?;
+        Ok(set.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(default))
+    }
+
+    fn linger(&self) -> Result<Option<Duration>> {
+        let Some((name, text)) = self.text(&["linger.ms", "queue.buffering.max.ms"]) else {
+            return Ok(None);
+        };
+        // librdkafka takes fractions.
+        let ms = text.parse().ok().filter(|ms: &f64| (0.0..=900_000.0).contains(ms));
+        let wrong = || fatal(0, format!("{name} is not a number from 0 to 900000"));
+        Ok(Some(Duration::from_secs_f64(ms.ok_or_else(wrong)? / 1_000.0)))
+    }
+
+    fn codec(&self) -> Result<(Codec, Option<i32>)> {
+        let Some((name, text)) = self.text(&["compression.type", "compression.codec"]) else {
+            return Ok((Codec::None, None));
+        };
+        let wrong = || fatal(0, format!("{name} is none of none, gzip, snappy, lz4 and zstd"));
+        let codec = Codec::named(text).ok_or_else(wrong)?;
+        let levels = match codec {
+            Codec::Gzip => 1..=9,
+            Codec::Zstd => -7..=22,
+            _ => return Ok((codec, None)),
+        };
+        let Some((name, text)) = self.text(&["compression.level"]) else {
+            return Ok((codec, None));
+        };
+        match text.parse() {
+            // librdkafka: the codec's own default.
+            Ok(-1) => Ok((codec, None)),
+            Ok(level) if levels.contains(&level) => Ok((codec, Some(level))),
+            _ => Err(fatal(
+                0,
+                format!(
+                    "{} is not a level from {} to {}",
+                    names_of(name),
+                    levels.start(),
+                    levels.end()
+                ),
+            )),
+        }
+    }
+}
+
+impl Settings {
+    /// Reads `batch.size` (256 KiB if not set), `linger.ms`, `max.request.size` (1,048,576 bytes, as in Java), `buffer.memory`
+    /// (8 MiB for everything that is not acknowledged), `delivery.timeout.ms` (two minutes), `compression.type` (none) and its
+    /// level. [`Properties`] knows Java's names.
+    ///
+    /// # Errors
+    /// `Fatal` for a value that cannot be, with its bounds.
+    pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
+        let found = Found(properties);
+        let request_bytes = found.bytes(&["message.max.bytes"], 1_000, MIB)?;
+        let memory_kib = found.number(&["queue.buffering.max.kbytes"], 1..=1 << 20)?;
+        let memory_bytes = memory_kib
+            .and_then(|kib| usize::try_from(kib).ok())
+            .map_or(8 * MIB, |kib| kib * KIB);
+        let delivery_ms = found.number(&["delivery.timeout.ms", "message.timeout.ms"], 0..=FOR_EVER_MS)?;
+        let (codec, level) = found.codec()?;
+        let linger = found.linger()?;
+        Ok(Self {
+            limits: Limits {
+                batch_bytes: found
+                    .bytes(&["batch.size"], 0, 256 * KIB)?
+                    .clamp(KIB, request_bytes.max(KIB)),
+                linger: Duration::ZERO,
+                request_bytes,
+                memory_bytes,
+                delivery: Duration::from_millis(match delivery_ms {
+                    None => 120_000,
+                    Some(0) => FOR_EVER_MS,
+                    Some(ms) => ms,
+                }),
+                codec,
+                level,
+            },
+            linger,
+        })
+    }
+
+    /// `transaction`: its time-out. The coordinator gives up then, and so do its records; and as nobody sees them before the
+    /// commit, they may wait longer for others.
+    pub(super) fn limits(&self, transaction: Option<Duration>) -> Limits {
+        let linger_ms = if transaction.is_some() { 50 } else { 5 };
+        Limits {
+            linger: self.linger.unwrap_or(Duration::from_millis(linger_ms)),
+            delivery: transaction.map_or(self.limits.delivery, |transaction| {
+                transaction.min(self.limits.delivery)
+            }),
+            ..self.limits
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Settings;
+    use crate::{batch::compression::Codec, connection::Properties};
+    use millstream_cluster::Result;
+
+    fn of(properties: &[(&str, &str)]) -> Result<Settings> {
+        let owned = properties
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()));
+        Settings::from_properties(&Properties::read(&owned.collect::<Vec<_>>())?)
+    }
+
+    #[test]
+    fn both_clients_names_are_understood() {
+        let java = of(&[
+            ("max.request.size", "2000000"),
+            ("buffer.memory", "4194304"),
+            ("delivery.timeout.ms", "5000"),
+            ("compression.type", "zstd"),
+            ("compression.zstd.level", "7"),
+            ("batch.size", "1"),
+            ("producer.batch.size", "16384"),
+            ("linger.ms", "0"),
+        ]);
+        let librdkafka = of(&[
+            ("message.max.bytes", "2000000"),
+            ("queue.buffering.max.kbytes", "4096"),
+            ("message.timeout.ms", "5000"),
+            ("compression.codec", "zstd"),
+            ("compression.level", "7"),
+            ("batch.size", "16384"),
+            ("queue.buffering.max.ms", "0.0"),
+        ]);
+        let java = java.unwrap().limits(None);
+        assert_eq!(format!("{java:?}"), format!("{:?}", librdkafka.unwrap().limits(None)));
+        assert_eq!(
+            (java.request_bytes, java.batch_bytes, java.memory_bytes),
+            (2_000_000, 16_384, 4 << 20)
+        );
+        assert_eq!(
+            (java.codec, java.level, java.linger),
+            (Codec::Zstd, Some(7), Duration::ZERO)
+        );
+    }
+
+    #[test]
+    fn records_are_refused_from_the_size_on_at_which_java_does_and_wait_no_longer_than_their_transaction() {
+        let limits = of(&[]).unwrap().limits(Some(Duration::from_secs(10)));
+        assert_eq!(limits.request_bytes, 1_048_576);
+        assert_eq!(limits.delivery, Duration::from_secs(10));
+    }
+
+    #[test]
+    fn a_wrong_value_is_named_but_not_repeated() {
+        for name in [
+            "linger.ms",
+            "batch.size",
+            "compression.type",
+            "delivery.timeout.ms",
+            "max.request.size",
+        ] {
+            let error = of(&[(name, "hunter2")]).unwrap_err().message;
+            assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: what a member of a classic group says, and what the answers mean.
+use bytes::Bytes;
+use kafka_protocol::{
+    messages::{
+        GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+        LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse, join_group_request::JoinGroupRequestProtocol,
+        leave_group_request::MemberIdentity, sync_group_request::SyncGroupRequestAssignment,
+    },
+    protocol::StrBytes,
+};
+use millstream_cluster::{
+    Result,
+    classic::{ClassicIdentity, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
+};
+
+use crate::pool::errors::{Call, broker_error};
+
+// From the first version with `group.instance.id` on.
+pub(crate) const JOIN: (i16, i16) = (5, 9);
+pub(crate) const SYNC: (i16, i16) = (3, 5);
+pub(crate) const BEAT: (i16, i16) = (3, 4);
+pub(crate) const LEAVE: (i16, i16) = (3, 5);
+
+/// The kind of group that brokers understand the subscriptions of: they keep the offsets of what is subscribed to.
+const PROTOCOL_TYPE: &str = "consumer";
+const MEMBER_ID_REQUIRED: i16 = 79;
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+fn group(group_id: &str) -> GroupId {
+    GroupId(text(group_id))
+}
+
+fn instance(identity: &ClassicIdentity) -> Option<StrBytes> {
+    identity.instance_id.as_deref().map(text)
+}
+
+/// As people know the member.
+fn name(identity: &ClassicIdentity) -> &str {
+    match &identity.instance_id {
+        Some(id) => id,
+        None => &identity.member_id,
+    }
+}
+
+fn check(code: i16, what: impl FnOnce() -> String) -> Result<()> {
+    match code {
+        0 => Ok(()),
+        code => Err(broker_error(Call::Membership, code, &what(), None)),
+    }
+}
+
+pub(crate) fn join_request(group_id: &str, join: &JoinGroup) -> JoinGroupRequest {
+    let protocols = join.protocols.iter().map(|(name, subscription)| {
+        JoinGroupRequestProtocol::default()
+            .with_name(text(name))
+            .with_metadata(Bytes::copy_from_slice(subscription))
+    });
+    JoinGroupRequest::default()
+        .with_group_id(group(group_id))
+        .with_session_timeout_ms(join.session_timeout_ms)
+        .with_rebalance_timeout_ms(join.rebalance_timeout_ms)
+        .with_member_id(text(&join.identity.member_id))
+        .with_group_instance_id(instance(&join.identity))
+        .with_protocol_type(text(PROTOCOL_TYPE))
+        .with_protocols(protocols.collect())
+}
+
+pub(crate) fn joined(group_id: &str, join: &JoinGroup, answer: JoinGroupResponse) -> Result<ClassicResponse> {
+    if answer.error_code == MEMBER_ID_REQUIRED {
+        return Ok(ClassicResponse::Named(answer.member_id.to_string()));
+    }
+    check(answer.error_code, || {
+        let timeout = join.session_timeout_ms;
+        let as_whom = match name(&join.identity) {
+            "" => String::new(),
+            name => format!(" as {name}"),
+        };
+        format!("joining group {group_id}{as_whom} with a session time-out of {timeout} ms")
+    })?;
+    let members = answer.members.into_iter().map(|member| JoinedMember {
+        member_id: member.member_id.to_string(),
+        instance_id: member.group_instance_id.map(|id| id.to_string()),
+        subscription: member.metadata.to_vec(),
+    });
+    Ok(ClassicResponse::Joined(JoinedGroup {
+        generation: answer.generation_id,
+        protocol: answer.protocol_name.unwrap_or_default().to_string(),
+        leader: answer.leader.to_string(),
+        member_id: answer.member_id.to_string(),
+        members: members.collect(),
+        skip_assignment: answer.skip_assignment,
+    }))
+}
+
+pub(crate) fn sync_request(group_id: &str, sync: &SyncGroup) -> SyncGroupRequest {
+    let assignments = sync.assignments.iter().map(|(member, assignment)| {
+        SyncGroupRequestAssignment::default()
+            .with_member_id(text(member))
+            .with_assignment(Bytes::copy_from_slice(assignment))
+    });
+    SyncGroupRequest::default()
+        .with_group_id(group(group_id))
+        .with_generation_id(sync.identity.generation)
+        .with_member_id(text(&sync.identity.member_id))
+        .with_group_instance_id(instance(&sync.identity))
+        .with_protocol_type(Some(text(PROTOCOL_TYPE)))
+        .with_protocol_name(Some(text(&sync.protocol)))
+        .with_assignments(assignments.collect())
+}
+
+pub(crate) fn synced(group_id: &str, sync: &SyncGroup, answer: &SyncGroupResponse) -> Result<ClassicResponse> {
+    check(answer.error_code, || {
+        let member = name(&sync.identity);
+        format!("fetching the assignment of member {member} of group {group_id}")
+    })?;
+    Ok(ClassicResponse::Synced(answer.assignment.to_vec()))
+}
+
+pub(crate) fn beat_request(group_id: &str, identity: &ClassicIdentity) -> HeartbeatRequest {
+    HeartbeatRequest::default()
+        .with_group_id(group(group_id))
+        .with_generation_id(identity.generation)
+        .with_member_id(text(&identity.member_id))
+        .with_group_instance_id(instance(identity))
+}
+
+pub(crate) fn beaten(
+    group_id: &str,
+    identity: &ClassicIdentity,
+    answer: &HeartbeatResponse,
+) -> Result<ClassicResponse> {
+    check(answer.error_code, || {
+        format!("heartbeat of member {} of group {group_id}", name(identity))
+    })?;
+    Ok(ClassicResponse::Beaten)
+}
+
+pub(crate) fn leave_request(group_id: &str, identity: &ClassicIdentity) -> LeaveGroupRequest {
+    let member = MemberIdentity::default()
+        .with_member_id(text(&identity.member_id))
+        .with_group_instance_id(instance(identity));
+    LeaveGroupRequest::default()
+        .with_group_id(group(group_id))
+        .with_members(vec![member])
+}
+
+pub(crate) fn left(group_id: &str, identity: &ClassicIdentity, answer: &LeaveGroupResponse) -> Result<ClassicResponse> {
+    // The request as a whole, then its only member.
+    let codes = [answer.error_code]
+        .into_iter()
+        .chain(answer.members.iter().map(|member| member.error_code));
+    for code in codes {
+        check(code, || format!("member {} leaving group {group_id}", name(identity)))?;
+    }
+    Ok(ClassicResponse::Left)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::{
+        messages::{join_group_response::JoinGroupResponseMember, leave_group_response::MemberResponse},
+        protocol::{Decodable, Encodable},
+    };
+
+    use super::*;
+
+    /// As it arrives on the other side.
+    fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes, version).unwrap();
+        T::decode(&mut bytes.freeze(), version).unwrap()
+    }
+
+    fn identity() -> ClassicIdentity {
+        ClassicIdentity {
+            member_id: "m".into(),
+            instance_id: Some("i".into()),
+            generation: 3,
+        }
+    }
+
+    #[test]
+    fn a_join_says_the_same_in_each_version() {
+        let join = JoinGroup {
+            identity: identity(),
+            session_timeout_ms: 1,
+            rebalance_timeout_ms: 2,
+            protocols: vec![("p".into(), b"subscription".to_vec()), ("q".into(), Vec::new())],
+        };
+        let request = join_request("g", &join);
+        let member = JoinGroupResponseMember::default()
+            .with_member_id(text("m"))
+            .with_group_instance_id(Some(text("i")))
+            .with_metadata(Bytes::from_static(b"subscription"));
+        let answer = JoinGroupResponse::default()
+            .with_generation_id(4)
+            .with_protocol_name(Some(text("p")))
+            .with_leader(text("m"))
+            .with_member_id(text("m"))
+            .with_members(vec![member]);
+        for version in JOIN.0..=JOIN.1 {
+            assert_eq!(sent(&request, version), request, "{version}");
+            let skips = version >= 9;
+            let expected = JoinedGroup {
+                generation: 4,
+                protocol: "p".into(),
+                leader: "m".into(),
+                member_id: "m".into(),
+                members: vec![JoinedMember {
+                    member_id: "m".into(),
+                    instance_id: Some("i".into()),
+                    subscription: b"subscription".to_vec(),
+                }],
+                skip_assignment: skips,
+            };
+            let answer = sent(&answer.clone().with_skip_assignment(skips), version);
+            let read = joined("g", &join, answer).unwrap();
+            assert_eq!(read, ClassicResponse::Joined(expected), "{version}");
+            let named = JoinGroupResponse::default()
+                .with_error_code(79)
+                .with_member_id(text("new"));
+            let read = joined("g", &join, sent(&named, version)).unwrap();
+            assert_eq!(read, ClassicResponse::Named("new".into()));
+        }
+        let full = joined("g", &join, JoinGroupResponse::default().with_error_code(81)).unwrap_err();
+        assert!(
+            full.message.contains("joining group g as i") && full.message.contains("group.max.size"),
+            "{full}"
+        );
+        let refused = joined("g", &join, JoinGroupResponse::default().with_error_code(30)).unwrap_err();
+        assert!(refused.message.contains("READ on the group"), "{refused}");
+    }
+
+    #[test]
+    fn the_other_requests_say_the_same_in_each_version() {
+        let sync = SyncGroup {
+            identity: identity(),
+            protocol: "p".into(),
+            assignments: vec![("m".into(), b"tasks".to_vec())],
+        };
+        for version in SYNC.0..=SYNC.1 {
+            let request = sent(&sync_request("g", &sync), version);
+            assert_eq!(
+                (request.generation_id, &*request.member_id, request.assignments.len()),
+                (3, "m", 1)
+            );
+            assert_eq!(request.protocol_name.as_deref(), (version >= 5).then_some("p"));
+            let answer = SyncGroupResponse::default().with_assignment(Bytes::from_static(b"tasks"));
+            let read = synced("g", &sync, &sent(&answer, version)).unwrap();
+            assert_eq!(read, ClassicResponse::Synced(b"tasks".to_vec()));
+        }
+        for version in BEAT.0..=BEAT.1 {
+            let request = beat_request("g", &identity());
+            assert_eq!(sent(&request, version), request);
+        }
+        for version in LEAVE.0..=LEAVE.1 {
+            let request = leave_request("g", &identity());
+            assert_eq!(sent(&request, version), request);
+            let gone = MemberResponse::default().with_member_id(text("m")).with_error_code(25);
+            let answer = LeaveGroupResponse::default().with_members(vec![gone]);
+            let error = left("g", &identity(), &sent(&answer, version)).unwrap_err();
+            assert_eq!(error.code, 25, "{error}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! FindCoordinator: one key, and from version 4 on lists of them.
+pub(crate) use kafka_protocol::messages::{
+    FindCoordinatorRequest as Request, FindCoordinatorResponse as Response,
+    find_coordinator_response::Coordinator as Found,
+};
+use kafka_protocol::protocol::StrBytes;
+
+pub(crate) const VERSIONS: (i16, i16) = (3, 4);
+const WITH_LISTS: i16 = 4;
+/// The kind of key that names a group.
+pub(crate) const GROUP: i8 = 0;
+
+pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
+    let (request, key) = (
+        Request::default().with_key_type(key_type),
+        StrBytes::from_string(key.to_owned()),
+    );
+    match version >= WITH_LISTS {
+        true => request.with_coordinator_keys(vec![key]),
+        false => request.with_key(key),
+    }
+}
+
+/// None: the answer to a list is empty.
+pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
+    if version >= WITH_LISTS {
+        return response.coordinators.into_iter().next();
+    }
+    let only = Found::default()
+        .with_node_id(response.node_id)
+        .with_host(response.host)
+        .with_port(response.port)
+        .with_error_code(response.error_code)
+        .with_error_message(response.error_message);
+    Some(only)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::protocol::{Decodable, Encodable};
+
+    use super::*;
+
+    #[test]
+    fn each_version_asks_for_the_key_and_finds_the_same() {
+        for version in 3..=6 {
+            let mut bytes = BytesMut::new();
+            request(version, 1, "key").encode(&mut bytes, version).unwrap();
+            let read = Request::decode(&mut bytes.freeze(), version).unwrap();
+            let keys = read.coordinator_keys.iter().chain([&read.key]);
+            assert_eq!(keys.filter(|key| **key == *"key").count(), 1, "{version}");
+            assert_eq!(read.key_type, 1);
+
+            let here = Found::default()
+                .with_node_id(7.into())
+                .with_host(StrBytes::from_static_str("host"))
+                .with_port(9092);
+            let response = match version {
+                3 => Response::default()
+                    .with_node_id(here.node_id)
+                    .with_host(here.host.clone())
+                    .with_port(here.port),
+                _ => Response::default().with_coordinators(vec![here.clone()]),
+            };
+            let mut bytes = BytesMut::new();
+            response.encode(&mut bytes, version).unwrap();
+            let read = found(version, Response::decode(&mut bytes.freeze(), version).unwrap());
+            assert_eq!(
+                read.map(|c| (c.node_id, c.host, c.port)),
+                Some((here.node_id, here.host, here.port))
+            );
+        }
+        assert_eq!(found(4, Response::default()), None);
+        let refused = found(3, Response::default().with_error_code(15));
+        assert_eq!(refused.map(|c| c.error_code), Some(15));
+    }
+}

@@ -1,0 +1,11 @@
+//! Bytes of the requests: streams groups by hand (no crate has them), offsets through `kafka-protocol`.
+pub(crate) mod classic;
+pub(crate) mod coordinator;
+#[cfg(test)]
+mod decoders;
+pub(crate) mod describe;
+pub(crate) mod heartbeat;
+pub(crate) mod offsets;
+pub(crate) mod primitives;
+#[cfg(test)]
+mod vectors;

@@ -1,0 +1,277 @@
+//! OffsetCommit and OffsetFetch: by topic name, with member id and epoch (or generation, in a classic group).
+use kafka_protocol::{
+    messages::{
+        GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+        offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
+        offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics},
+    },
+    protocol::StrBytes,
+};
+use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
+
+use crate::{
+    connection::errors::malformed,
+    pool::errors::{Call, broker_error, with_partition},
+};
+
+/// Older versions than 9 are refused for streams groups (commit), newer ones need topic ids. 7 can wait for open transactions.
+pub(crate) const VERSIONS: (i16, i16) = (7, 9);
+/// From 8 on a fetch is about a list of groups.
+const WITH_GROUPS: i16 = 8;
+const NO_EPOCH: i32 = -1;
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_string())
+}
+
+pub(crate) fn commit_request(identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> OffsetCommitRequest {
+    let topics = by_topic(offsets, |offset| &offset.partition)
+        .into_iter()
+        .map(|(name, offsets)| {
+            let partitions = offsets.into_iter().map(|offset| {
+                OffsetCommitRequestPartition::default()
+                    .with_partition_index(offset.partition.partition)
+                    .with_committed_offset(offset.offset)
+                    .with_committed_metadata(Some(text(&offset.metadata)))
+            });
+            OffsetCommitRequestTopic::default()
+                .with_name(TopicName(text(name)))
+                .with_partitions(partitions.collect())
+        });
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(text(&identity.group_id)))
+        .with_generation_id_or_member_epoch(identity.member_epoch)
+        .with_member_id(text(&identity.member_id))
+        .with_topics(topics.collect())
+}
+
+/// The first refused partition makes the whole commit fail, as it does in the broker for a stale epoch.
+pub(crate) fn commit_response(group_id: &str, response: &OffsetCommitResponse) -> Result<()> {
+    let what = format!("committing an offset of group {group_id}");
+    for topic in &response.topics {
+        if let Some(partition) = topic.partitions.iter().find(|partition| partition.error_code != 0) {
+            let error = broker_error(Call::CommitOffsets, partition.error_code, &what, None);
+            return Err(with_partition(error, &topic.name, partition.partition_index));
+        }
+    }
+    Ok(())
+}
+
+/// `partitions`: None asks for all.
+pub(crate) fn fetch_request(
+    version: i16,
+    group_id: &str,
+    identity: Option<&GroupIdentity>,
+    partitions: Option<&[TopicPartition]>,
+    require_stable: bool,
+) -> OffsetFetchRequest {
+    let topics = partitions.map(|partitions| by_topic(partitions, |partition| partition));
+    let topics = topics.map(|topics| {
+        let indexes = |partitions: Vec<&TopicPartition>| partitions.iter().map(|p| p.partition).collect::<Vec<_>>();
+        topics
+            .into_iter()
+            .map(move |(name, partitions)| (TopicName(text(name)), indexes(partitions)))
+    });
+    let group_id = GroupId(text(group_id));
+    let request = OffsetFetchRequest::default().with_require_stable(require_stable);
+    if version < WITH_GROUPS {
+        let topics = topics.map(|topics| {
+            let topic = |(name, indexes)| {
+                let topic = OffsetFetchRequestTopic::default().with_name(name);
+                topic.with_partition_indexes(indexes)
+            };
+            topics.map(topic).collect()
+        });
+        return request.with_group_id(group_id).with_topics(topics);
+    }
+    let topics = topics.map(|topics| {
+        let topic = |(name, indexes)| {
+            let topic = OffsetFetchRequestTopics::default().with_name(name);
+            topic.with_partition_indexes(indexes)
+        };
+        topics.map(topic).collect()
+    });
+    // Member and epoch: both or neither, or the broker fails with an unknown error.
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(group_id)
+        .with_member_id(identity.map(|identity| text(&identity.member_id)))
+        .with_member_epoch(identity.map_or(NO_EPOCH, |identity| identity.member_epoch))
+        .with_topics(topics);
+    request.with_groups(vec![group])
+}
+
+/// What an answer says of the only group that was asked for, in the form of the newer versions.
+fn only_group(version: i16, response: OffsetFetchResponse) -> Option<OffsetFetchResponseGroup> {
+    if version >= WITH_GROUPS {
+        return response.groups.into_iter().next();
+    }
+    let topics = response.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|partition| {
+            OffsetFetchResponsePartitions::default()
+                .with_partition_index(partition.partition_index)
+                .with_committed_offset(partition.committed_offset)
+                .with_metadata(partition.metadata)
+                .with_error_code(partition.error_code)
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name)
+            .with_partitions(partitions.collect())
+    });
+    let group = OffsetFetchResponseGroup::default().with_error_code(response.error_code);
+    Some(group.with_topics(topics.collect()))
+}
+
+/// Partitions without a committed offset are left out.
+pub(crate) fn fetch_response(
+    version: i16,
+    group_id: &str,
+    response: OffsetFetchResponse,
+) -> Result<Vec<OffsetToCommit>> {
+    let group = only_group(version, response).ok_or_else(|| malformed("OffsetFetch"))?;
+    if group.error_code != 0 {
+        return Err(broker_error(
+            Call::FetchOffsets,
+            group.error_code,
+            &format!("reading committed offsets of group {group_id}"),
+            None,
+        ));
+    }
+    let mut offsets = Vec::new();
+    for topic in &group.topics {
+        for partition in &topic.partitions {
+            if partition.error_code != 0 {
+                let error = broker_error(
+                    Call::FetchOffsets,
+                    partition.error_code,
+                    "reading a committed offset",
+                    None,
+                );
+                return Err(with_partition(error, &topic.name, partition.partition_index));
+            }
+            if partition.committed_offset >= 0 {
+                offsets.push(OffsetToCommit {
+                    partition: TopicPartition {
+                        topic: (*topic.name.0).into(),
+                        partition: partition.partition_index,
+                    },
+                    offset: partition.committed_offset,
+                    metadata: partition.metadata.as_deref().unwrap_or_default().to_string(),
+                });
+            }
+        }
+    }
+    Ok(offsets)
+}
+
+/// Groups by topic, in order of name and partition.
+fn by_topic<'a, T>(items: &'a [T], partition: impl Fn(&'a T) -> &'a TopicPartition) -> Vec<(&'a str, Vec<&'a T>)> {
+    let mut sorted: Vec<&T> = items.iter().collect();
+    sorted.sort_by(|a, b| partition(a).cmp(partition(b)));
+    let mut topics: Vec<(&'a str, Vec<&'a T>)> = Vec::new();
+    for item in sorted {
+        let name: &'a str = &partition(item).topic;
+        match topics.last_mut() {
+            Some((last, items)) if *last == name => items.push(item),
+            _ => topics.push((name, vec![item])),
+        }
+    }
+    topics
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::{
+        messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic},
+        protocol::{Decodable, Encodable},
+    };
+
+    use super::*;
+
+    /// As it arrives on the other side.
+    fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes, version).unwrap();
+        T::decode(&mut bytes.freeze(), version).unwrap()
+    }
+
+    fn at(partition: i32) -> TopicPartition {
+        TopicPartition {
+            topic: "in".into(),
+            partition,
+        }
+    }
+
+    #[test]
+    fn commits_say_the_same_in_each_version() {
+        let identity = GroupIdentity {
+            group_id: "g".into(),
+            member_id: "m".into(),
+            member_epoch: 3,
+        };
+        let offset = OffsetToCommit {
+            partition: at(1),
+            offset: 7,
+            metadata: "more".into(),
+        };
+        let request = commit_request(&identity, &[offset]);
+        for version in VERSIONS.0..=VERSIONS.1 {
+            assert_eq!(sent(&request, version), request, "{version}");
+        }
+    }
+
+    #[test]
+    fn each_version_asks_for_the_same_partitions() {
+        for version in VERSIONS.0..=VERSIONS.1 {
+            let some = sent(&fetch_request(version, "g", None, Some(&[at(1), at(0)]), true), version);
+            let all = sent(&fetch_request(version, "g", None, None, true), version);
+            assert!(some.require_stable && all.require_stable);
+            let (old, new) = (
+                some.topics.unwrap_or_default(),
+                some.groups.first().and_then(|g| g.topics.clone()),
+            );
+            let old = old.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+            let new = new
+                .into_iter()
+                .flatten()
+                .map(|topic| (topic.name, topic.partition_indexes));
+            let asked: Vec<_> = old.chain(new).collect();
+            assert_eq!(asked, [(TopicName(text("in")), vec![0, 1])], "{version}");
+            match all.groups.first() {
+                Some(group) => assert_eq!(group.topics, None),
+                None => assert_eq!(all.topics, None),
+            }
+            let ids = all.groups.iter().map(|group| &group.group_id).chain([&all.group_id]);
+            assert_eq!(ids.filter(|id| ***id == *"g").count(), 1, "{version}");
+        }
+    }
+
+    #[test]
+    fn an_offset_means_the_same_in_the_older_form() {
+        let partition = |index, offset, code| {
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(offset)
+                .with_metadata(Some(text("more")))
+                .with_error_code(code)
+        };
+        let answer = |partitions| {
+            let topic = OffsetFetchResponseTopic::default().with_name(TopicName(text("in")));
+            let response = OffsetFetchResponse::default().with_topics(vec![topic.with_partitions(partitions)]);
+            fetch_response(7, "g", sent(&response, 7))
+        };
+        let expected = OffsetToCommit {
+            partition: at(0),
+            offset: 5,
+            metadata: "more".into(),
+        };
+        assert_eq!(
+            answer(vec![partition(0, 5, 0), partition(1, -1, 0)]).unwrap(),
+            [expected]
+        );
+        assert_eq!(answer(vec![partition(0, -1, 88)]).unwrap_err().code, 88);
+        let refused = fetch_response(7, "g", OffsetFetchResponse::default().with_error_code(30));
+        assert!(refused.unwrap_err().message.contains("group g"));
+    }
+}

@@ -1,0 +1,305 @@
+//! Reads partitions through librdkafka: each has a queue of its own, so holding one back holds back no other.
+use std::{collections::VecDeque, sync::Arc, time::Instant};
+
+use millstream_cluster::{
+    Consumer, ConsumerConfig, ErrorClass, Fetched, ReadFailures, Result, StartOffset, TopicId, TopicPartition, Waker,
+};
+use rustc_hash::FxHashMap;
+
+use super::{
+    errors::{Call, DAMAGED, cluster_error, truncation_offset},
+    ffi::{ConsumerHandle, Message, PartitionList, PartitionQueue, RawError},
+    log_checks::LogChecks,
+};
+use crate::{consumer::errors::truncated, leader_epochs::LeaderEpochs, wire::WireClient};
+
+const PARTITION_EOF: i32 = -191;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+/// How long a leader may take to say where its log begins and ends.
+const BOUNDS_MS: i32 = 1_000;
+
+/// One partition we read.
+struct Assigned {
+    queue: PartitionQueue,
+    /// What has arrived and was not asked for yet.
+    later: VecDeque<Piece>,
+    /// The generation of [`LogChecks`] by which `later` and `end` had arrived.
+    arrived: u64,
+    epochs: LeaderEpochs,
+    /// The leader epoch of the last delivered record and the offset after it, until a later epoch has them validated.
+    unvalidated: Option<(i32, i64)>,
+    /// The end behind all that has arrived, until it is told. librdkafka tells of each end once.
+    end: Option<i64>,
+    /// The offset behind the last record that has arrived; at the beginning, where reading begins.
+    next: i64,
+    /// A damaged batch, and how often it has come.
+    damaged: Option<(i64, u32)>,
+}
+
+/// A damaged batch is asked for so often: it may have been damaged on its way only.
+const TRIES: u32 = 3;
+
+enum Piece {
+    Records(Vec<Message>),
+    Failed(RawError),
+    /// The batch with this offset has a wrong checksum. librdkafka would go on behind it.
+    Damaged(i64, RawError),
+}
+
+impl Assigned {
+    /// What has arrived, cut at its errors. `spare` is empty before and after. An end with records behind it is none any
+    /// more: while nobody asks, every fetch that catches up brings one. Returns whether anything has arrived.
+    fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<bool, RawError> {
+        self.queue.take(max, spare)?;
+        let any = !spare.is_empty();
+        if any && spare.iter().all(|message| message.code() == 0) {
+            self.end = None;
+            self.next = spare.last().map_or(self.next, |last| last.offset() + 1);
+            self.later.push_back(Piece::Records(std::mem::take(spare)));
+        }
+        let mut behind_damage = false;
+        for message in spare.drain(..) {
+            match message.code() {
+                _ if behind_damage => {}
+                0 => {
+                    self.end = None;
+                    self.next = message.offset() + 1;
+                    match self.later.back_mut() {
+                        Some(Piece::Records(records)) => records.push(message),
+                        _ => self.later.push_back(Piece::Records(vec![message])),
+                    }
+                }
+                PARTITION_EOF => self.end = Some(message.offset()),
+                DAMAGED => {
+                    let from = self.next.max(message.offset());
+                    self.later.push_back(Piece::Damaged(from, message.error()));
+                    self.end = None;
+                    behind_damage = true;
+                }
+                _ => self.later.push_back(Piece::Failed(message.error())),
+            }
+        }
+        Ok(any)
+    }
+
+    /// Puts records of later leader epochs back, and records the epoch of the others.
+    fn keep_one_epoch(&mut self, records: &mut Vec<Message>) {
+        let Some(first) = records.first() else { return };
+        let (start, epoch) = (first.offset(), first.leader_epoch());
+        let count = records.partition_point(|record| record.leader_epoch() == epoch);
+        if count < records.len() {
+            self.later.push_front(Piece::Records(records.split_off(count)));
+        }
+        let end = records.last().map_or(start, |last| last.offset() + 1);
+        self.epochs.record(start..end, epoch);
+        self.unvalidated = Some((epoch, end));
+    }
+}
+
+/// A consumer of assigned partitions.
+pub(super) struct RdConsumer {
+    // Queues before the client they were made from.
+    partitions: FxHashMap<TopicPartition, Assigned>,
+    handle: ConsumerHandle,
+    checks: LogChecks,
+    /// Room for the next batch, so that an idle poll allocates nothing.
+    spare: Vec<Message>,
+}
+
+impl RdConsumer {
+    pub(super) fn new(
+        settings: &[(String, String)],
+        config: &ConsumerConfig,
+        wire: &WireClient,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Self> {
+        let checks = LogChecks::new(wire, config, &waker);
+        let handle =
+            ConsumerHandle::new(settings, waker).map_err(|e| cluster_error(Call::Setup, e, "consumer", None))?;
+        Ok(Self {
+            partitions: FxHashMap::default(),
+            handle,
+            checks,
+            spare: Vec::new(),
+        })
+    }
+
+    fn start(&mut self, partition: &TopicPartition, offset: i64) -> std::result::Result<Assigned, RawError> {
+        let queue = self.handle.split(&partition.topic, partition.partition)?;
+        let list = PartitionList::new([(&*partition.topic, partition.partition, offset, "")])?;
+        self.handle.assign(&list)?;
+        Ok(Assigned {
+            queue,
+            later: VecDeque::new(),
+            arrived: 0,
+            epochs: LeaderEpochs::default(),
+            unvalidated: None,
+            end: None,
+            next: offset,
+            damaged: None,
+        })
+    }
+
+    /// The position does not move over a damaged batch: it is asked for again, and if it stays damaged, a person has to look.
+    fn read_again(&mut self, partition: &TopicPartition, offset: i64, error: RawError) -> Result<Fetched> {
+        let damaged = self.partitions.get(partition).and_then(|assigned| assigned.damaged);
+        let times = damaged
+            .filter(|(at, _)| *at == offset)
+            .map_or(1, |(_, times)| times + 1);
+        let what = format!("the batch at offset {offset} of the partition is damaged");
+        let error = cluster_error(Call::Fetch, error, &what, Some(partition.clone()));
+        if times >= TRIES {
+            return Err(error);
+        }
+        tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "it is read again");
+        self.restart(partition, offset)?;
+        if let Some(assigned) = self.partitions.get_mut(partition) {
+            assigned.damaged = Some((offset, times));
+        }
+        Ok(Fetched::Nothing)
+    }
+
+    fn restart(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        self.stop(partition);
+        let assigned = self
+            .start(partition, offset)
+            .map_err(|error| cluster_error(Call::Setup, error, "assigning a partition", Some(partition.clone())))?;
+        self.partitions.insert(partition.clone(), assigned);
+        Ok(())
+    }
+
+    fn take(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
+        let Some(assigned) = self.partitions.get_mut(partition) else {
+            return Ok(Fetched::Nothing);
+        };
+        let failed = |error| cluster_error(Call::Fetch, error, "reading a partition", Some(partition.clone()));
+        loop {
+            if assigned.later.is_empty() && assigned.refill(max_records, &mut self.spare).map_err(failed)? {
+                assigned.arrived = self.checks.generation(self.handle.metadata_responses());
+            }
+            self.checks.poll(self.handle.metadata_responses());
+            let Some(log) = self.checks.logs.get_mut(partition) else {
+                return Ok(Fetched::Nothing);
+            };
+            if !log.admits(partition, assigned.arrived)? {
+                return Ok(Fetched::Nothing);
+            }
+            match assigned.later.pop_front() {
+                None => {
+                    let end = assigned.end.take().inspect(|end| log.delivered(*end));
+                    return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
+                }
+                Some(Piece::Records(mut records)) => {
+                    let first = records.first().map_or(-1, Message::leader_epoch);
+                    if let Some((epoch, end)) = assigned.unvalidated.take_if(|(epoch, _)| (0..first).contains(&*epoch))
+                    {
+                        assigned.later.push_front(Piece::Records(records));
+                        self.checks.validate(partition, epoch, end);
+                        continue;
+                    }
+                    assigned.keep_one_epoch(&mut records);
+                    log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
+                    return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
+                }
+                Some(Piece::Damaged(offset, error)) => return self.read_again(partition, offset, error),
+                Some(Piece::Failed(error)) => {
+                    log.truncated_at = truncation_offset(&error);
+                    if let Some(end) = log.truncated_at {
+                        return Err(truncated(partition, log.position, end));
+                    }
+                    let error = failed(error);
+                    if error.class != ErrorClass::Retry {
+                        return Err(error);
+                    }
+                    // librdkafka tries again by itself; the caller would do nothing else.
+                    tracing::warn!(%error, topic = %partition.topic, partition = partition.partition);
+                    log.last_error = Some(error.message);
+                }
+            }
+        }
+    }
+
+    fn stop(&mut self, partition: &TopicPartition) {
+        if self.partitions.remove(partition).is_none() {
+            return;
+        }
+        let list = PartitionList::new([(&*partition.topic, partition.partition, LATEST, "")]);
+        if let Err(error) = list.and_then(|list| self.handle.unassign(&list)) {
+            tracing::warn!(topic = %partition.topic, partition = partition.partition, error = %error.message, "unassign");
+        }
+    }
+}
+
+impl Consumer for RdConsumer {
+    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
+        let offset = match start {
+            StartOffset::At(offset) => offset,
+            StartOffset::Earliest => EARLIEST,
+            StartOffset::Latest => LATEST,
+        };
+        self.restart(partition, offset)?;
+        self.checks.assign(partition, offset, self.handle.metadata_responses());
+        Ok(())
+    }
+
+    fn unassign(&mut self, partition: &TopicPartition) {
+        self.stop(partition);
+        self.checks.unassign(partition);
+    }
+
+    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        // Assigning anew forgets what was prefetched, by librdkafka's version numbers of the assignment.
+        self.assign(partition, StartOffset::At(offset))
+    }
+
+    fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
+        self.take(partition, max_records).inspect_err(|error| {
+            let now = Instant::now();
+            self.checks.failures.failed(partition, &error.message, now, now);
+        })
+    }
+
+    fn report_failures_to(&mut self, failures: ReadFailures) {
+        self.checks.failures = failures;
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.checks.logs.get(partition)?.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.checks.logs.get(partition)?.truncated_at
+    }
+
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
+        self.partitions.get(partition)?.epochs.below(position)
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(assigned) = self.partitions.get_mut(partition).filter(|assigned| assigned.next > 0) {
+            assigned.epochs.record(assigned.next - 1..assigned.next, leader_epoch);
+            assigned.unvalidated = Some((leader_epoch, assigned.next));
+            self.checks.validate(partition, leader_epoch, assigned.next);
+        }
+    }
+
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        let bounds = self.handle.bounds(&partition.topic, partition.partition, BOUNDS_MS);
+        let failed = |error| cluster_error(Call::Setup, error, "asking for the ends", Some(partition.clone()));
+        bounds.map(Some).map_err(failed)
+    }
+
+    fn end(&self, partition: &TopicPartition) -> Option<i64> {
+        self.handle.known_end(&partition.topic, partition.partition)
+    }
+
+    fn serve(&mut self) -> Result<()> {
+        self.checks.poll(self.handle.metadata_responses());
+        self.checks.monitor(Instant::now());
+        match self.handle.serve() {
+            None => Ok(()),
+            Some(error) => Err(cluster_error(Call::Client, error, "consumer", None)),
+        }
+    }
+}

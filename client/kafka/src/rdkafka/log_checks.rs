@@ -1,0 +1,261 @@
+//! Checks that librdkafka leaves out, made over the wire client.
+//!
+//! - It continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so records that
+//!   arrive after such a response are held until a later lookup has confirmed the ID.
+//! - It does not validate the leader epoch of a position that it is assigned, and can miss a truncation when the leader
+//!   changes. Records of a new epoch are therefore held until the previous epoch is validated.
+//! - It retries most fetch errors without reporting them, so the end of a quiet partition is compared with the position.
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream_cluster::{
+    ClusterError, ConsumerConfig, ErrorClass, Isolation, REPORT_INTERVAL, ReadFailures, Result, TopicId,
+    TopicPartition, Waker,
+};
+use rustc_hash::FxHashMap;
+
+use crate::{
+    admin::lookup::{EndLookup, EndOf, IdLookup},
+    consumer::errors::{recreated, truncated},
+    wire::WireClient,
+};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// For how long a new topic may be unknown to brokers that have not heard of it.
+const PROPAGATION: Duration = Duration::from_secs(3);
+const UNSUPPORTED_VERSION: i32 = 35;
+
+/// The state of the checks of one partition.
+#[derive(Default)]
+pub(super) struct Log {
+    pub(super) topic_id: Option<TopicId>,
+    pub(super) truncated_at: Option<i64>,
+    /// Since the last delivery.
+    pub(super) last_error: Option<String>,
+    /// After what has been delivered; negative until the start is resolved.
+    pub(super) position: i64,
+    /// Generations: of the assignment, and up to which the topic ID is confirmed.
+    assigned: u64,
+    confirmed: u64,
+    is_recreated: bool,
+    /// Why the ID cannot be looked up, if a retry is unlikely to help, and since when.
+    rejected: Option<(ClusterError, Instant)>,
+    epoch_to_validate: Option<i32>,
+    /// The offset up to which that epoch was read.
+    epoch_end: i64,
+    /// Both since the last probe.
+    was_polled: bool,
+    has_delivered: bool,
+    stalled: Option<(String, Instant)>,
+}
+
+impl Log {
+    /// Returns whether what had arrived by this generation may be delivered.
+    pub(super) fn admits(&mut self, key: &TopicPartition, generation: u64) -> Result<bool> {
+        self.was_polled = true;
+        if self.is_recreated {
+            return Err(recreated(key, self.position));
+        }
+        if let Some((error, _)) = self
+            .rejected
+            .as_ref()
+            .filter(|(_, since)| since.elapsed() >= PROPAGATION)
+        {
+            return Err(ClusterError {
+                class: ErrorClass::Fatal,
+                partition: Some(key.clone()),
+                ..error.clone()
+            });
+        }
+        if self.confirmed < generation.max(self.assigned) || self.epoch_to_validate.is_some() {
+            return Ok(false);
+        }
+        self.truncated_at
+            .map_or(Ok(true), |end| Err(truncated(key, self.position, end)))
+    }
+
+    pub(super) fn delivered(&mut self, position: i64) {
+        self.position = position;
+        self.has_delivered = true;
+        self.last_error = None;
+        self.stalled = None;
+    }
+
+    fn identified(&mut self, id: Result<Option<TopicId>>, generation: u64) {
+        match id {
+            Ok(id) => {
+                self.is_recreated |= self.topic_id.zip(id).is_some_and(|(known, id)| known != id);
+                self.topic_id = self.topic_id.or(id);
+                self.confirmed = generation;
+                self.rejected = None;
+            }
+            Err(error) if error.class == ErrorClass::Fatal || error.is_unknown_topic() => {
+                self.rejected.get_or_insert_with(|| (error, Instant::now()));
+            }
+            Err(error) => self.last_error = Some(error.message),
+        }
+    }
+
+    fn validated(&mut self, end: Result<i64>) {
+        match end {
+            Err(error) if error.code != UNSUPPORTED_VERSION => self.last_error = Some(error.message),
+            end => {
+                self.epoch_to_validate = None;
+                self.truncated_at = end.ok().filter(|end| (0..self.epoch_end).contains(end));
+            }
+        }
+    }
+
+    fn probed(&mut self, end: Result<i64>, now: Instant) {
+        let since = self.stalled.take().map_or(now, |(_, since)| since);
+        let reason = match end {
+            _ if self.has_delivered => return,
+            Ok(end) if end <= self.position => return,
+            Ok(end) => self.last_error.clone().unwrap_or_else(|| {
+                format!("the partition ends at offset {end}, but librdkafka delivers nothing; `debug=fetch` logs why")
+            }),
+            Err(error) => error.message,
+        };
+        self.stalled = Some((reason, since));
+    }
+}
+
+/// The checks of one consumer. Its *generation* grows with each assignment and each Metadata response of librdkafka.
+pub(super) struct LogChecks {
+    pub(super) logs: FxHashMap<TopicPartition, Log>,
+    pub(super) failures: ReadFailures,
+    isolation: Isolation,
+    assignments: u64,
+    ids: IdLookup,
+    /// The generation in which `ids` was last started.
+    ids_started: u64,
+    epochs: EndLookup,
+    epochs_started: u64,
+    has_unvalidated: bool,
+    probes: EndLookup,
+    probe_at: Instant,
+    report_at: Instant,
+}
+
+impl LogChecks {
+    pub(super) fn new(wire: &WireClient, config: &ConsumerConfig, waker: &Arc<dyn Waker>) -> Self {
+        Self {
+            logs: FxHashMap::default(),
+            failures: ReadFailures::default(),
+            isolation: config.isolation,
+            assignments: 0,
+            ids: IdLookup::new(wire, &config.client_id, waker.clone()),
+            ids_started: 0,
+            epochs: EndLookup::new(wire, &config.client_id, waker.clone()),
+            epochs_started: 0,
+            has_unvalidated: false,
+            probes: EndLookup::new(wire, &config.client_id, waker.clone()),
+            probe_at: Instant::now() + PROBE_INTERVAL,
+            report_at: Instant::now(),
+        }
+    }
+
+    pub(super) fn generation(&self, metadata_responses: u64) -> u64 {
+        self.assignments + metadata_responses
+    }
+
+    pub(super) fn assign(&mut self, partition: &TopicPartition, position: i64, metadata_responses: u64) {
+        self.assignments += 1;
+        let log = Log {
+            position,
+            assigned: self.generation(metadata_responses),
+            ..Log::default()
+        };
+        self.logs.insert(partition.clone(), log);
+    }
+
+    pub(super) fn unassign(&mut self, partition: &TopicPartition) {
+        if self.logs.remove(partition).is_some_and(|log| log.has_delivered) {
+            self.failures.recovered(partition);
+        }
+    }
+
+    pub(super) fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32, end: i64) {
+        if let Some(log) = self.logs.get_mut(partition) {
+            log.epoch_to_validate = Some(leader_epoch);
+            log.epoch_end = end;
+            self.has_unvalidated = true;
+        }
+    }
+
+    /// Applies the lookups that deliveries wait for, and starts those that are due. A lookup that began before a partition was
+    /// assigned says nothing about it.
+    pub(super) fn poll(&mut self, metadata_responses: u64) {
+        let generation = self.generation(metadata_responses);
+        let mut has_failed = false;
+        for (partition, id) in self.ids.take() {
+            if let Some(log) = self
+                .logs
+                .get_mut(&partition)
+                .filter(|log| log.assigned <= self.ids_started)
+            {
+                has_failed |= id.is_err();
+                log.identified(id, self.ids_started);
+            }
+        }
+        if (has_failed || self.ids_started < generation) && self.ids.is_idle() && !self.logs.is_empty() {
+            self.ids_started = generation;
+            self.ids.start(self.logs.keys().cloned().collect());
+        }
+        for ((partition, _), end) in self.epochs.take() {
+            if let Some(log) = self
+                .logs
+                .get_mut(&partition)
+                .filter(|log| log.assigned <= self.epochs_started)
+            {
+                log.validated(end);
+            }
+        }
+        if self.has_unvalidated && self.epochs.is_idle() {
+            let logs = self.logs.iter();
+            let wanted = logs.filter_map(|(key, log)| Some((key.clone(), EndOf::Epoch(log.epoch_to_validate?))));
+            self.epochs_started = generation;
+            self.epochs.start(wanted.collect());
+            self.has_unvalidated = !self.epochs.is_idle();
+        }
+    }
+
+    /// Probes quiet partitions and reports those that have stalled.
+    pub(super) fn monitor(&mut self, now: Instant) {
+        if now < self.report_at {
+            return;
+        }
+        self.report_at = now + REPORT_INTERVAL;
+        for ((partition, _), end) in self.probes.take() {
+            if let Some(log) = self.logs.get_mut(&partition) {
+                log.probed(end, now);
+                if log.stalled.is_none() {
+                    self.failures.recovered(&partition);
+                }
+            }
+        }
+        for (partition, log) in &self.logs {
+            match &log.stalled {
+                Some((reason, since)) => self.failures.failed(partition, reason, *since, now),
+                None if log.has_delivered => self.failures.recovered(partition),
+                None => {}
+            }
+        }
+        if now >= self.probe_at && self.probes.is_idle() {
+            self.probe_at = now + PROBE_INTERVAL;
+            let mut quiet = Vec::new();
+            for (partition, log) in &mut self.logs {
+                match (
+                    std::mem::take(&mut log.was_polled),
+                    std::mem::take(&mut log.has_delivered),
+                ) {
+                    (true, false) => quiet.push((partition.clone(), EndOf::Log(self.isolation))),
+                    _ => log.stalled = None,
+                }
+            }
+            self.probes.start(quiet);
+        }
+    }
+}

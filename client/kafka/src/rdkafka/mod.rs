@@ -1,0 +1,53 @@
+//! Records and transactions through librdkafka.
+
+mod consumer;
+mod deliveries;
+mod errors;
+#[allow(unsafe_code, reason = "the bindings to librdkafka; every block says why it is sound")]
+mod ffi;
+mod log;
+mod log_checks;
+mod offsets;
+mod producer;
+mod settings;
+mod unanswered;
+
+use std::sync::Arc;
+
+use millstream_cluster::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Waker};
+use settings::Properties;
+
+use crate::wire::WireClient;
+
+/// Makes consumers and producers of one cluster. Cheap to clone; clients it made live on without it.
+#[derive(Clone)]
+pub(crate) struct Librdkafka {
+    bootstrap: Arc<str>,
+    properties: Properties,
+}
+
+impl Librdkafka {
+    /// Checks the properties.
+    pub(crate) fn new(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
+        Ok(Self {
+            bootstrap: bootstrap.into(),
+            properties: Properties::checked(properties)?,
+        })
+    }
+
+    pub(crate) fn consumer(
+        &self,
+        group: &str,
+        config: &ConsumerConfig,
+        wire: &WireClient,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Box<dyn Consumer>> {
+        let settings = settings::consumer(&self.bootstrap, group, config, &self.properties);
+        Ok(Box::new(consumer::RdConsumer::new(&settings, config, wire, waker)?))
+    }
+
+    pub(crate) fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        let settings = settings::producer(&self.bootstrap, config, &self.properties);
+        Ok(Box::new(producer::RdProducer::new(&settings, config, waker)?))
+    }
+}

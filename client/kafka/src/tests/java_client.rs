@@ -1,0 +1,311 @@
+//! The action for every error code of each API, compared with the Java client (kafka-clients 4.3.1).
+//!
+//! Each comparison names the Java class that its rules describe, and lists every deliberate difference with its reason.
+//! The consumer's Fetch and ListOffsets are not covered here. Codes that are results rather than failures, such as
+//! TOPIC_ALREADY_EXISTS or MEMBER_ID_REQUIRED, are handled before the functions under test are called.
+use Action::{Abort, Done, Fail, Fenced, Reroute, Resolve, Retry, Split};
+use millstream_cluster::ErrorClass;
+
+use crate::{
+    polled::control::{self, Coordinated},
+    pool::{errors as wire, errors::Call},
+    producer::{errors as producer, errors::Verdict},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Action {
+    Done,
+    /// Send the request again, or rejoin without losing tasks.
+    Retry,
+    /// Look the leader or the coordinator up, then retry.
+    Reroute,
+    Split,
+    /// Abort the transaction.
+    Abort,
+    /// Give the tasks up and rejoin.
+    Fenced,
+    /// Ask the cluster what became of the transaction.
+    Resolve,
+    Fail,
+}
+
+/// Codes and their action. The first rule that matches applies.
+type Rule = (&'static [i16], Action);
+/// Codes, Java's action, ours, and the reason.
+type Difference = (&'static [i16], Action, Action, &'static str);
+
+const OTHERS: &[i16] = &[];
+/// Subclasses of `InvalidMetadataException`.
+const STALE: &[i16] = &[3, 5, 6, 9, 13, 56, 72, 74, 80, 83, 84, 100, 103];
+/// Subclasses of `RetriableException`.
+const RETRIABLE: &[i16] = &[
+    2, 3, 5, 6, 7, 9, 13, 14, 15, 16, 19, 20, 41, 51, 56, 70, 71, 72, 74, 75, 78, 80, 83, 84, 88, 89, 100, 103, 106,
+    122, 123, 133,
+];
+/// Missing ACLs, and invalid requests, settings or records.
+const PERMANENT: &[i16] = &[12, 17, 21, 24, 29, 30, 31, 32, 35, 42, 43, 44, 50, 53, 54, 76, 87];
+const MOVED: Rule = (&[15, 16], Reroute);
+
+const TRANSIENT: &str = "usually transient, and the request can be repeated safely";
+const SERVER_ERROR: Difference = (&[-1, 8], Fail, Retry, TRANSIENT);
+const ANY_RETRIABLE: Difference = (RETRIABLE, Fail, Retry, "retriable by the protocol; proxies may send it");
+const NO_LOOP: Difference = (PERMANENT, Abort, Fail, "reprocessing would meet the same error");
+const EXPIRED_ID: Difference = (&[49], Fail, Fenced, "a new producer recovers from an expired ID");
+const OLD_EPOCH: Difference = (&[47], Fenced, Resolve, "a timed-out transaction needs no rebalance");
+
+#[track_caller]
+fn compare(ours: impl Fn(i16) -> Action, java: &[Rule], differences: &[Difference]) {
+    let has = |codes: &[i16], code| codes.is_empty() || codes.contains(&code);
+    let (mut unused, mut wrong) = (differences.to_vec(), Vec::new());
+    // 133 is the highest code that this Java client knows.
+    for code in (-1..=140).filter(|code| *code != 0) {
+        let java = java.iter().find(|rule| has(rule.0, code)).map_or(Fail, |rule| rule.1);
+        let difference = differences.iter().find(|d| has(d.0, code) && d.1 == java);
+        unused.retain(|other| Some(other) != difference);
+        if ours(code) != difference.map_or(java, |d| d.2) {
+            wrong.push((code, java, ours(code)));
+        }
+    }
+    assert_eq!(wrong, [], "code, Java's action, ours");
+    assert_eq!(unused, [], "differences that do not exist");
+}
+
+fn of_class(class: ErrorClass) -> Action {
+    match class {
+        ErrorClass::Retry => Retry,
+        ErrorClass::AbortTransaction => Abort,
+        ErrorClass::Migrated => Fenced,
+        ErrorClass::Unknown => Resolve,
+        _ => Fail,
+    }
+}
+
+fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
+    move |code| match producer::verdict(call, code) {
+        Verdict::Done => Done,
+        Verdict::Again => Retry,
+        Verdict::Elsewhere => Reroute,
+        Verdict::Split => Split,
+        Verdict::Ambiguous => Resolve,
+        Verdict::Failed(class) => of_class(class),
+    }
+}
+
+/// Every attempt of an admin request looks its broker up, so `Retry` includes `Reroute`.
+fn of_admin(call: Call) -> impl Fn(i16) -> Action {
+    move |code| of_class(wire::classify(call, code))
+}
+
+fn of_member(call: Call) -> impl Fn(i16) -> Action {
+    move |code| match of_admin(call)(code) {
+        Retry if wire::coordinator_may_have_moved(code.into()) => Reroute,
+        other => other,
+    }
+}
+
+/// `Sender` and `TransactionManager`, for the oldest batch of a transactional producer. Java retries UNKNOWN_PRODUCER_ID
+/// if retention explains it, and without transactions OUT_OF_ORDER_SEQUENCE_NUMBER too; we reprocess with a new producer.
+#[test]
+fn produce() {
+    compare(
+        of_producer(producer::Call::Produce),
+        &[
+            (&[46], Done),
+            (&[10], Split),
+            (STALE, Reroute),
+            (RETRIABLE, Retry),
+            (&[90], Fenced),
+            (&[31, 35, 49, 53], Fail),
+            (OTHERS, Abort),
+        ],
+        &[
+            (&[-1, 8], Abort, Retry, TRANSIENT),
+            (&[18], Abort, Split, "smaller batches fit into a segment"),
+            (&[47], Abort, Resolve, "tells a timeout from fencing"),
+            (&[75], Retry, Reroute, "fresh metadata does no harm"),
+            EXPIRED_ID,
+            NO_LOOP,
+        ],
+    );
+}
+
+/// The handlers in `TransactionManager`.
+#[test]
+fn transactions() {
+    use producer::Call::{AddOffsets, AddPartitions, CommitOffsets, End, Initialise};
+    let java = |own: &[Rule]| [own, &[MOVED, (RETRIABLE, Retry), (&[47, 90], Fenced), (&[120], Abort)]].concat();
+    let same: Difference = (PERMANENT, Fail, Fail, "an exception to the next difference");
+    let reprocess: Difference = (
+        OTHERS,
+        Fail,
+        Abort,
+        "nothing is committed yet; a new producer reprocesses",
+    );
+    let harmless = "no transaction is open; retried for a limited time";
+    compare(
+        of_producer(Initialise),
+        &java(&[(&[31, 53], Abort)]),
+        &[
+            EXPIRED_ID,
+            NO_LOOP,
+            same,
+            (OTHERS, Fail, Retry, harmless),
+            (&[120], Abort, Retry, harmless),
+        ],
+    );
+    compare(
+        of_producer(AddPartitions),
+        &[java(&[(&[48, 49, 53], Fail)]), vec![(OTHERS, Abort)]].concat(),
+        &[
+            (&[-1, 8, 55], Abort, Retry, TRANSIENT),
+            OLD_EPOCH,
+            EXPIRED_ID,
+            NO_LOOP,
+            same,
+            reprocess,
+        ],
+    );
+    compare(
+        of_producer(AddOffsets),
+        &java(&[(&[30, 59], Abort)]),
+        &[SERVER_ERROR, OLD_EPOCH, EXPIRED_ID, NO_LOOP, same, reprocess],
+    );
+    compare(
+        of_producer(CommitOffsets),
+        &java(&[(&[7], Reroute), (&[22, 25], Fenced), (&[30, 82], Abort)]),
+        &[
+            (&[82], Abort, Fenced, "another member has the tasks"),
+            (&[110, 113], Fail, Fenced, "another member may have the tasks"),
+            SERVER_ERROR,
+            OLD_EPOCH,
+            EXPIRED_ID,
+            NO_LOOP,
+            (&[28], Fail, Fail, same.3),
+            same,
+            reprocess,
+        ],
+    );
+    let in_doubt = "this request or an earlier copy may have committed";
+    compare(
+        of_producer(End),
+        &java(&[(&[59], Abort)]),
+        &[
+            SERVER_ERROR,
+            EXPIRED_ID,
+            same,
+            (OTHERS, Fail, Resolve, in_doubt),
+            (OTHERS, Abort, Resolve, in_doubt),
+        ],
+    );
+}
+
+#[test]
+fn find_coordinator() {
+    // `TransactionManager`
+    compare(
+        |code| of_class(control::refused(Coordinated::Transaction, "id", code).class),
+        &[(RETRIABLE, Retry), (&[30, 120], Abort)],
+        &[SERVER_ERROR, (OTHERS, Abort, Fail, NO_LOOP.3)],
+    );
+    // `AbstractCoordinator`
+    compare(of_admin(Call::FindCoordinator), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
+}
+
+/// Errors of topics.
+#[test]
+fn metadata() {
+    // `Metadata`
+    compare(
+        |code| {
+            if producer::is_fatal_for_topic(code) {
+                Fail
+            } else {
+                Retry
+            }
+        },
+        &[(&[17, 29], Fail), (OTHERS, Retry)],
+        &[
+            (RETRIABLE, Retry, Retry, "an exception to the last difference"),
+            (&[-1, 8], Retry, Retry, "an exception to the last difference"),
+            (OTHERS, Retry, Fail, "reports the error instead of a timeout"),
+        ],
+    );
+    // `PartitionLeaderStrategy`
+    compare(
+        of_admin(Call::DescribeTopics),
+        &[(&[3, 5, 8], Retry)],
+        &[
+            (&[3], Retry, Fail, "callers decide how long to wait for a topic"),
+            SERVER_ERROR,
+            ANY_RETRIABLE,
+        ],
+    );
+}
+
+#[test]
+fn groups_and_offsets() {
+    let ours = |own: &[Difference]| [own, &[(&[-1, 7], Fail, Reroute, TRANSIENT), SERVER_ERROR]].concat();
+    let lost = "the member rejoins instead of ending the application";
+    // `StreamsGroupHeartbeatRequestManager`. The membership state machines also rejoin after GROUP_ID_NOT_FOUND.
+    compare(
+        of_member(Call::Heartbeat),
+        &[MOVED, (&[14], Retry), (&[25, 110], Fenced)],
+        &[ours(&[]), vec![ANY_RETRIABLE]].concat(),
+    );
+    // `AbstractCoordinator`: JoinGroup, SyncGroup and Heartbeat. Only JoinGroup expects 14, and it does not expect 22.
+    let classic = ours(&[
+        (&[22], Fenced, Retry, "the next assignment decides which tasks are lost"),
+        (&[23], Fail, Retry, "members of another kind may be about to expire"),
+    ]);
+    compare(
+        of_member(Call::Membership),
+        &[MOVED, (&[14, 27], Retry), (&[22, 25], Fenced)],
+        &[classic, vec![ANY_RETRIABLE]].concat(),
+    );
+    // `CommitRequestManager`, with 22, 27 and 82 from `ConsumerCoordinator`. The callers retry 113 if the epoch has moved.
+    compare(
+        of_member(Call::CommitOffsets),
+        &[
+            MOVED,
+            (&[7], Reroute),
+            (&[3, 14, 27, 100], Retry),
+            (&[22, 25, 113], Fenced),
+        ],
+        &ours(&[(&[69, 82, 110], Fail, Fenced, lost), ANY_RETRIABLE]),
+    );
+    compare(
+        of_member(Call::FetchOffsets),
+        &[MOVED, (RETRIABLE, Retry), (&[25, 113], Fenced)],
+        &ours(&[
+            (&[22, 69, 82, 110], Fail, Fenced, lost),
+            (&[7], Retry, Reroute, "as for commits"),
+        ]),
+    );
+}
+
+#[test]
+fn admin() {
+    // `ListOffsetsHandler` and `DeleteRecordsHandler`
+    for call in [Call::ListOffsets, Call::DeleteRecords] {
+        compare(of_admin(call), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
+    }
+    // `DescribeStreamsGroupsHandler`, `DescribeClassicGroupsHandler` and `DeleteGroupsHandler`
+    for call in [Call::DescribeGroup, Call::DeleteGroup] {
+        compare(
+            of_admin(call),
+            &[(&[14, 15, 16], Retry)],
+            &[SERVER_ERROR, ANY_RETRIABLE],
+        );
+    }
+    // `KafkaAdminClient`. `DescribeTopics` stands for DescribeConfigs here.
+    let differences = [
+        SERVER_ERROR,
+        (&[3], Fail, Fail, "an exception to the next difference"),
+        ANY_RETRIABLE,
+    ];
+    for call in [Call::CreateTopics, Call::DeleteTopics] {
+        compare(of_admin(call), &[(&[41, 89], Retry)], &differences);
+    }
+    compare(of_admin(Call::AlterTopics), &[(&[41], Retry)], &differences);
+    compare(of_admin(Call::DescribeTopics), &[], &differences);
+}

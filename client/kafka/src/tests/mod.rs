@@ -1,0 +1,103 @@
+//! The native clients against a mock cluster on loopback, for faults that a real broker does not produce on demand.
+mod broker_errors;
+mod java_client;
+mod mock;
+mod network;
+mod security;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream_cluster::{
+    Cluster, GroupClient, GroupIdentity, GroupRequest, OffsetToCommit, Producer, ProducerConfig, ProducerRecord,
+    Result, Sent, Step, TopicPartition, Waker,
+};
+
+use crate::cluster::KafkaCluster;
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+struct NoWaker;
+impl Waker for NoWaker {
+    fn wake(&self) {}
+}
+
+fn owned(properties: &[(&str, &str)]) -> Vec<(String, String)> {
+    properties
+        .iter()
+        .map(|&(name, value)| (name.into(), value.into()))
+        .collect()
+}
+
+fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(found) = poll() {
+            return found;
+        }
+        assert!(start.elapsed() < LIMIT, "no result within {LIMIT:?}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+fn finish(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {
+    wait(|| match step() {
+        Ok(Step::Pending) => None,
+        other => Some(other.map(drop)),
+    })
+}
+
+fn producer(cluster: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn Producer> {
+    let config = ProducerConfig {
+        client_id: "c".into(),
+        transactional_id: transactional_id.map(str::to_owned),
+        transaction_timeout: Duration::from_secs(60),
+    };
+    cluster.producer(&config, Arc::new(NoWaker)).unwrap()
+}
+
+/// Writes records of 1,000 bytes to the partitions of topic `t` in turn, and flushes them.
+fn write(producer: &mut dyn Producer, records: i32) -> Result<()> {
+    let topic = producer.topic("t")?;
+    for number in 0..records {
+        let record = ProducerRecord {
+            topic,
+            partition: number % mock::PARTITIONS,
+            key: None,
+            value: Some(&[0; 1_000]),
+            timestamp: Some(1),
+            headers: None,
+        };
+        assert!(matches!(producer.send(&record)?, Sent::Queued));
+    }
+    finish(|| producer.poll_flush())
+}
+
+fn partition() -> TopicPartition {
+    TopicPartition {
+        topic: "t".into(),
+        partition: 0,
+    }
+}
+
+fn offsets() -> Vec<OffsetToCommit> {
+    vec![OffsetToCommit {
+        partition: partition(),
+        offset: 1,
+        metadata: String::new(),
+    }]
+}
+
+fn group(cluster: &KafkaCluster) -> Box<dyn GroupClient> {
+    cluster.group("c", "g", Arc::new(NoWaker)).unwrap()
+}
+
+fn commit(group: &mut dyn GroupClient) -> Result<()> {
+    group.send(GroupRequest::CommitOffsets {
+        identity: GroupIdentity::nobody("g"),
+        offsets: offsets(),
+    });
+    wait(|| group.poll()).1.map(drop)
+}

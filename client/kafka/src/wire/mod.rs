@@ -1,0 +1,69 @@
+//! Our own connections to Kafka's brokers: groups, offsets and topics. No record travels here.
+//!
+//! One tokio worker thread serves all connections of a cluster; callers never need a runtime of their own.
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use millstream_cluster::{Admin, ClassicMember, GroupAdmin, GroupClient, Result, Waker};
+
+pub use crate::connection::Settings as WireConfig;
+use crate::{
+    admin,
+    connection::{Properties, Shared, token::SaslTokens},
+    group::{self, classic},
+};
+
+/// Makes group clients and admins for one cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct WireClient {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl WireClient {
+    /// Starts the thread; connects when something is asked.
+    ///
+    /// # Errors
+    /// `Fatal` when the operating system gives no thread.
+    pub fn new(config: WireConfig) -> Result<Self> {
+        Ok(Self::on(Shared::start(config)?))
+    }
+
+    /// As [`Self::new`], for `sasl.mechanism=OAUTHBEARER`.
+    ///
+    /// # Errors
+    /// As [`WireConfig::from_properties`] and [`Self::new`].
+    pub fn with_tokens(bootstrap: &str, properties: &[(String, String)], tokens: SaslTokens) -> Result<Self> {
+        Self::new(WireConfig::new(
+            bootstrap,
+            &Properties::read(properties)?,
+            Some(tokens),
+        )?)
+    }
+
+    /// On a thread that others use, too.
+    pub(crate) fn on(shared: Arc<Shared>) -> Self {
+        Self { shared }
+    }
+
+    /// A client of one group's coordinator.
+    pub fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> impl GroupClient + use<> {
+        group::WireGroup::start(self.shared.clone(), client_id, group_id, waker)
+    }
+
+    /// One member of a classic group, over a connection of its own.
+    pub fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> impl ClassicMember + use<> {
+        classic::WireMember::start(self.shared.clone(), client_id, group_id, waker)
+    }
+
+    /// Groups from outside.
+    pub fn group_admin(&self, client_id: &str) -> impl GroupAdmin + use<> {
+        admin::WireAdmin::new(self.shared.clone(), client_id)
+    }
+
+    /// Topics and their offsets.
+    pub fn admin(&self, client_id: &str) -> impl Admin + use<> {
+        admin::WireAdmin::new(self.shared.clone(), client_id)
+    }
+}

@@ -1,0 +1,183 @@
+//! Clients of groups against a broker that misbehaves: too old, switched off, silent, or gone in the middle of a request.
+use std::{
+    io::{Read, Write},
+    net::{TcpListener, TcpStream},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::{Buf, BytesMut};
+use kafka_protocol::{
+    messages::{
+        ApiVersionsResponse, FindCoordinatorResponse, LeaveGroupResponse,
+        api_versions_response::{ApiVersion, FinalizedFeatureKey},
+        find_coordinator_response::Coordinator,
+    },
+    protocol::{Encodable, StrBytes},
+};
+use millstream_cluster::{
+    ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, Result, Waker,
+    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
+};
+
+use super::{WireClient, WireConfig};
+use crate::connection::errors::{LOST, NOT_SENT};
+
+struct Nobody;
+impl Waker for Nobody {
+    fn wake(&self) {}
+}
+
+/// Offers these APIs (all from 0 to 9) with or without the feature, is the coordinator of every group, lets everybody leave, keeps
+/// the answers to joins back, and hangs up on everything else. Gives its port.
+fn broker(apis: &'static [i16], streams: bool) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(move || serve(stream, apis, streams, port));
+        }
+    });
+    port
+}
+
+fn serve(mut stream: TcpStream, apis: &[i16], streams: bool, port: u16) -> std::io::Result<()> {
+    loop {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut request = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut request)?;
+        let mut request = &request[..];
+        let (key, _version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
+        let mut answer = BytesMut::new();
+        answer.extend_from_slice(&correlation.to_be_bytes());
+        let encoded = match key {
+            18 => {
+                let api = |&key| ApiVersion::default().with_api_key(key).with_max_version(9);
+                let feature = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str("streams.version"));
+                let features = if streams {
+                    vec![feature.with_max_version_level(1)]
+                } else {
+                    Vec::new()
+                };
+                let response = ApiVersionsResponse::default().with_api_keys(apis.iter().map(api).collect());
+                response
+                    .with_finalized_features_epoch(1)
+                    .with_finalized_features(features)
+                    .encode(&mut answer, 3)
+            }
+            10 => {
+                answer.extend_from_slice(&[0]);
+                let here = Coordinator::default().with_host(StrBytes::from_static_str("127.0.0.1"));
+                let response = FindCoordinatorResponse::default();
+                response
+                    .with_coordinators(vec![here.with_port(i32::from(port))])
+                    .encode(&mut answer, 4)
+            }
+            11 => continue,
+            13 => {
+                answer.extend_from_slice(&[0]);
+                LeaveGroupResponse::default().encode(&mut answer, 5)
+            }
+            _ => return Ok(()),
+        };
+        encoded.expect("encodes");
+        stream.write_all(&(answer.len() as u32).to_be_bytes())?;
+        stream.write_all(&answer)?;
+    }
+}
+
+fn client(port: u16) -> WireClient {
+    let config = WireConfig::from_properties(&format!("127.0.0.1:{port}"), &[]).expect("legal");
+    WireClient::new(config).expect("a client")
+}
+
+fn group(port: u16) -> impl GroupClient {
+    client(port).group("c", "g", Arc::new(Nobody))
+}
+
+/// Polls until something is there.
+fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(found) = poll() {
+            return found;
+        }
+        assert!(start.elapsed() < Duration::from_secs(20), "no answer");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+fn beat(group: &mut impl GroupClient) -> Result<GroupResponse> {
+    let request = HeartbeatRequest {
+        member_id: "m".into(),
+        ..HeartbeatRequest::default()
+    };
+    let id = group.send(GroupRequest::Heartbeat(request));
+    let (answered, answer) = wait(|| group.poll());
+    assert_eq!(answered, id);
+    answer
+}
+
+#[test]
+fn a_broker_without_streams_groups_is_fatal_and_says_which_version_is_needed() {
+    for (apis, streams) in [(&[10, 18][..], true), (&[10, 18, 88], false)] {
+        let error = beat(&mut group(broker(apis, streams))).expect_err("refused");
+        assert_eq!((error.class, error.code), (ErrorClass::Fatal, 35));
+        assert!(
+            error.message.contains("choose group_protocol(GroupProtocol::Classic)"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_connection_lost_in_the_middle_of_a_request_is_told_from_one_that_was_never_made() {
+    let mut group_of_hangups = group(broker(&[10, 18, 88], true));
+    for _ in 0..3 {
+        let error = beat(&mut group_of_hangups).expect_err("hangs up");
+        assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
+    }
+    let closed = TcpListener::bind("127.0.0.1:0")
+        .and_then(|listener| listener.local_addr())
+        .expect("a port")
+        .port();
+    let error = beat(&mut group(closed)).expect_err("nobody there");
+    assert_eq!((error.class, error.code), (ErrorClass::Retry, NOT_SENT), "{error}");
+    assert!(error.message.contains(&closed.to_string()), "{error}");
+}
+
+#[test]
+fn a_member_that_leaves_overtakes_its_own_join_which_is_not_answered_any_more() {
+    let identity = ClassicIdentity {
+        member_id: "m".into(),
+        ..ClassicIdentity::default()
+    };
+    let join = || {
+        ClassicRequest::Join(JoinGroup {
+            identity: identity.clone(),
+            ..JoinGroup::default()
+        })
+    };
+    let mut member = client(broker(&[10, 11, 13, 18], false)).classic_member("c", "g", Arc::new(Nobody));
+    member.send(join());
+    std::thread::sleep(Duration::from_millis(100));
+    assert!(member.poll().is_none());
+    member.send(ClassicRequest::Leave(identity.clone()));
+    assert_eq!(
+        wait(|| member.poll()).map_err(|error| error.message),
+        Ok(ClassicResponse::Left)
+    );
+    assert!(member.poll().is_none());
+
+    // Heartbeats are what this broker hangs up on.
+    let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(Nobody));
+    for _ in 0..2 {
+        member.send(ClassicRequest::Beat(identity.clone()));
+        let error = wait(|| member.poll()).expect_err("hangs up");
+        assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
+    }
+    member.send(join());
+    let error = wait(|| member.poll()).expect_err("not offered");
+    assert_eq!((error.class, error.code), (ErrorClass::Fatal, 35), "{error}");
+}

@@ -1,0 +1,164 @@
+//! The client of a member of a classic group: one connection, which is answered in order.
+use std::{collections::VecDeque, sync::Arc};
+
+use millstream_cluster::{
+    ClassicMember, ErrorClass, Result, Waker,
+    classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+};
+
+use crate::{
+    broker::Broker,
+    dispatch::{MemoryCluster, Request, RequestKind},
+    promise::Promise,
+    transport::{Call, Link, Reply},
+};
+
+pub(crate) struct MemoryClassicMember {
+    link: Link,
+    client_id: Arc<str>,
+    group_id: Arc<str>,
+    under_way: Option<UnderWay>,
+    /// A broker does not look at the next request of a connection before it has answered the last one.
+    behind: VecDeque<ClassicRequest>,
+}
+
+struct UnderWay {
+    /// On its way. None: the cluster has it, and it waits for other members.
+    call: Option<Call<Option<ClassicResponse>>>,
+    answer: Promise<ClassicResponse>,
+}
+
+impl MemoryClassicMember {
+    pub(crate) fn new(cluster: MemoryCluster, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
+        MemoryClassicMember {
+            link: Link::new(cluster, waker),
+            client_id: client_id.into(),
+            group_id: group_id.into(),
+            under_way: None,
+            behind: VecDeque::new(),
+        }
+    }
+
+    fn start_next(&mut self) {
+        if self.under_way.is_some() {
+            return;
+        }
+        let Some(request) = self.behind.pop_front() else {
+            return;
+        };
+        let answer = Promise::new(self.link.waker.clone());
+        let call = self.link.call(Speak {
+            client_id: self.client_id.clone(),
+            group_id: self.group_id.clone(),
+            request: request.into(),
+            answer: answer.clone(),
+        });
+        let call = Some(call);
+        self.under_way = Some(UnderWay { call, answer });
+        if self.link.cluster.network().is_none() {
+            self.link.waker.wake();
+            self.link.cluster.keep_time();
+        }
+    }
+}
+
+impl UnderWay {
+    fn poll(&mut self, link: &mut Link) -> Option<Result<ClassicResponse>> {
+        loop {
+            if let Some(call) = &mut self.call {
+                match call.poll()? {
+                    Reply::Answer(Ok(None)) => self.call = None,
+                    Reply::Answer(answer) => return answer.transpose(),
+                    Reply::Lost(trouble) => {
+                        link.lost(call);
+                        return Some(Err(trouble.error(ErrorClass::Retry)));
+                    }
+                }
+            }
+            if link.cluster.network().is_some() {
+                let answer = self.answer.take()?;
+                self.call = Some(link.call(Deliver(answer)));
+            } else {
+                // Time may have been moved since the last request of anybody.
+                link.cluster.run_timers();
+                return self.answer.take();
+            }
+        }
+    }
+}
+
+impl ClassicMember for MemoryClassicMember {
+    fn send(&mut self, request: ClassicRequest) {
+        if matches!(request, ClassicRequest::Leave(_)) {
+            self.under_way = None;
+            self.behind.clear();
+            self.link.reconnect();
+        }
+        self.behind.push_back(request);
+        self.start_next();
+    }
+
+    fn poll(&mut self) -> Option<Result<ClassicResponse>> {
+        let answer = self.under_way.as_mut()?.poll(&mut self.link)?;
+        self.under_way = None;
+        self.start_next();
+        Some(answer)
+    }
+}
+
+/// None: the answer comes later.
+#[derive(Clone)]
+struct Speak {
+    client_id: Arc<str>,
+    group_id: Arc<str>,
+    request: Arc<ClassicRequest>,
+    answer: Promise<ClassicResponse>,
+}
+
+impl Request for Speak {
+    type Answer = Option<ClassicResponse>;
+    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Option<ClassicResponse>> {
+        let outcome = broker.classic(&self.group_id, &self.client_id, &self.request, &self.answer, now_ms)?;
+        match outcome {
+            Some(response) => Ok(Some(response)),
+            // Nobody had to be waited for.
+            None => self.answer.take().transpose(),
+        }
+    }
+
+    fn describe(&self) -> String {
+        let (what, identity) = match &*self.request {
+            ClassicRequest::Join(join) => ("joins", &join.identity),
+            ClassicRequest::Sync(sync) => ("syncs", &sync.identity),
+            ClassicRequest::Beat(identity) => ("beats", identity),
+            ClassicRequest::Leave(identity) => ("leaves", identity),
+            _ => return "sends an unsupported request".into(),
+        };
+        let ClassicIdentity {
+            member_id,
+            instance_id,
+            generation,
+        } = identity;
+        let instance_id = instance_id.as_deref().unwrap_or("no instance");
+        format!("{member_id:?} ({instance_id}) {what} in generation {generation}")
+    }
+}
+
+/// An answer that has come late sets out: the network treats it as it does any other.
+#[derive(Clone)]
+struct Deliver(Result<ClassicResponse>);
+
+impl Request for Deliver {
+    type Answer = Option<ClassicResponse>;
+    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn apply(self, _broker: &mut Broker, _now_ms: i64) -> Result<Option<ClassicResponse>> {
+        self.0.map(Some)
+    }
+
+    fn describe(&self) -> String {
+        "has waited for others".into()
+    }
+}

@@ -1,0 +1,300 @@
+//! The reading client: positions of assigned partitions, fetched when asked.
+use std::sync::Arc;
+
+use millstream_cluster::{
+    Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicId, TopicPartition, Waker,
+};
+use rustc_hash::FxHashMap;
+
+use crate::{
+    admin::ask,
+    broker::Broker,
+    dispatch::{MemoryCluster, Request, RequestKind},
+    errors::Code,
+    log::Read,
+};
+
+pub(crate) struct MemoryConsumer {
+    cluster: MemoryCluster,
+    number: u64,
+    isolation: Isolation,
+    waker: Arc<dyn Waker>,
+    assigned: FxHashMap<TopicPartition, Position>,
+}
+
+struct Position {
+    next: StartOffset,
+    /// The end that the last read came to.
+    met_end: Option<i64>,
+    /// The end that was reported last: it is reported once, like PARTITION_EOF.
+    reported_end: Option<i64>,
+    /// Where the log ended at the last read.
+    log_end: Option<i64>,
+    seen: SeenLog,
+}
+
+/// The log that a position refers to.
+#[derive(Default)]
+struct SeenLog {
+    topic_id: Option<TopicId>,
+    /// The number of truncations that the log had had at the last read.
+    truncations: Option<usize>,
+    truncated_at: Option<i64>,
+}
+
+impl Position {
+    fn new(next: StartOffset) -> Self {
+        Self {
+            next,
+            met_end: None,
+            reported_end: None,
+            log_end: None,
+            seen: SeenLog::default(),
+        }
+    }
+
+    /// The end that the last read came to and nobody has heard of.
+    fn unreported_end(&self) -> Option<i64> {
+        self.met_end.filter(|end| self.reported_end != Some(*end))
+    }
+}
+
+impl MemoryConsumer {
+    pub(crate) fn new(cluster: MemoryCluster, isolation: Isolation, waker: Arc<dyn Waker>) -> Self {
+        MemoryConsumer {
+            number: cluster.client_number(),
+            cluster,
+            isolation,
+            waker,
+            assigned: FxHashMap::default(),
+        }
+    }
+}
+
+struct Watch<'a> {
+    consumer: &'a MemoryConsumer,
+    partition: &'a TopicPartition,
+}
+
+impl Request for Watch<'_> {
+    type Answer = ();
+    const KIND: RequestKind = RequestKind::Fetch;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
+        let Watch { consumer, partition } = self;
+        broker.watch(consumer.number, partition, consumer.isolation, &consumer.waker);
+        Ok(())
+    }
+}
+
+struct Unwatch<'a> {
+    number: u64,
+    partitions: Vec<&'a TopicPartition>,
+}
+
+impl Request for Unwatch<'_> {
+    type Answer = ();
+    const KIND: RequestKind = RequestKind::Fetch;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
+        for partition in self.partitions {
+            broker.unwatch(self.number, partition);
+        }
+        Ok(())
+    }
+}
+
+struct Fetch<'a> {
+    number: u64,
+    isolation: Isolation,
+    partition: &'a TopicPartition,
+    from: StartOffset,
+    max_records: usize,
+    seen: &'a mut SeenLog,
+}
+
+impl Request for Fetch<'_> {
+    type Answer = Read;
+    const KIND: RequestKind = RequestKind::Fetch;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Read> {
+        let log = broker.topics.log(self.partition)?;
+        let from = match self.from {
+            StartOffset::At(offset) => offset,
+            StartOffset::Earliest => log.start_offset(),
+            StartOffset::Latest => log.end_offset(self.isolation),
+        };
+        let TopicPartition { topic, partition } = self.partition;
+        let id = broker.topics.id(topic);
+        self.seen.topic_id = self.seen.topic_id.or(id);
+        if self.seen.topic_id != id {
+            let message = format!("topic {topic} was deleted and recreated");
+            return Err(Code::InconsistentTopicId.on(self.partition, message));
+        }
+        let unseen = log
+            .truncations()
+            .iter()
+            .skip(self.seen.truncations.unwrap_or(usize::MAX));
+        self.seen.truncated_at = unseen
+            .copied()
+            .chain(
+                self.seen
+                    .truncations
+                    .map(|_| log.end_offset(Isolation::ReadUncommitted)),
+            )
+            .min()
+            .filter(|end| *end < from && self.from == StartOffset::At(from));
+        if let Some(end) = self.seen.truncated_at {
+            let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
+            return Err(Code::LogTruncated.on(self.partition, message));
+        }
+        let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
+            error.message = format!(
+                "{}-{}: {}",
+                self.partition.topic, self.partition.partition, error.message
+            );
+            error.partition = Some(self.partition.clone());
+            error
+        })?;
+        self.seen.truncations = Some(log.truncations().len());
+        if read.at_end {
+            broker.wait_for_growth(self.number, self.partition);
+        }
+        Ok(read)
+    }
+}
+
+impl Consumer for MemoryConsumer {
+    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
+        // Who watches what is a matter of this process: it does not travel.
+        self.cluster.apply(Watch {
+            consumer: self,
+            partition,
+        })?;
+        self.assigned.insert(partition.clone(), Position::new(start));
+        // What is there already arrives now: a caller that sleeps until it is woken must not miss it.
+        self.waker.wake();
+        Ok(())
+    }
+
+    fn unassign(&mut self, partition: &TopicPartition) {
+        if self.assigned.remove(partition).is_some() {
+            // Taking a watcher off cannot fail.
+            let _never = self.cluster.apply(Unwatch {
+                number: self.number,
+                partitions: vec![partition],
+            });
+        }
+    }
+
+    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
+        let Some(position) = self.assigned.get_mut(partition) else {
+            return Err(not_assigned(partition));
+        };
+        let topic_id = position.seen.topic_id;
+        *position = Position::new(StartOffset::At(offset));
+        position.seen.topic_id = topic_id;
+        self.waker.wake();
+        Ok(())
+    }
+
+    fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
+        let Some(position) = self.assigned.get_mut(partition) else {
+            return Ok(Fetched::Nothing);
+        };
+        let max_records = self
+            .cluster
+            .network()
+            .map_or(max_records, |network| network.fetch_limit(max_records));
+        let read = match self.cluster.dispatch(Fetch {
+            number: self.number,
+            isolation: self.isolation,
+            partition,
+            from: position.next,
+            max_records: max_records.max(1),
+            seen: &mut position.seen,
+        }) {
+            // A fetch that got no answer is made again.
+            Err(e) if e.class == ErrorClass::Retry => return Ok(Fetched::Nothing),
+            other => other?,
+        };
+        if let Some(end) = position.unreported_end().filter(|end| *end < read.position)
+            && self
+                .cluster
+                .network()
+                .is_some_and(|network| network.fetches_former_end())
+        {
+            position.reported_end = Some(end);
+            // The records arrive in a moment.
+            self.waker.wake();
+            return Ok(Fetched::End { position: end });
+        }
+        position.next = StartOffset::At(read.position);
+        position.log_end = Some(read.end);
+        position.met_end = read.at_end.then_some(read.position);
+        if !read.records.is_empty() {
+            return Ok(Fetched::Records(Box::new(read.records)));
+        }
+        if read.at_end && position.reported_end != Some(read.position) {
+            position.reported_end = Some(read.position);
+            return Ok(Fetched::End {
+                position: read.position,
+            });
+        }
+        Ok(Fetched::Nothing)
+    }
+
+    fn serve(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    fn end(&self, partition: &TopicPartition) -> Option<i64> {
+        self.assigned.get(partition)?.log_end
+    }
+
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
+        ask(&self.cluster, |broker| {
+            broker.offsets(partition, Isolation::ReadUncommitted)
+        })
+        .map(Some)
+    }
+
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.assigned.get(partition)?.seen.topic_id
+    }
+
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
+        self.assigned.get(partition)?.seen.truncated_at
+    }
+
+    /// Each truncation begins an epoch.
+    fn leader_epoch(&self, partition: &TopicPartition, _position: i64) -> Option<i32> {
+        self.assigned.get(partition)?.seen.truncations?.try_into().ok()
+    }
+
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
+        if let Some(position) = self.assigned.get_mut(partition) {
+            position.seen.truncations = leader_epoch.try_into().ok();
+        }
+    }
+}
+
+impl Drop for MemoryConsumer {
+    fn drop(&mut self) {
+        let partitions = self.assigned.keys().collect();
+        let _never = self.cluster.apply(Unwatch {
+            number: self.number,
+            partitions,
+        });
+    }
+}
+
+fn not_assigned(partition: &TopicPartition) -> millstream_cluster::ClusterError {
+    Code::InvalidRequest.on(
+        partition,
+        format!(
+            "{}-{} is not assigned to this consumer",
+            partition.topic, partition.partition
+        ),
+    )
+}

@@ -1,0 +1,50 @@
+//! Groups looked at and changed from outside.
+use std::time::Duration;
+
+use millstream_cluster::{
+    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupMembers, OffsetToCommit, Result,
+};
+
+use crate::{admin::ask, dispatch::MemoryCluster, errors::Code};
+
+pub(crate) struct MemoryGroupAdmin {
+    cluster: MemoryCluster,
+}
+
+impl MemoryGroupAdmin {
+    pub(crate) fn new(cluster: MemoryCluster) -> Self {
+        Self { cluster }
+    }
+}
+
+impl GroupAdmin for MemoryGroupAdmin {
+    fn describe(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupDescription>> {
+        ask(&self.cluster, |broker| Ok(broker.groups.describe(group)))
+    }
+
+    fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
+        ask(&self.cluster, |broker| Ok(broker.groups.who_is_in(group)))
+    }
+
+    fn committed(&mut self, group: &str, _timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        ask(&self.cluster, |broker| broker.groups.all_committed(group))
+    }
+
+    fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], _timeout: Duration) -> Result<()> {
+        ask(&self.cluster, |broker| {
+            broker.commit_offsets(&GroupIdentity::nobody(group), offsets)
+        })
+    }
+
+    fn set_configs(&mut self, group: &str, configs: &[(String, String)], _timeout: Duration) -> Result<()> {
+        ask(&self.cluster, |broker| broker.groups.configure(group, configs))
+    }
+
+    fn delete(&mut self, group: &str, _timeout: Duration) -> Result<()> {
+        ask(&self.cluster, |broker| match broker.groups.delete(group) {
+            Err(e) if e.code == Code::GroupIdNotFound as i32 => Ok(()),
+            Err(e) if e.code == Code::NonEmptyGroup as i32 => Err(e.of_class(ErrorClass::Migrated)),
+            other => other,
+        })
+    }
+}

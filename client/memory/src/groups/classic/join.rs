@@ -1,0 +1,200 @@
+//! JoinGroup: who may come in, and what that means for the others.
+use millstream_cluster::{
+    Result,
+    classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
+};
+
+use super::{
+    Answer, ClassicGroup, State, fenced,
+    member::{Member, Waiting},
+};
+use crate::{config::MemoryClusterConfig, errors::Code};
+
+/// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` of a broker.
+const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
+
+/// What an id is made of, and the settings that matter to who joins.
+pub(super) struct Newcomer<'a> {
+    pub(super) client_id: &'a str,
+    /// No other id of this cluster has it.
+    pub(super) number: u64,
+    pub(super) config: &'a MemoryClusterConfig,
+}
+
+impl Newcomer<'_> {
+    /// A broker draws a random one. Here a run has to be the same each time.
+    fn member_id(&self, instance_id: Option<&str>) -> String {
+        format!("{}-{:08}", instance_id.unwrap_or(self.client_id), self.number)
+    }
+}
+
+impl ClassicGroup {
+    /// What is wrong with a request in any group.
+    pub(super) fn check_join(join: &JoinGroup) -> Result<()> {
+        if !SESSION_TIMEOUTS_MS.contains(&join.session_timeout_ms) {
+            let text = format!(
+                "A session time-out of {} ms: the cluster allows {SESSION_TIMEOUTS_MS:?} ms.",
+                join.session_timeout_ms
+            );
+            return Err(Code::InvalidSessionTimeout.error(text));
+        }
+        if join.protocols.is_empty() {
+            return Err(Code::InconsistentGroupProtocol.error("A member has to offer a protocol."));
+        }
+        Ok(())
+    }
+
+    pub(super) fn join(
+        &mut self,
+        join: &JoinGroup,
+        newcomer: Newcomer<'_>,
+        answer: &Answer,
+        now_ms: i64,
+    ) -> Result<Option<ClassicResponse>> {
+        let member_id = &join.identity.member_id;
+        self.make_room(member_id, newcomer.config.max_group_size, now_ms)?;
+        if !self.understands(join) {
+            let text = "The member offers no protocol that all members of the group understand.";
+            return Err(Code::InconsistentGroupProtocol.error(text));
+        }
+        let outcome = match &join.identity.instance_id {
+            Some(instance_id) if member_id.is_empty() => {
+                let new_id = newcomer.member_id(Some(instance_id));
+                match self.with_instance(instance_id).cloned() {
+                    Some(old_id) => self.replace(&old_id, new_id, join, answer, now_ms),
+                    None => self.add(new_id, join, newcomer.config, answer, now_ms),
+                }
+            }
+            None if member_id.is_empty() => {
+                let new_id = newcomer.member_id(None);
+                let until_ms = now_ms.saturating_add(i64::from(join.session_timeout_ms));
+                self.unused_ids.insert(new_id.clone(), until_ms);
+                return Ok(Some(ClassicResponse::Named(new_id)));
+            }
+            None if self.unused_ids.remove(member_id).is_some() => {
+                self.add(member_id.clone(), join, newcomer.config, answer, now_ms)
+            }
+            _ => self.join_again(join, answer, now_ms)?,
+        };
+        self.settle(now_ms);
+        Ok(outcome)
+    }
+
+    /// A full group takes in nobody; its members may join again.
+    fn make_room(&mut self, member_id: &str, max_size: usize, now_ms: i64) -> Result<()> {
+        if self.members.contains_key(member_id) || self.members.len() < max_size {
+            return Ok(());
+        }
+        if self.unused_ids.remove(member_id).is_some() {
+            self.settle(now_ms);
+        }
+        let text = format!("The group has reached its maximum size of {max_size} members.");
+        Err(Code::GroupMaxSizeReached.error(text))
+    }
+
+    /// Does somebody offer a protocol that all members do?
+    fn understands(&self, join: &JoinGroup) -> bool {
+        let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
+        join.protocols.iter().any(|(name, _)| by_all(name))
+    }
+
+    fn add(
+        &mut self,
+        member_id: String,
+        join: &JoinGroup,
+        config: &MemoryClusterConfig,
+        answer: &Answer,
+        now_ms: i64,
+    ) -> Option<ClassicResponse> {
+        let mut member = Member::new(join, now_ms);
+        member.waiting = Waiting::Join(answer.clone());
+        self.leader.get_or_insert_with(|| member_id.clone());
+        self.members.insert(member_id, member);
+        self.somebody_came();
+        if self.state == State::Empty {
+            self.prepare_first(config.initial_rebalance_delay_ms, now_ms);
+        } else {
+            self.prepare(now_ms);
+        }
+        None
+    }
+
+    /// A member that the group knows under this id.
+    fn join_again(&mut self, join: &JoinGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
+        let member_id = &join.identity.member_id;
+        let same = self.member_mut(&join.identity)?.protocols == join.protocols;
+        let stands = match self.state {
+            // It may not have heard the answer to its first request.
+            State::CompletingRebalance => same,
+            // The leader knows of things that are in no subscription.
+            State::Stable => same && !self.is_leader(member_id),
+            State::Empty | State::PreparingRebalance { .. } => false,
+        };
+        if stands {
+            return Ok(Some(ClassicResponse::Joined(self.joined(member_id))));
+        }
+        self.wait_for_generation(member_id, join, answer);
+        self.prepare(now_ms);
+        Ok(None)
+    }
+
+    /// The next life of an instance takes the place of the last one. In a stable group nobody else notices, as long as the protocol
+    /// stays, whatever the subscription says.
+    fn replace(
+        &mut self,
+        old_id: &str,
+        new_id: String,
+        join: &JoinGroup,
+        answer: &Answer,
+        now_ms: i64,
+    ) -> Option<ClassicResponse> {
+        let mut member = self.members.remove(old_id)?;
+        let instance_id = member.instance_id.as_deref().unwrap_or_default();
+        let gone = fenced(instance_id);
+        self.to_wake.extend(member.answer(Err(gone)));
+        member.update(join);
+        member.renew_session(now_ms);
+        self.members.insert(new_id.clone(), member);
+        if self.is_leader(old_id) {
+            self.leader = Some(new_id.clone());
+        }
+        if self.state == State::Stable && self.best_protocol() == self.protocol {
+            return Some(ClassicResponse::Joined(JoinedGroup {
+                skip_assignment: self.is_leader(&new_id),
+                ..self.joined(&new_id)
+            }));
+        }
+        self.wait_for_generation(&new_id, join, answer);
+        self.prepare(now_ms);
+        None
+    }
+
+    fn wait_for_generation(&mut self, member_id: &str, join: &JoinGroup, answer: &Answer) {
+        if let Some(member) = self.members.get_mut(member_id) {
+            member.update(join);
+            self.to_wake.extend(member.wait(Waiting::Join(answer.clone())));
+        }
+    }
+
+    /// The current generation, as a member is told of it.
+    pub(super) fn joined(&self, member_id: &str) -> JoinedGroup {
+        let describe = |(member_id, member): (&String, &Member)| JoinedMember {
+            member_id: member_id.clone(),
+            instance_id: member.instance_id.clone(),
+            subscription: member.subscription(&self.protocol).cloned().unwrap_or_default(),
+        };
+        let members = if self.is_leader(member_id) {
+            self.members.iter().map(describe).collect()
+        } else {
+            Vec::new()
+        };
+        JoinedGroup {
+            generation: self.generation,
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone().unwrap_or_default(),
+            member_id: member_id.to_owned(),
+            members,
+            skip_assignment: false,
+        }
+    }
+}

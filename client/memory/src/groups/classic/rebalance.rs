@@ -1,0 +1,140 @@
+//! From one generation to the next: members join, until all have or the time is over.
+use std::collections::BTreeMap;
+
+use millstream_cluster::classic::ClassicResponse;
+
+use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalancing};
+
+impl ClassicGroup {
+    /// The largest of all members counts.
+    fn rebalance_timeout_ms(&self) -> i64 {
+        let timeouts = self.members.values().map(|m| m.rebalance_timeout_ms);
+        timeouts.max().unwrap_or(0)
+    }
+
+    /// Somebody joins a group that was empty.
+    pub(super) fn prepare_first(&mut self, delay_ms: i64, now_ms: i64) {
+        self.state = State::PreparingRebalance {
+            until_ms: now_ms.saturating_add(delay_ms),
+            first: Some(FirstRebalance {
+                delay_ms,
+                left_ms: self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0),
+                somebody_came: false,
+            }),
+        };
+    }
+
+    /// All have to join again, unless they are about to do so already.
+    pub(super) fn prepare(&mut self, now_ms: i64) {
+        if !matches!(self.state, State::CompletingRebalance | State::Stable) {
+            return;
+        }
+        for member in self.members.values_mut() {
+            if matches!(member.waiting, Waiting::Sync(_)) {
+                member.renew_session(now_ms);
+                self.to_wake.extend(member.answer(Err(rebalancing())));
+            }
+        }
+        self.state = State::PreparingRebalance {
+            until_ms: now_ms.saturating_add(self.rebalance_timeout_ms()),
+            first: None,
+        };
+    }
+
+    pub(super) fn somebody_came(&mut self) {
+        if let State::PreparingRebalance { first: Some(first), .. } = &mut self.state {
+            first.somebody_came = true;
+        }
+    }
+
+    /// Goes on to the next generation when it is time to.
+    pub(super) fn settle(&mut self, now_ms: i64) {
+        let State::PreparingRebalance { until_ms, first } = self.state else {
+            return;
+        };
+        let is_over = until_ms <= now_ms;
+        match first {
+            Some(first) if is_over && first.somebody_came && first.left_ms > 0 => {
+                let delay_ms = first.delay_ms.min(first.left_ms);
+                self.state = State::PreparingRebalance {
+                    until_ms: now_ms.saturating_add(delay_ms),
+                    first: Some(FirstRebalance {
+                        delay_ms,
+                        left_ms: first.left_ms.saturating_sub(delay_ms),
+                        somebody_came: false,
+                    }),
+                };
+            }
+            Some(_) if !is_over => {}
+            None if !is_over && !self.have_all_joined() => {}
+            _ => self.begin_generation(now_ms),
+        }
+    }
+
+    /// Somebody who has got an id is expected, too.
+    fn have_all_joined(&self) -> bool {
+        self.unused_ids.is_empty() && self.members.values().all(super::member::Member::has_joined)
+    }
+
+    fn begin_generation(&mut self, now_ms: i64) {
+        let late = |m: &super::member::Member| !m.has_joined() && m.instance_id.is_none();
+        // A late instance keeps its place, with what it said last, until its session ends.
+        let late: Vec<String> = self
+            .members
+            .iter()
+            .filter(|(_, m)| late(m))
+            .map(|(id, _)| id.clone())
+            .collect();
+        for member_id in late {
+            self.remove(&member_id);
+        }
+        if !self.elect() {
+            let until_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
+            self.state = State::PreparingRebalance { until_ms, first: None };
+            return;
+        }
+        self.generation += 1;
+        self.protocol = self.best_protocol();
+        if self.members.is_empty() {
+            self.state = State::Empty;
+            return;
+        }
+        self.state = State::CompletingRebalance;
+        self.sync_until_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
+        let answers: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();
+        for (member, joined) in self.members.values_mut().zip(answers) {
+            self.to_wake.extend(member.answer(Ok(ClassicResponse::Joined(joined))));
+            member.renew_session(now_ms);
+            member.established = true;
+            member.synced = false;
+        }
+    }
+
+    /// The leader stays if it has joined. False: nobody has, although there are members.
+    fn elect(&mut self) -> bool {
+        let has_joined = |id: &String| self.members.get(id).is_some_and(super::member::Member::has_joined);
+        if !self.leader.as_ref().is_some_and(has_joined) {
+            let first = self.members.iter().find(|(_, m)| m.has_joined());
+            let Some((member_id, _)) = first else {
+                return self.members.is_empty();
+            };
+            self.leader = Some(member_id.clone());
+        }
+        true
+    }
+
+    /// Of the protocols that all members offer, the one that most of them like best; of two liked equally, the first by name, so that
+    /// a run is the same each time.
+    pub(super) fn best_protocol(&self) -> String {
+        let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
+        let mut votes = BTreeMap::<&str, usize>::new();
+        for member in self.members.values() {
+            let mut names = member.protocols.iter().map(|(name, _)| name.as_str());
+            if let Some(favourite) = names.find(|name| by_all(name)) {
+                *votes.entry(favourite).or_default() += 1;
+            }
+        }
+        let best = votes.into_iter().rev().max_by_key(|(_, votes)| *votes);
+        best.map(|(name, _)| name.to_owned()).unwrap_or_default()
+    }
+}

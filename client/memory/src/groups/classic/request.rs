@@ -1,0 +1,81 @@
+//! A request of a member finds its group: the way in.
+use millstream_cluster::{
+    Result,
+    classic::{ClassicRequest, ClassicResponse},
+};
+
+use super::{Answer, ClassicGroup, join::Newcomer, unknown_member};
+use crate::{
+    broker::Broker,
+    errors::Code,
+    groups::{Groups, Membership},
+};
+
+impl Broker {
+    /// None: the request waits for other members, and the promise is kept later.
+    pub(crate) fn classic(
+        &mut self,
+        group_id: &str,
+        client_id: &str,
+        request: &ClassicRequest,
+        answer: &Answer,
+        now_ms: i64,
+    ) -> Result<Option<ClassicResponse>> {
+        let groups = &mut self.groups;
+        let outcome = match request {
+            ClassicRequest::Join(request) => {
+                ClassicGroup::check_join(request)?;
+                groups.joins += 1;
+                let newcomer = Newcomer {
+                    client_id,
+                    number: groups.joins,
+                    config: &self.config,
+                };
+                let group = groups.classic_to_join(group_id, &request.identity.member_id)?;
+                group.join(request, newcomer, answer, now_ms)
+            }
+            ClassicRequest::Sync(request) => {
+                let group = groups.classic_of(group_id, &request.identity.member_id)?;
+                group.sync(request, answer, now_ms)
+            }
+            ClassicRequest::Beat(identity) => {
+                let group = groups.classic_of(group_id, &identity.member_id)?;
+                group.beat(identity, now_ms).map(Some)
+            }
+            ClassicRequest::Leave(identity) => {
+                let group = groups.classic_of(group_id, &identity.member_id)?;
+                group.leave(identity, now_ms).map(Some)
+            }
+            _ => Err(Code::InvalidRequest.error("unsupported classic group request")),
+        };
+        if let Ok(group) = groups.classic_of(group_id, "") {
+            self.to_wake.extend(group.take_wakers());
+        }
+        outcome
+    }
+}
+
+impl Groups {
+    fn classic_of(&mut self, group_id: &str, member_id: &str) -> Result<&mut ClassicGroup> {
+        match self.by_id.get_mut(group_id).map(|g| &mut g.membership) {
+            Some(Membership::Classic(group)) => Ok(group),
+            _ => Err(unknown_member(member_id)),
+        }
+    }
+
+    /// The group somebody joins. Who has no id yet may begin a new one, or make a classic group of one of another kind that nobody
+    /// is in; its offsets stay.
+    fn classic_to_join(&mut self, group_id: &str, member_id: &str) -> Result<&mut ClassicGroup> {
+        let found = self.by_id.get(group_id).map(|g| &g.membership);
+        if let Some(Membership::Streams(group)) = found
+            && !group.is_empty()
+        {
+            return Err(Code::InconsistentGroupProtocol.error(format!("{group_id} is a streams group with members.")));
+        }
+        if member_id.is_empty() && !matches!(found, Some(Membership::Classic(_))) {
+            let group = self.by_id.entry(group_id.to_owned()).or_default();
+            group.membership = Membership::Classic(ClassicGroup::default());
+        }
+        self.classic_of(group_id, member_id)
+    }
+}

@@ -1,0 +1,38 @@
+//! What time does to a group: sessions, late members, unused ids.
+use super::{ClassicGroup, State};
+
+impl ClassicGroup {
+    /// Does what has fallen due; gives how many members were removed for their silence.
+    pub(crate) fn run_timers(&mut self, now_ms: i64) -> u64 {
+        self.unused_ids.retain(|_, until_ms| *until_ms > now_ms);
+        let sync_is_over = self.sync_until_ms().is_some_and(|at| at <= now_ms);
+        let members = self.members.iter();
+        let gone = members.filter(|(_, m)| m.session_until_ms() <= now_ms || sync_is_over && !m.synced);
+        let gone: Vec<String> = gone.map(|(member_id, _)| member_id.clone()).collect();
+        for member_id in &gone {
+            self.remove(member_id);
+        }
+        if !gone.is_empty() {
+            self.prepare(now_ms);
+        }
+        self.settle(now_ms);
+        gone.len() as u64
+    }
+
+    /// Until when members may ask for their assignments, while some have not.
+    fn sync_until_ms(&self) -> Option<i64> {
+        let in_generation = matches!(self.state, State::CompletingRebalance | State::Stable);
+        let missing = in_generation && self.members.values().any(|m| !m.synced);
+        missing.then_some(self.sync_until_ms)
+    }
+
+    pub(crate) fn next_timeout_ms(&self) -> i64 {
+        let sessions = self.members.values().map(super::member::Member::session_until_ms);
+        let ids = self.unused_ids.values().copied();
+        let rebalance = match self.state {
+            State::PreparingRebalance { until_ms, .. } => Some(until_ms),
+            _ => self.sync_until_ms(),
+        };
+        sessions.chain(ids).chain(rebalance).min().unwrap_or(i64::MAX)
+    }
+}

@@ -1,0 +1,82 @@
+//! Members of a generation: SyncGroup, Heartbeat, LeaveGroup.
+use millstream_cluster::{
+    Result,
+    classic::{ClassicIdentity, ClassicResponse, SyncGroup},
+};
+
+use super::{Answer, ClassicGroup, State, member::Waiting, rebalancing, unknown_member};
+use crate::errors::Code;
+
+impl ClassicGroup {
+    pub(super) fn sync(&mut self, sync: &SyncGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
+        let member_id = &sync.identity.member_id;
+        self.member_mut(&sync.identity)?;
+        self.check_generation(sync.identity.generation)?;
+        if sync.protocol != self.protocol {
+            let text = format!("The group speaks {:?}, not {:?}.", self.protocol, sync.protocol);
+            return Err(Code::InconsistentGroupProtocol.error(text));
+        }
+        let state = self.state;
+        let member = self.member_mut(&sync.identity)?;
+        match state {
+            State::Empty => Err(unknown_member(member_id)),
+            State::PreparingRebalance { .. } => Err(rebalancing()),
+            State::CompletingRebalance => {
+                member.synced = true;
+                let forgotten = member.wait(Waiting::Sync(answer.clone()));
+                self.to_wake.extend(forgotten);
+                if self.is_leader(member_id) {
+                    self.assign(&sync.assignments, now_ms);
+                }
+                Ok(None)
+            }
+            State::Stable => {
+                member.synced = true;
+                member.renew_session(now_ms);
+                Ok(Some(ClassicResponse::Synced(member.assignment.clone())))
+            }
+        }
+    }
+
+    /// The leader has spoken. Whom it left out gets an assignment of no bytes, and no error.
+    fn assign(&mut self, assignments: &[(String, Vec<u8>)], now_ms: i64) {
+        for (member_id, member) in &mut self.members {
+            let of_member = assignments.iter().find(|(id, _)| id == member_id);
+            member.assignment = of_member.map(|(_, bytes)| bytes.clone()).unwrap_or_default();
+            if matches!(member.waiting, Waiting::Sync(_)) {
+                let assignment = member.assignment.clone();
+                self.to_wake
+                    .extend(member.answer(Ok(ClassicResponse::Synced(assignment))));
+                member.renew_session(now_ms);
+            }
+        }
+        self.state = State::Stable;
+    }
+
+    pub(super) fn beat(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
+        self.member_mut(identity)?;
+        self.check_generation(identity.generation)?;
+        self.member_mut(identity)?.renew_session(now_ms);
+        match self.state {
+            State::PreparingRebalance { .. } => Err(rebalancing()),
+            State::Empty | State::CompletingRebalance | State::Stable => Ok(ClassicResponse::Beaten),
+        }
+    }
+
+    /// An instance may be taken out by its instance id alone.
+    pub(super) fn leave(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
+        let by_instance = identity.instance_id.as_ref().filter(|_| identity.member_id.is_empty());
+        let member_id = by_instance.and_then(|instance_id| self.with_instance(instance_id));
+        let member_id = member_id.unwrap_or(&identity.member_id).clone();
+        if self.unused_ids.remove(&member_id).is_none() {
+            self.member_mut(&ClassicIdentity {
+                member_id: member_id.clone(),
+                ..identity.clone()
+            })?;
+            self.remove(&member_id);
+            self.prepare(now_ms);
+        }
+        self.settle(now_ms);
+        Ok(ClassicResponse::Left)
+    }
+}

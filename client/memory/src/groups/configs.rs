@@ -1,0 +1,45 @@
+//! Settings of single groups, where the cluster's do not hold.
+use std::collections::BTreeMap;
+
+use millstream_cluster::Result;
+
+use super::Groups;
+use crate::{config::MemoryClusterConfig, errors::Code};
+
+/// By group.
+pub(super) type GroupConfigs = BTreeMap<String, Overrides>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Overrides {
+    standby_replicas: Option<usize>,
+    session_timeout_ms: Option<i64>,
+}
+
+impl Groups {
+    /// Changes some settings of a group, which need not exist.
+    pub(crate) fn configure(&mut self, group: &str, configs: &[(String, String)]) -> Result<()> {
+        let mut overrides = self.configs.get(group).copied().unwrap_or_default();
+        for (name, value) in configs {
+            let wrong = |_| Code::InvalidConfig.error(format!("Invalid value {value} for configuration {name}."));
+            match name.as_str() {
+                "streams.num.standby.replicas" => {
+                    overrides.standby_replicas = Some(value.parse().map_err(wrong)?);
+                }
+                "streams.session.timeout.ms" => overrides.session_timeout_ms = Some(value.parse().map_err(wrong)?),
+                _ => return Err(Code::InvalidConfig.error(format!("Unknown group config name: {name}"))),
+            }
+        }
+        self.configs.insert(group.to_owned(), overrides);
+        Ok(())
+    }
+
+    /// What holds for a streams group.
+    pub(super) fn config_of(&self, group: &str, cluster: &MemoryClusterConfig) -> MemoryClusterConfig {
+        let mut config = cluster.clone();
+        if let Some(overrides) = self.configs.get(group) {
+            config.num_standby_replicas = overrides.standby_replicas.unwrap_or(config.num_standby_replicas);
+            config.session_timeout_ms = overrides.session_timeout_ms.unwrap_or(config.session_timeout_ms);
+        }
+        config
+    }
+}

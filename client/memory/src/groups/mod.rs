@@ -1,0 +1,317 @@
+//! The group coordinator: members, their tasks and their committed offsets.
+mod assign;
+pub(crate) mod classic;
+mod configs;
+mod heartbeat;
+mod member;
+mod offsets;
+mod streams;
+mod validate;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
+use millstream_cluster::{
+    ErrorClass, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, MemberDescription,
+    OffsetToCommit, Result, TopicPartition, Waker,
+};
+
+use crate::errors::Code;
+
+/// One group. While nobody is in it, it may become one of another kind; its offsets stay.
+#[derive(Default)]
+struct Group {
+    offsets: Offsets,
+    membership: Membership,
+}
+
+/// What kind of group it is: members decide that.
+#[derive(Default)]
+enum Membership {
+    /// Nobody has joined yet.
+    #[default]
+    None,
+    Streams(Box<StreamsGroup>),
+    Classic(ClassicGroup),
+}
+
+impl Membership {
+    fn is_empty(&self) -> bool {
+        match self {
+            Self::None => true,
+            Self::Streams(group) => group.is_empty(),
+            Self::Classic(group) => group.is_empty(),
+        }
+    }
+
+    fn streams(&self) -> Option<&StreamsGroup> {
+        match self {
+            Self::Streams(group) => Some(group),
+            Self::None | Self::Classic(_) => None,
+        }
+    }
+
+    fn streams_mut(&mut self) -> Option<&mut StreamsGroup> {
+        match self {
+            Self::Streams(group) => Some(group),
+            Self::None | Self::Classic(_) => None,
+        }
+    }
+
+    fn next_timeout_ms(&self) -> i64 {
+        match self {
+            Self::None => i64::MAX,
+            Self::Streams(group) => group.next_timeout_ms(),
+            Self::Classic(group) => group.next_timeout_ms(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Groups {
+    by_id: BTreeMap<String, Group>,
+    configs: GroupConfigs,
+    /// Members that were removed because nothing was heard of them in time.
+    expired: u64,
+    /// Requests to join a classic group so far: ids are made of the number.
+    joins: u64,
+}
+
+impl Groups {
+    /// Removes members whose session or rebalance time-out has passed.
+    pub(crate) fn expire_members(&mut self, now_ms: i64, to_wake: &mut Vec<Arc<dyn Waker>>) {
+        for group in self.by_id.values_mut() {
+            match &mut group.membership {
+                Membership::None => {}
+                Membership::Streams(group) => self.expired += group.expire_members(now_ms),
+                Membership::Classic(group) => {
+                    self.expired += group.run_timers(now_ms);
+                    to_wake.extend(group.take_wakers());
+                }
+            }
+        }
+    }
+
+    /// A member of a classic group waits for others.
+    pub(crate) fn somebody_waits(&self) -> bool {
+        let mut groups = self.by_id.values();
+        groups.any(|g| matches!(&g.membership, Membership::Classic(group) if group.somebody_waits()))
+    }
+
+    pub(crate) fn sessions_expired(&self) -> u64 {
+        self.expired
+    }
+
+    pub(crate) fn next_timeout_ms(&self) -> i64 {
+        let timeouts = self.by_id.values().map(|g| g.membership.next_timeout_ms());
+        timeouts.min().unwrap_or(i64::MAX)
+    }
+
+    pub(crate) fn committed(&self, group: &str) -> Vec<OffsetToCommit> {
+        self.by_id.get(group).map_or_else(Vec::new, |g| g.offsets.all())
+    }
+
+    pub(crate) fn expire_offsets(&mut self, group: &str, partitions: &[TopicPartition]) {
+        if let Some(group) = self.by_id.get_mut(group) {
+            group.offsets.expire(partitions);
+        }
+    }
+
+    pub(crate) fn delete(&mut self, group: &str) -> Result<()> {
+        match self.by_id.get(group) {
+            None => Err(Code::GroupIdNotFound.error(format!("Group {group} not found."))),
+            Some(found) if !found.membership.is_empty() => {
+                Err(Code::NonEmptyGroup.error(format!("The group {group} is not empty.")))
+            }
+            Some(_) => {
+                self.by_id.remove(group);
+                Ok(())
+            }
+        }
+    }
+
+    /// Groups that have neither a member nor an offset. A broker looks every ten minutes.
+    pub(crate) fn forget_idle(&mut self) {
+        let is_idle = |group: &Group| match &group.membership {
+            Membership::Classic(group) => group.is_idle(),
+            other => other.is_empty(),
+        };
+        self.by_id
+            .retain(|_, group| !is_idle(group) || !group.offsets.is_empty());
+    }
+
+    /// StreamsGroupDescribe, without members. A group that has only offsets is no streams group, and a classic one neither. Where internal topics are declared
+    /// without a number of partitions, the one they have got is told.
+    pub(crate) fn describe(&self, group: &str) -> Option<GroupDescription> {
+        let streams = self.by_id.get(group)?.membership.streams()?;
+        let mut topology = (*streams.topology).clone();
+        for s in &mut topology.subtopologies {
+            s.copartition_groups.clear();
+            for topic in s.internal_topics_mut() {
+                if let Some(partitions) = streams.internal.get(&topic.name) {
+                    topic.partitions = *partitions;
+                }
+            }
+        }
+        Some(GroupDescription {
+            members: streams.members.len(),
+            topology: Some(topology),
+        })
+    }
+
+    /// StreamsGroupDescribe, or DescribeGroups where that finds nothing.
+    pub(crate) fn who_is_in(&self, group: &str) -> Option<GroupMembers> {
+        let named = |id: &String| GroupMember {
+            id: id.clone(),
+            ..GroupMember::default()
+        };
+        let (kind, members) = match &self.by_id.get(group)?.membership {
+            Membership::None => (GroupKind::Classic, Vec::new()),
+            Membership::Classic(group) => {
+                let member = |(id, assignment): (&String, &[u8])| GroupMember {
+                    assignment: assignment.to_vec(),
+                    ..named(id)
+                };
+                (GroupKind::Classic, group.assignments().map(member).collect())
+            }
+            Membership::Streams(group) => {
+                let member = |(id, member): (&String, &member::Member)| GroupMember {
+                    tasks: member.assigned.lists(),
+                    ..named(id)
+                };
+                (GroupKind::Streams, group.members.iter().map(member).collect())
+            }
+        };
+        Some(GroupMembers { kind, members })
+    }
+
+    /// Every offset, unless a transaction holds one.
+    pub(crate) fn all_committed(&self, group: &str) -> Result<Vec<OffsetToCommit>> {
+        self.by_id.get(group).map_or(Ok(Vec::new()), |g| g.offsets.all_stable())
+    }
+
+    /// StreamsGroupDescribe, cut down to one member.
+    pub(crate) fn describe_member(&self, group: &str, member_id: &str) -> Option<MemberDescription> {
+        let streams = self.by_id.get(group)?.membership.streams()?;
+        let member = streams.members.get(member_id)?;
+        Some(MemberDescription {
+            member_epoch: member.epoch,
+            assigned: member.assigned.lists(),
+        })
+    }
+
+    pub(crate) fn fetch_offsets(
+        &self,
+        group: &str,
+        identity: Option<&GroupIdentity>,
+        partitions: &[TopicPartition],
+        require_stable: bool,
+    ) -> Result<Vec<OffsetToCommit>> {
+        let found = self.by_id.get(group);
+        if let Some(identity) = identity {
+            match found.map(|g| &g.membership) {
+                Some(Membership::Streams(group)) => group.check_fetch(identity)?,
+                // Members of classic groups do not say who reads.
+                Some(Membership::Classic(_)) => {}
+                Some(Membership::None) | None => return Err(unknown_member(identity)),
+            }
+        }
+        let Some(found) = found else {
+            return Ok(Vec::new());
+        };
+        found.offsets.fetch(partitions, require_stable)
+    }
+
+    /// The rule for offsets outside of transactions.
+    pub(crate) fn check_commit(&self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
+        let simple = identity.member_id.is_empty() && identity.member_epoch < 0;
+        match self.by_id.get(&identity.group_id).map(|g| &g.membership) {
+            Some(Membership::Streams(group)) if !group.is_empty() => group.check_commit(identity, offsets),
+            Some(Membership::Classic(group)) => group.check_commit(identity, false),
+            _ if simple => Ok(()),
+            _ => Err(unknown_member(identity)),
+        }
+    }
+
+    /// The same rule inside of transactions, with two differences a broker makes: a refused epoch has another code,
+    /// and no identity at all is accepted even while the group has members.
+    pub(crate) fn check_transactional_commit(
+        &self,
+        identity: &GroupIdentity,
+        offsets: &[OffsetToCommit],
+    ) -> Result<()> {
+        if identity.member_id.is_empty() && identity.member_epoch < 0 {
+            return Ok(());
+        }
+        if let Some(Membership::Classic(group)) = self.by_id.get(&identity.group_id).map(|g| &g.membership) {
+            return group.check_commit(identity, true);
+        }
+        self.check_commit(identity, offsets).map_err(|error| {
+            if error.code == Code::StaleMemberEpoch as i32 {
+                Code::IllegalGeneration.error(error.message)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// A commit outside of transactions keeps a member of a classic group alive.
+    pub(crate) fn has_committed(&mut self, identity: &GroupIdentity, now_ms: i64) {
+        let group = self.by_id.get_mut(&identity.group_id).map(|g| &mut g.membership);
+        if let Some(Membership::Classic(group)) = group {
+            group.has_committed(identity, now_ms);
+        }
+    }
+
+    pub(crate) fn store_offsets(&mut self, group: &str, offsets: &[OffsetToCommit]) {
+        self.by_id.entry(group.to_owned()).or_default().offsets.commit(offsets);
+    }
+
+    /// Offsets of an open transaction: kept aside until it is settled.
+    pub(crate) fn hold_offsets(&mut self, group: &str, producer_id: i64, offsets: &[OffsetToCommit]) {
+        let group = self.by_id.entry(group.to_owned()).or_default();
+        group.offsets.hold(producer_id, offsets);
+    }
+
+    pub(crate) fn settle_offsets(&mut self, group: &str, producer_id: i64, commit: bool) {
+        if let Some(group) = self.by_id.get_mut(group) {
+            group.offsets.settle(producer_id, commit);
+        }
+    }
+}
+
+/// `offset.metadata.max.bytes` of a broker.
+const MAX_METADATA_BYTES: usize = 4096;
+
+/// Kafka refuses an offset that is to remember too much.
+pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
+    match offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
+        Some(offset) => {
+            let TopicPartition { topic, partition } = &offset.partition;
+            let message = format!("committing an offset: OffsetMetadataTooLarge (12) for {topic}-{partition}");
+            Err(Code::OffsetMetadataTooLarge.on(&offset.partition, message))
+        }
+        None => Ok(()),
+    }
+}
+
+fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError {
+    Code::UnknownMemberId.error(format!(
+        "Member {} is not a member of group {}.",
+        identity.member_id, identity.group_id
+    ))
+}
+
+impl crate::broker::Broker {
+    /// OffsetCommit. One bad partition refuses all of them.
+    pub(crate) fn commit_offsets(&mut self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
+        self.groups.check_commit(identity, offsets)?;
+        check_metadata(offsets)?;
+        for offset in offsets {
+            let log = self.topics.log(&offset.partition);
+            log.map_err(|e| e.of_class(ErrorClass::Retry))?;
+        }
+        self.groups.store_offsets(&identity.group_id, offsets);
+        Ok(())
+    }
+}

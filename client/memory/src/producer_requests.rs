@@ -1,0 +1,177 @@
+//! The requests a producer sends, each as it is applied to the cluster.
+use std::sync::Arc;
+
+use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
+
+use crate::{
+    batch::Batch,
+    broker::Broker,
+    dispatch::{Request, RequestKind},
+    errors::Code,
+    sequence::Stamp,
+    transactions::ProducerIdentity,
+};
+
+#[derive(Clone)]
+pub(crate) struct InitProducer {
+    pub(crate) transactional_id: Option<Arc<str>>,
+    pub(crate) timeout_ms: i64,
+}
+
+impl Request for InitProducer {
+    type Answer = ProducerIdentity;
+    const KIND: RequestKind = RequestKind::InitProducerId;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<ProducerIdentity> {
+        broker.init_producer(self.transactional_id.as_deref(), self.timeout_ms)
+    }
+
+    fn describe(&self) -> String {
+        self.transactional_id.as_deref().unwrap_or("idempotent").to_owned()
+    }
+}
+
+pub(crate) struct PartitionCount<'a> {
+    pub(crate) topic: &'a str,
+}
+
+impl Request for PartitionCount<'_> {
+    type Answer = usize;
+    const KIND: RequestKind = RequestKind::Admin;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<usize> {
+        match broker.topics.get(self.topic) {
+            Some(topic) => Ok(topic.partitions.len()),
+            None => Err(Code::UnknownTopicOrPartition.error(format!("topic {} does not exist", self.topic))),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct AddPartition {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer: ProducerIdentity,
+    pub(crate) partition: TopicPartition,
+}
+
+impl Request for AddPartition {
+    type Answer = ();
+    const KIND: RequestKind = RequestKind::AddPartition;
+
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
+        broker.add_partition(&self.transactional_id, self.producer, &self.partition, now_ms)
+    }
+
+    fn describe(&self) -> String {
+        let TopicPartition { topic, partition } = &self.partition;
+        format!(
+            "{} epoch {}: {topic}-{partition}",
+            self.transactional_id, self.producer.epoch
+        )
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Produce {
+    pub(crate) partition: TopicPartition,
+    pub(crate) transactional: bool,
+    pub(crate) stamp: Stamp,
+    pub(crate) batch: Arc<Batch>,
+}
+
+impl Request for Produce {
+    type Answer = i64;
+    const KIND: RequestKind = RequestKind::Produce;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<i64> {
+        let (log, config) = broker.topics.log_mut(&self.partition)?;
+        if config.compact && self.batch.has_null_key() {
+            return Err(Code::InvalidRecord.on(
+                &self.partition,
+                format!("a record without key in the compacted topic {}", self.partition.topic),
+            ));
+        }
+        let most = config.max_message_bytes;
+        if most != i64::MAX && self.batch.largest_record() as i64 > most {
+            let message = format!("a record is larger than the {most} bytes of `max.message.bytes`");
+            return Err(Code::MessageTooLarge.on(&self.partition, message));
+        }
+        let base_offset = log
+            .append(Some(self.stamp), self.transactional, self.batch)
+            .map_err(|mut error| {
+                error.partition = Some(self.partition.clone());
+                error
+            })?;
+        broker.grown(&self.partition, !self.transactional);
+        Ok(base_offset)
+    }
+
+    fn describe(&self) -> String {
+        let TopicPartition { topic, partition } = &self.partition;
+        let Stamp {
+            producer_id,
+            epoch,
+            sequence,
+        } = self.stamp;
+        let records = self.batch.len();
+        format!("{topic}-{partition}: {records} from {sequence} by {producer_id} epoch {epoch}")
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct AddOffsets {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer: ProducerIdentity,
+    pub(crate) group: GroupIdentity,
+    pub(crate) offsets: Arc<[OffsetToCommit]>,
+}
+
+impl Request for AddOffsets {
+    type Answer = ();
+    const KIND: RequestKind = RequestKind::AddOffsets;
+
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
+        broker.add_offsets(
+            &self.transactional_id,
+            self.producer,
+            &self.group,
+            &self.offsets,
+            now_ms,
+        )
+    }
+
+    fn describe(&self) -> String {
+        let offsets: Vec<String> = self
+            .offsets
+            .iter()
+            .map(|o| format!("{}-{}@{}", o.partition.topic, o.partition.partition, o.offset))
+            .collect();
+        let (epoch, member) = (self.producer.epoch, self.group.member_epoch);
+        format!(
+            "{} epoch {epoch}, member epoch {member}: {}",
+            self.transactional_id,
+            offsets.join(" ")
+        )
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct EndTransaction {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer: ProducerIdentity,
+    pub(crate) commit: bool,
+}
+
+impl Request for EndTransaction {
+    type Answer = ();
+    const KIND: RequestKind = RequestKind::EndTransaction;
+
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
+        broker.end_transaction(&self.transactional_id, self.producer, self.commit)
+    }
+
+    fn describe(&self) -> String {
+        let how = if self.commit { "commit" } else { "abort" };
+        format!("{how} {} epoch {}", self.transactional_id, self.producer.epoch)
+    }
+}

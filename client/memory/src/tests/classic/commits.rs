@@ -1,0 +1,57 @@
+//! Offsets are fenced by generation and member id, not by who owns the partition.
+use millstream_cluster::ErrorClass;
+
+use super::{Peer, commit, joined, settle, world};
+
+#[test]
+fn only_the_current_generation_of_a_member_commits() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    let generation = a.identity.generation;
+    assert_eq!(commit(&world, &a.id(), generation), (0, 0));
+    assert_eq!(
+        commit(&world, &b.id(), generation),
+        (0, 0),
+        "whoever owns the partition"
+    );
+    assert_eq!(commit(&world, &a.id(), generation - 1), (22, 22));
+    assert_eq!(commit(&world, &a.id(), generation + 1), (22, 22));
+    assert_eq!(commit(&world, "somebody", generation), (25, 25));
+    assert_eq!(commit(&world, "", -1), (25, 0), "in a transaction nobody is fenced");
+    assert_eq!(world.cluster.committed_offsets("g").len(), 1);
+}
+
+#[test]
+fn a_commit_keeps_a_member_alive() {
+    let world = world();
+    let mut peer = Peer::new(&world);
+    settle(&mut [&mut peer]);
+    for _ in 0..3 {
+        world.clock.advance(9_000);
+        assert_eq!(peer.commit(&world).0, 0);
+    }
+    world.clock.advance(10_000);
+    assert_eq!(peer.commit(&world), (25, 25));
+}
+
+#[test]
+fn a_member_that_is_told_of_a_rebalance_keeps_its_tasks() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    assert_eq!(a.join(), None);
+    let beat = millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone());
+    b.client.send(beat.clone());
+    let rebalancing = b.client.poll().unwrap().unwrap_err();
+    assert_eq!((rebalancing.code, rebalancing.class), (27, ErrorClass::Retry));
+    joined(b.join());
+    b.client.send(beat);
+    let old = b.client.poll().unwrap().unwrap_err();
+    assert_eq!((old.code, old.class), (22, ErrorClass::Retry));
+    b.identity.member_id = "nobody".into();
+    b.client
+        .send(millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone()));
+    let unknown = b.client.poll().unwrap().unwrap_err();
+    assert_eq!((unknown.code, unknown.class), (25, ErrorClass::Migrated));
+}

@@ -1,0 +1,46 @@
+//! A group changes its kind only while nobody is in it, and keeps its offsets.
+use super::{Peer, commit, joined, settle};
+use crate::{
+    MemoryClusterConfig,
+    tests::groups::{Member, topology, world},
+};
+
+#[test]
+fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
+    let world = world(MemoryClusterConfig::default(), 1);
+    let mut peer = Peer::new(&world);
+    let mut member = Member::new(&world, "m", "p", &topology(false, &[]));
+    settle(&mut [&mut peer]);
+    joined(peer.join());
+    assert_eq!(peer.sync(), super::synced(b""));
+    assert_eq!(peer.commit(&world).0, 0);
+    assert_eq!(member.try_beat().unwrap_err().code, 69);
+    assert_eq!(world.cluster.delete_group("g").unwrap_err().code, 68);
+    peer.leave();
+    member.beat();
+    assert_eq!(world.cluster.committed_offsets("g").len(), 1);
+
+    peer.identity.member_id.clear();
+    assert_eq!(peer.join(), Some(Err(23)));
+    member.leave();
+    peer.name();
+    assert_eq!(joined(peer.join()).generation, 1, "it begins anew");
+    assert_eq!(world.cluster.committed_offsets("g").len(), 1);
+    assert_eq!(commit(&world, "", -1).0, 25);
+}
+
+#[test]
+fn an_empty_classic_group_without_offsets_is_forgotten() {
+    let world = world(MemoryClusterConfig::default(), 1);
+    let mut peer = Peer::new(&world);
+    peer.name();
+    world.cluster.clean_logs();
+    assert_eq!(
+        joined(peer.join()).generation,
+        1,
+        "an id that was handed out is remembered"
+    );
+    peer.leave();
+    world.cluster.clean_logs();
+    assert_eq!(world.cluster.delete_group("g").unwrap_err().code, 69);
+}

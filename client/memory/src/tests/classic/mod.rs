@@ -1,0 +1,173 @@
+//! Classic groups: what each request gets in each state.
+mod commits;
+mod delays;
+mod kinds;
+mod network;
+mod peer;
+mod statics;
+mod traps;
+
+use self::peer::{BEATEN, Heard, LEFT, Peer, commit, gather, joined, offers, settle, synced, world};
+use millstream_cluster::{Cluster, classic::ClassicResponse};
+
+use super::World;
+use crate::MemoryClusterConfig;
+
+#[test]
+fn a_member_gets_an_id_then_a_generation_then_an_assignment() {
+    let world = world();
+    let mut peer = Peer::new(&world);
+    let Some(Ok(ClassicResponse::Named(member_id))) = peer.join() else {
+        panic!("no id");
+    };
+    assert!(member_id.starts_with("client-"));
+    let group = joined(peer.join());
+    assert_eq!(
+        (group.generation, &*group.protocol, &group.leader),
+        (1, "p", &member_id)
+    );
+    assert_eq!(group.members.len(), 1);
+    assert_eq!(group.members[0].subscription, b"1");
+    let assignments = vec![(member_id, b"all".to_vec())];
+    assert_eq!(peer.sync_as("p", assignments), synced(b"all"));
+    assert_eq!(peer.beat(), BEATEN);
+    assert_eq!(peer.leave(), LEFT);
+    assert!(world.wakes() >= 6, "each answer wakes");
+}
+
+#[test]
+fn an_empty_group_knows_nobody() {
+    let world = world();
+    let mut peer = Peer::new(&world);
+    peer.identity.member_id = "mine".into();
+    assert_eq!(peer.join(), Some(Err(25)), "there is no group yet");
+    peer.identity.member_id.clear();
+    settle(&mut [&mut peer]);
+    peer.leave();
+    for heard in [peer.join(), peer.sync(), peer.beat(), peer.leave()] {
+        assert_eq!(heard, Some(Err(25)));
+    }
+    assert_eq!(peer.commit(&world), (25, 25));
+    assert_eq!(commit(&world, "", -1), (0, 0));
+}
+
+#[test]
+fn while_members_join_the_others_are_told_and_may_commit() {
+    let world = world();
+    let (mut a, mut b, mut late) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    late.name();
+    assert_eq!(late.join(), None);
+    assert_eq!(a.beat(), Some(Err(27)));
+    assert_eq!(a.sync(), Some(Err(27)));
+    assert_eq!(a.commit(&world), (0, 0), "still the old generation");
+    assert_eq!(a.join(), None);
+    assert_eq!(late.hear(), None);
+    assert_eq!(b.commit(&world), (0, 0));
+    let generation = joined(b.join()).generation;
+    assert_eq!(generation, 3);
+    assert_eq!((a.joined().generation, late.joined().generation), (3, 3));
+}
+
+#[test]
+fn while_the_leader_computes_the_others_wait_for_it() {
+    let world = world();
+    let (mut a, mut b, mut c) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
+    gather(&mut [&mut a, &mut b, &mut c]);
+    assert_eq!(joined(b.join()).generation, 2, "the same bytes: the current generation");
+    assert_eq!(joined(a.join()).members.len(), 3, "the leader, too, with all members");
+    assert_eq!(b.beat(), BEATEN);
+    assert_eq!(b.commit(&world), (27, 0));
+    assert_eq!(b.sync(), None);
+    c.protocols = offers(&["p"], b"2");
+    assert_eq!(c.join(), None, "other bytes: a new rebalance");
+    assert_eq!(b.hear(), Some(Err(27)));
+    assert_eq!(b.join(), None);
+    let group = joined(a.join());
+    let subscriptions: Vec<&[u8]> = group.members.iter().map(|m| &*m.subscription).collect();
+    assert_eq!((group.generation, subscriptions), (3, vec![&b"1"[..], b"1", b"2"]));
+    b.joined();
+    c.joined();
+    assert_eq!(b.sync(), None);
+    let assignments = vec![(a.id(), b"x".to_vec()), (b.id(), b"y".to_vec())];
+    assert_eq!(a.sync_as("p", assignments), synced(b"x"));
+    assert_eq!(b.hear(), synced(b"y"));
+}
+
+#[test]
+fn a_stable_group_answers_at_once_until_the_leader_or_other_bytes_join() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    assert_eq!(joined(b.join()).generation, 2, "the same bytes: nothing happens");
+    assert_eq!((a.beat(), b.beat()), (BEATEN, BEATEN));
+    assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "as often as asked");
+    assert_eq!((a.commit(&world), b.commit(&world)), ((0, 0), (0, 0)));
+    assert_eq!(a.join(), None, "the leader starts a rebalance");
+    assert_eq!(joined(b.join()).generation, 3);
+    a.joined();
+    let assignments = vec![(b.id(), b"b".to_vec())];
+    assert_eq!(a.sync_as("p", assignments), synced(b""));
+    assert_eq!(b.sync(), synced(b"b"));
+    b.protocols = offers(&["p"], b"2");
+    assert_eq!(b.join(), None, "and so do other bytes");
+    assert_eq!(a.beat(), Some(Err(27)));
+}
+
+#[test]
+fn an_old_generation_or_another_protocol_is_refused() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    assert_eq!(b.sync_as("q", Vec::new()), Some(Err(23)));
+    for generation in [1, 3] {
+        b.identity.generation = generation;
+        assert_eq!((b.beat(), b.sync()), (Some(Err(22)), Some(Err(22))));
+    }
+}
+
+#[test]
+fn the_protocol_is_the_favourite_of_those_that_all_offer() {
+    let world = world();
+    let (mut a, mut b, mut other) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
+    a.protocols = offers(&["own", "stream"], b"1");
+    b.protocols = offers(&["stream"], b"1");
+    other.protocols = offers(&["range"], b"1");
+    a.name();
+    assert_eq!(joined(a.join()).protocol, "own");
+    b.name();
+    assert_eq!(b.join(), None);
+    assert_eq!(joined(a.join()).protocol, "stream");
+    b.joined();
+    assert_eq!(other.join(), Some(Err(23)));
+    other.protocols.clear();
+    assert_eq!(other.join(), Some(Err(23)));
+    b.leave();
+    assert_eq!(joined(a.join()).protocol, "own");
+}
+
+#[test]
+fn a_session_time_out_has_to_be_one_that_brokers_allow() {
+    let world = world();
+    let mut peer = Peer::new(&world);
+    for (session_timeout_ms, allowed) in [(5_999, false), (6_000, true), (1_800_000, true), (1_800_001, false)] {
+        peer.session_timeout_ms = session_timeout_ms;
+        peer.identity.member_id.clear();
+        let heard = peer.join();
+        assert_eq!(heard == Some(Err(26)), !allowed, "{session_timeout_ms} ms: {heard:?}");
+    }
+    let nameless = world.cluster.classic_member("client", "", world.wakes.clone());
+    assert_eq!(nameless.err().map(|e| e.code), Some(24));
+}
+
+#[test]
+fn a_full_group_takes_in_nobody() {
+    let world = World::new(MemoryClusterConfig {
+        max_group_size: 1,
+        ..MemoryClusterConfig::default()
+    });
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a]);
+    assert_eq!(b.join(), Some(Err(81)));
+    assert_eq!(joined(a.join()).generation, 2);
+}

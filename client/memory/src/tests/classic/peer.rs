@@ -1,0 +1,199 @@
+//! Members of classic groups as their clients see them.
+use millstream_cluster::{
+    ClassicMember, Cluster, GroupIdentity, GroupRequest, OffsetToCommit,
+    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
+};
+
+use crate::{
+    producer_requests::{AddOffsets, InitProducer},
+    tests::{World, partition},
+};
+
+/// An answer; `Err` is Kafka's error code, `None`: the request waits.
+pub(super) type Heard = Option<Result<ClassicResponse, i32>>;
+
+/// A member as its client sees it.
+pub(super) struct Peer {
+    pub(super) client: Box<dyn ClassicMember>,
+    pub(super) identity: ClassicIdentity,
+    pub(super) protocols: Vec<(String, Vec<u8>)>,
+    pub(super) session_timeout_ms: i32,
+    pub(super) rebalance_timeout_ms: i32,
+}
+
+impl Peer {
+    pub(super) fn new(world: &World) -> Self {
+        Self::on(&world.cluster, world)
+    }
+
+    pub(super) fn on(cluster: &dyn Cluster, world: &World) -> Self {
+        Peer {
+            client: cluster.classic_member("client", "g", world.wakes.clone()).unwrap(),
+            identity: ClassicIdentity {
+                generation: -1,
+                ..ClassicIdentity::default()
+            },
+            protocols: offers(&["p"], b"1"),
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 60_000,
+        }
+    }
+
+    pub(super) fn instance(world: &World, instance_id: &str) -> Self {
+        let mut peer = Self::new(world);
+        peer.identity.instance_id = Some(instance_id.into());
+        peer
+    }
+
+    pub(super) fn ask(&mut self, request: ClassicRequest) -> Heard {
+        self.client.send(request);
+        self.hear()
+    }
+
+    /// Takes over what it hears of itself.
+    pub(super) fn hear(&mut self) -> Heard {
+        let answer = self.client.poll()?.map_err(|e| e.code);
+        match &answer {
+            Ok(ClassicResponse::Named(member_id)) => self.identity.member_id.clone_from(member_id),
+            Ok(ClassicResponse::Joined(joined)) => {
+                self.identity.member_id.clone_from(&joined.member_id);
+                self.identity.generation = joined.generation;
+            }
+            _ => {}
+        }
+        Some(answer)
+    }
+
+    pub(super) fn join(&mut self) -> Heard {
+        self.ask(ClassicRequest::Join(JoinGroup {
+            identity: self.identity.clone(),
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: self.rebalance_timeout_ms,
+            protocols: self.protocols.clone(),
+        }))
+    }
+
+    /// Gets an id, unless it is an instance or has one.
+    pub(super) fn name(&mut self) {
+        if self.identity.instance_id.is_none() && self.identity.member_id.is_empty() {
+            assert!(matches!(self.join(), Some(Ok(ClassicResponse::Named(_)))));
+        }
+    }
+
+    pub(super) fn joined(&mut self) -> JoinedGroup {
+        joined(self.hear())
+    }
+
+    /// As a follower does, or a leader that assigns nothing.
+    pub(super) fn sync(&mut self) -> Heard {
+        self.sync_as("p", Vec::new())
+    }
+
+    pub(super) fn sync_as(&mut self, protocol: &str, assignments: Vec<(String, Vec<u8>)>) -> Heard {
+        self.ask(ClassicRequest::Sync(SyncGroup {
+            identity: self.identity.clone(),
+            protocol: protocol.into(),
+            assignments,
+        }))
+    }
+
+    pub(super) fn beat(&mut self) -> Heard {
+        self.ask(ClassicRequest::Beat(self.identity.clone()))
+    }
+
+    pub(super) fn leave(&mut self) -> Heard {
+        self.ask(ClassicRequest::Leave(self.identity.clone()))
+    }
+
+    pub(super) fn id(&self) -> String {
+        self.identity.member_id.clone()
+    }
+
+    /// Error codes of a commit outside of transactions, and of one inside; 0: accepted.
+    pub(super) fn commit(&self, world: &World) -> (i32, i32) {
+        commit(world, &self.identity.member_id, self.identity.generation)
+    }
+}
+
+pub(super) fn offers(names: &[&str], subscription: &[u8]) -> Vec<(String, Vec<u8>)> {
+    names.iter().map(|n| ((*n).to_owned(), subscription.to_vec())).collect()
+}
+
+#[track_caller]
+pub(super) fn joined(heard: Heard) -> JoinedGroup {
+    match heard {
+        Some(Ok(ClassicResponse::Joined(joined))) => joined,
+        other => panic!("{other:?}"),
+    }
+}
+
+pub(super) fn synced(bytes: &[u8]) -> Heard {
+    Some(Ok(ClassicResponse::Synced(bytes.to_vec())))
+}
+
+pub(super) const BEATEN: Heard = Some(Ok(ClassicResponse::Beaten));
+pub(super) const LEFT: Heard = Some(Ok(ClassicResponse::Left));
+
+pub(super) fn commit(world: &World, member_id: &str, generation: i32) -> (i32, i32) {
+    let identity = GroupIdentity {
+        group_id: "g".into(),
+        member_id: member_id.into(),
+        member_epoch: generation,
+    };
+    let offsets = vec![OffsetToCommit {
+        partition: partition(0),
+        offset: 5,
+        metadata: String::new(),
+    }];
+    let init = InitProducer {
+        transactional_id: Some("id".into()),
+        timeout_ms: 10_000,
+    };
+    let inside = AddOffsets {
+        transactional_id: "id".into(),
+        producer: world.cluster.apply(init).unwrap(),
+        group: identity.clone(),
+        offsets: offsets.clone().into(),
+    };
+    let mut group = world.cluster.group("test", "g", world.wakes.clone()).unwrap();
+    group.send(GroupRequest::CommitOffsets { identity, offsets });
+    let code = |failed: Option<millstream_cluster::ClusterError>| failed.map_or(0, |e| e.code);
+    (
+        code(group.poll().unwrap().1.err()),
+        code(world.cluster.apply(inside).err()),
+    )
+}
+
+pub(super) fn world() -> World {
+    World::with_topic(1, &[])
+}
+
+/// All are in one generation, and nobody has asked for an assignment. The first leads.
+pub(super) fn gather(peers: &mut [&mut Peer]) {
+    let (first, rest) = peers.split_first_mut().unwrap();
+    first.name();
+    assert_eq!(joined(first.join()).members.len(), 1);
+    for peer in &mut *rest {
+        peer.name();
+    }
+    for peer in &mut *rest {
+        assert_eq!(peer.join(), None);
+    }
+    if !rest.is_empty() {
+        let group = joined(first.join());
+        assert_eq!((group.leader, group.members.len()), (first.id(), rest.len() + 1));
+    }
+    for peer in rest {
+        assert_eq!(peer.joined().members, []);
+    }
+}
+
+/// The same, with assignments `a`, `b` and so on.
+pub(super) fn settle(peers: &mut [&mut Peer]) {
+    gather(peers);
+    let assignments = peers.iter().zip(b'a'..).map(|(peer, byte)| (peer.id(), vec![byte]));
+    let assignments: Vec<_> = assignments.collect();
+    for (peer, (_, bytes)) in peers.iter_mut().zip(&assignments) {
+        assert_eq!(peer.sync_as("p", assignments.clone()), synced(bytes));
+    }
+}

@@ -1,0 +1,142 @@
+//! What costs real applications minutes: connections shared, ids not used, members that are gone.
+use millstream_cluster::classic::{ClassicRequest, ClassicResponse, JoinGroup};
+
+use super::{BEATEN, LEFT, Peer, gather, joined, settle, synced, world};
+
+#[test]
+fn two_members_on_one_connection_block_each_other() {
+    let world = world();
+    let mut shared = Peer::new(&world);
+    let join = |member_id: &str| {
+        let mut join = JoinGroup {
+            session_timeout_ms: 100_000,
+            rebalance_timeout_ms: 60_000,
+            protocols: super::offers(&["p"], b"1"),
+            ..JoinGroup::default()
+        };
+        join.identity.member_id = member_id.into();
+        ClassicRequest::Join(join)
+    };
+    let mut named = || match shared.ask(join("")) {
+        Some(Ok(ClassicResponse::Named(member_id))) => member_id,
+        other => panic!("{other:?}"),
+    };
+    let (first, second) = (named(), named());
+    // The first of an empty group does not wait. From then on each waits for the other.
+    joined(shared.ask(join(&first)));
+    shared.client.send(join(&second));
+    shared.client.send(join(&first));
+    assert_eq!(shared.hear(), None);
+    world.clock.advance(59_999);
+    assert_eq!(shared.hear(), None);
+    world.clock.advance(1);
+    let group = joined(shared.hear());
+    assert_eq!((group.member_id, group.members.len()), (second, 1));
+    assert_eq!(shared.hear(), Some(Err(25)), "the other one was thrown out");
+}
+
+#[test]
+fn an_id_that_nobody_joins_with_holds_up_everybody_until_it_expires() {
+    let world = world();
+    let (mut a, mut forgetful) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a]);
+    forgetful.name();
+    assert_eq!(a.join(), None);
+    world.clock.advance(9_999);
+    assert_eq!(a.hear(), None);
+    assert_eq!(world.cluster.next_timer_ms(), 1_010_000);
+    world.clock.advance(1);
+    let wakes = world.wakes();
+    world.cluster.run_timers();
+    assert_eq!(world.wakes(), wakes + 1, "time alone wakes who waits");
+    assert_eq!(a.joined().members.len(), 1);
+    assert_eq!(forgetful.join(), Some(Err(25)));
+}
+
+#[test]
+fn an_id_can_be_given_back() {
+    let world = world();
+    let (mut a, mut brief) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a]);
+    brief.name();
+    assert_eq!(a.join(), None);
+    assert_eq!(brief.leave(), LEFT);
+    assert_eq!(a.joined().members.len(), 1);
+}
+
+#[test]
+fn whose_connection_is_lost_while_joining_is_in_the_generation_all_the_same() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a]);
+    b.name();
+    assert_eq!(b.join(), None);
+    b.client = Peer::new(&world).client;
+    assert_eq!(joined(a.join()).members.len(), 2);
+    assert_eq!(joined(b.join()).generation, 2, "the same id, the same bytes");
+}
+
+#[test]
+fn a_request_repeated_over_another_connection_takes_the_place_of_the_first() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    assert_eq!(a.join(), None);
+    let forgotten = std::mem::replace(&mut a.client, Peer::new(&world).client);
+    assert_eq!(a.join(), None);
+    let mut forgotten = Peer {
+        client: forgotten,
+        ..Peer::new(&world)
+    };
+    assert_eq!(forgotten.hear(), Some(Err(-185)), "no answer in time");
+    joined(b.join());
+    a.joined();
+}
+
+#[test]
+fn a_member_that_is_gone_without_a_word_holds_up_a_join_until_its_session_ends() {
+    let world = world();
+    let (mut a, mut closed) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut closed]);
+    drop(closed);
+    assert_eq!(a.join(), None);
+    world.clock.advance(9_999);
+    assert_eq!(a.hear(), None);
+    world.clock.advance(1);
+    assert_eq!(a.joined().members.len(), 1);
+}
+
+#[test]
+fn whom_the_leader_leaves_out_gets_an_empty_assignment_and_no_error() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    gather(&mut [&mut a, &mut b]);
+    assert_eq!(b.sync(), None);
+    let assignments = vec![(a.id(), b"all".to_vec())];
+    assert_eq!(a.sync_as("p", assignments), synced(b"all"));
+    assert_eq!(b.hear(), synced(b""));
+    assert_eq!(b.beat(), BEATEN);
+}
+
+#[test]
+fn a_leave_overtakes_what_is_under_way() {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    assert_eq!(b.join(), Some(joined_again(2, &b)), "nothing has changed");
+    b.protocols = super::offers(&["p"], b"2");
+    assert_eq!(b.join(), None);
+    assert_eq!(b.leave(), LEFT);
+    assert_eq!(b.hear(), None, "the join is not answered any more");
+    assert_eq!(joined(a.join()).members.len(), 1);
+}
+
+fn joined_again(generation: i32, peer: &Peer) -> Result<ClassicResponse, i32> {
+    Ok(ClassicResponse::Joined(millstream_cluster::classic::JoinedGroup {
+        generation,
+        protocol: "p".into(),
+        leader: "client-00000001".into(),
+        member_id: peer.id(),
+        ..Default::default()
+    }))
+}
