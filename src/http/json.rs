@@ -1,35 +1,38 @@
-//! JSON that is put together of what is JSON already: rows are shown byte for byte as their serde wrote them.
+//! JSON responses that are safe to embed in HTML. Rows appear byte for byte as their serde wrote them.
+use std::io;
 
-/// A string with its quotes.
-pub(super) fn text(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            // Also what ends a script or a comment of HTML, wherever somebody puts this.
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' => {
-                out.push_str(&format!("\\u{:04x}", u32::from(c)));
-            }
-            c => out.push(c),
-        }
+use serde::Serialize;
+use serde_json::{Serializer, ser::Formatter, value::RawValue};
+
+/// Also escapes the characters that can end a script or an HTML comment.
+struct HtmlSafe;
+
+impl Formatter for HtmlSafe {
+    fn write_string_fragment<W: ?Sized + io::Write>(&mut self, out: &mut W, fragment: &str) -> io::Result<()> {
+        fragment.chars().try_for_each(|c| match c {
+            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}' => write!(out, "\\u{:04x}", u32::from(c)),
+            c => write!(out, "{c}"),
+        })
     }
-    out.push('"');
-    out
 }
 
-/// `{"name":value,..}` of values that are JSON.
-pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
+pub(super) fn text(value: &(impl Serialize + ?Sized)) -> serde_json::Result<String> {
+    let mut out = Vec::new();
+    value.serialize(&mut Serializer::with_formatter(&mut out, HtmlSafe))?;
+    Ok(String::from_utf8_lossy(&out).into_owned())
+}
+
+/// An object that keeps the order of its fields. Each value is JSON text.
+pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> serde_json::Result<Box<RawValue>> {
     let fields = fields
         .into_iter()
-        .map(|(name, value)| format!("{}:{value}", text(name)));
-    format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
-}
-
-/// `[value,..]` of values that are JSON.
-pub(super) fn list(values: impl IntoIterator<Item = String>) -> String {
-    format!("[{}]", values.into_iter().collect::<Vec<_>>().join(","))
+        .map(|(name, value)| Ok((name, RawValue::from_string(value)?)));
+    let mut out = Vec::new();
+    serde::Serializer::collect_map(
+        &mut Serializer::new(&mut out),
+        fields.collect::<serde_json::Result<Vec<_>>>()?,
+    )?;
+    serde_json::from_slice(&out)
 }
 
 #[cfg(test)]
@@ -39,11 +42,11 @@ mod tests {
     #[test]
     fn any_text_is_read_back_and_none_ends_a_script() {
         for given in ["", "a \"b\" \\ c", "</script><!--", "\n\t\0\u{7f}\u{2028}", "ü €"] {
-            let written = text(given);
+            let written = text(given).unwrap();
             assert_eq!(serde_json::from_str::<String>(&written).unwrap(), given);
             assert!(!written.contains(['<', '>', '&']), "{written}");
         }
-        let both = object([("a", list(["1".to_owned(), text("x")])), ("b", "null".into())]);
-        assert_eq!(both, r#"{"a":[1,"x"],"b":null}"#);
+        let both = object([("a", text(&(1, "x")).unwrap()), ("b", "null".into())]);
+        assert_eq!(both.unwrap().get(), r#"{"a":[1,"x"],"b":null}"#);
     }
 }

@@ -4,6 +4,7 @@ use axum::{
     http::{HeaderName, header},
     response::{IntoResponse, Response},
 };
+use serde_json::{Value, json};
 
 use super::{
     json,
@@ -38,55 +39,47 @@ pub(super) async fn script() -> Response {
     file("text/javascript; charset=utf-8", include_str!("page.js"))
 }
 
-fn or_null(value: Option<String>) -> String {
-    value.unwrap_or_else(|| "null".into())
-}
-
 /// Everything that changes.
 pub(super) async fn status(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
     let (handle, queries) = (&shared.handle, &shared.handle.running()?.queries);
     let report = handle.metrics()?.report();
-    let address = |(host, port): &(String, u16)| json::text(&format!("{host}:{port}"));
+    let address = |(host, port): &(String, u16)| format!("{host}:{port}");
     let instances = queries.places.all().into_iter().map(|endpoint| {
-        json::object([
-            ("address", address(&(endpoint.host, endpoint.port))),
-            ("active", endpoint.active.len().to_string()),
-            ("standby", endpoint.standby.len().to_string()),
-        ])
+        json!({
+            "address": address(&(endpoint.host, endpoint.port)),
+            "active": endpoint.active.len(),
+            "standby": endpoint.standby.len(),
+        })
     });
-    Ok(json_text(json::object([
-        ("application", json::text(&queries.application_id)),
-        ("address", or_null(queries.address.as_ref().map(address))),
-        ("state", json::text(&handle.state().to_string())),
-        ("paused", handle.is_paused().to_string()),
-        ("wrong", or_null(handle.what_is_wrong().map(|what| json::text(&what)))),
-        ("at_ms", report.at_ms.to_string()),
-        ("processed", report.counters.records_processed.to_string()),
-        ("tasks", json::list(report.tasks.iter().map(task))),
-        ("restoring", json::list(report.restoring().map(store))),
-        ("instances", json::list(instances)),
-    ])))
+    Ok(json_text(json::text(&json!({
+        "application": &*queries.application_id,
+        "address": queries.address.as_ref().map(address),
+        "state": handle.state().to_string(),
+        "paused": handle.is_paused(),
+        "wrong": handle.what_is_wrong(),
+        "at_ms": report.at_ms,
+        "processed": report.counters.records_processed,
+        "tasks": report.tasks.iter().map(task).collect::<Value>(),
+        "restoring": report.restoring().map(store).collect::<Value>(),
+        "instances": instances.collect::<Value>(),
+    }))?))
 }
 
-fn task(task: &TaskReport) -> String {
+fn task(task: &TaskReport) -> Value {
     let partitions = &task.partitions;
     let lag: u64 = partitions.iter().filter_map(|partition| partition.lag_records).sum();
     let lag_seconds = partitions.iter().filter_map(|partition| partition.lag_seconds);
     let processed: u64 = partitions.iter().map(|partition| partition.records_processed).sum();
-    json::object([
-        ("task", json::text(&task.task)),
-        ("thread", task.thread.to_string()),
-        ("running", task.is_running.to_string()),
-        ("processed", processed.to_string()),
-        ("lag", lag.to_string()),
-        ("lag_seconds", format!("{:.3}", lag_seconds.fold(0.0, f64::max))),
-    ])
+    json!({
+        "task": &*task.task,
+        "thread": task.thread,
+        "running": task.is_running,
+        "processed": processed,
+        "lag": lag,
+        "lag_seconds": lag_seconds.fold(0.0, f64::max),
+    })
 }
 
-fn store(store: &StoreReport) -> String {
-    json::object([
-        ("task", json::text(&store.task)),
-        ("store", json::text(&store.store)),
-        ("left", or_null(store.remaining_records.map(|left| left.to_string()))),
-    ])
+fn store(store: &StoreReport) -> Value {
+    json!({ "task": &*store.task, "store": &*store.store, "left": store.remaining_records })
 }

@@ -29,10 +29,20 @@ impl From<Error> for Refusal {
     }
 }
 
+impl From<serde_json::Error> for Refusal {
+    fn from(error: serde_json::Error) -> Self {
+        Self(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("`Serde::to_json` returned invalid JSON for a row: {error}"),
+        )
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, text) = self;
-        let mut answer = (status, json_text(format!("{{\"error\":{}}}\n", json::text(&text)))).into_response();
+        let body = json::text(&serde_json::json!({ "error": text })).unwrap_or_default();
+        let mut answer = (status, json_text(body + "\n")).into_response();
         if status == StatusCode::SERVICE_UNAVAILABLE {
             answer
                 .headers_mut()

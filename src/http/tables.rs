@@ -37,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
     shared.state_is_shown()?;
     let names = shared.handle.running()?.queries.stores();
-    Ok(json_text(json::list(names.iter().map(|name| json::text(name)))))
+    Ok(json_text(json::text(&names)?))
 }
 
 /// Selects the partitions and replicas that a query reads.
@@ -82,16 +82,16 @@ pub(super) async fn some(
             fields.extend(window.map(|window| ("start", window.start.to_string())));
             fields.extend(window.map(|window| ("end", window.end.to_string())));
             fields.push(("value", text.value_json(&value)));
-            rows.push(json::object(fields));
+            rows.push(json::object(fields)?);
         }
         let truncated = scan.next_row(&source)?.is_some();
         let missing = match scan.missing_partitions(&source) {
-            Ok(partitions) => json::list(partitions.iter().map(i32::to_string)),
+            Ok(partitions) => json::text(&partitions)?,
             // The source topics are found by a pattern.
             Err(_) => "unknown".to_owned(),
         };
         let headers = [(MISSING_PARTITIONS, missing), (TRUNCATED, truncated.to_string())];
-        Ok((headers, json::list(rows)))
+        Ok((headers, json::text(&rows)?))
     };
     // Pages of a disk: not on a thread that others wait for.
     let rows = tokio::task::spawn_blocking(read).await;
@@ -146,7 +146,10 @@ pub(super) async fn one(
                     ("value", text.value_json(&row.value)),
                 ])
             };
-            fields.push(("windows", json::list(rows.iter().map(window))));
+            fields.push((
+                "windows",
+                json::text(&rows.iter().map(window).collect::<Result<Vec<_>, _>>()?)?,
+            ));
         }
         (_, [row, ..]) => {
             fields.push(("value", text.value_json(&row.value)));
@@ -161,7 +164,7 @@ pub(super) async fn one(
         let behind = behind.map_or("null".into(), |behind| behind.as_millis().to_string());
         fields.push(("copy_behind_ms", behind));
     }
-    Ok(json_text(json::object(fields)))
+    Ok(json_text(json::object(fields)?.to_string()))
 }
 
 fn no_types(store: &str) -> Refusal {
