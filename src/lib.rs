@@ -32,6 +32,7 @@ mod commit;
 pub mod config;
 pub mod error;
 mod handle;
+mod hosting;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(doctest)]

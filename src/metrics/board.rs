@@ -10,7 +10,7 @@ use super::{
     stores::StoreNotes,
     thread::{ThreadCell, ThreadNote},
 };
-use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, queries::views::Views};
+use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::Views};
 
 /// What is known beyond the counters.
 #[derive(Debug, Default)]

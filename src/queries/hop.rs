@@ -15,11 +15,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::{
     answer::{Found, Freshness},
     lookup::{FoundRow, Question},
-    places::Address,
 };
 use crate::{
     dsl::{store::QueryKey, window::Window},
     error::{Error, ErrorKind, Result},
+    hosting::places::Address,
 };
 
 /// Says how far behind a copy is: milliseconds, or `unknown`.

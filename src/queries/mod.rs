@@ -1,24 +1,18 @@
 //! Questions to a running application: what does it know of a key?
 //!
 //! Databases hold committed rows only, so whoever asks reads them beside the thread that processes, and neither waits for the other.
-//! - `views`: whose rows can be read in this process.
-//! - `places`: which instance has which partition; the group says so.
-//! - `assignment`: which tasks this instance should have.
 //! - `source`, `search`: which partitions a query needs, and whether their results are complete.
 //! - `local`, `scan`: typed questions to this process; `remote` ones go to whoever has the key.
 mod answer;
-pub(crate) mod assignment;
 #[cfg(feature = "http")]
 pub(crate) mod hop;
 mod local;
 pub(crate) mod lookup;
-pub(crate) mod places;
 #[cfg(feature = "http")]
 pub(crate) mod remote;
 pub(crate) mod scan;
 mod search;
 pub(crate) mod source;
-pub(crate) mod views;
 
 use std::sync::Arc;
 
@@ -28,11 +22,12 @@ pub use local::Local;
 pub use remote::Remote;
 pub use scan::Scan;
 
-use self::{places::Places, source::Source, views::Views};
+use self::source::Source;
 use crate::{
     client::Progress,
     dsl::{store::Queryable, topology::Topology},
     error::{Error, ErrorKind, Result},
+    hosting::{places::Places, views::Views},
     runtime::{assembly::Blueprint, state_machine::StateMachine},
     state::StoreKind,
 };

@@ -6,7 +6,6 @@ use super::{
     answer::{Found, Freshness},
     lookup::{Question, find},
     search::Search,
-    views::Role,
 };
 use crate::{
     cluster::TaskId,
@@ -15,6 +14,7 @@ use crate::{
         topology::{StoreOrigin, TopicRef},
     },
     error::{Error, ErrorKind, Result},
+    hosting::views::Role,
     runtime::State,
     state::{CommittedStore, CommittedView, StateError},
     task::partition_of,

@@ -39,9 +39,9 @@ use crate::{
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
+    hosting::{places::Places, views::Views},
     membership::{MemberConfig, Timing},
     metrics::counters::Metrics,
-    queries::{places::Places, views::Views},
     state::StateEngine,
     task::{KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits},
 };

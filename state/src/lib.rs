@@ -9,6 +9,7 @@ mod database;
 #[cfg(test)]
 mod decoders;
 mod error;
+mod format;
 mod headers;
 mod instance;
 mod rows;
@@ -27,7 +28,7 @@ pub use rows::{
 };
 pub use spec::{
     Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind,
-    StoreSpec,
+    StoreSpec, row_cache_bytes,
 };
 pub use stores::{
     core::CachedUpdate,
@@ -41,6 +42,6 @@ pub use stores::{
 pub use task::{
     committed::TaskDatabase,
     global::{GlobalReader, GlobalState},
-    live::{STATE_MEMORY_BYTES, TaskOptions, TaskState, row_cache_bytes},
+    live::{STATE_MEMORY_BYTES, TaskOptions, TaskState},
     view::{CommittedStore, CommittedView, StoreSize},
 };

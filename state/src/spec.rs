@@ -196,3 +196,9 @@ pub struct ChangelogRecord<'a> {
     /// Headers; looked at only by stores that keep them.
     pub headers: Option<&'a Headers>,
 }
+
+/// The part of the memory of the persistent stores that is for committed rows as the stream threads hold them; the
+/// rest is for the database.
+pub fn row_cache_bytes(state_memory_bytes: usize) -> usize {
+    state_memory_bytes / 4
+}

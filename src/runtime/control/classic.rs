@@ -26,13 +26,13 @@ use crate::{
         classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
         derivation::all_inputs,
     },
+    hosting::{
+        assignment::{Heartbeats, MemberStatus},
+        places::Places,
+    },
     membership::{
         GroupStatus, StatusCode,
         classic::{Answer, Assigned, ClassicAction, ClassicConfig, ClassicMembership},
-    },
-    queries::{
-        assignment::{Heartbeats, MemberStatus},
-        places::Places,
     },
     runtime::{
         Next,

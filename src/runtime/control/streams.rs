@@ -19,11 +19,11 @@ use crate::{
         ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatResponse, MemberDescription,
         RequestId, TopologyDescription,
     },
-    membership::{Action, Membership},
-    queries::{
+    hosting::{
         assignment::{Heartbeats, MemberStatus},
         places::Places,
     },
+    membership::{Action, Membership},
     runtime::{
         Next,
         deployment::{is_other_topology, refused_join},

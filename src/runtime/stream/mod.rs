@@ -50,11 +50,11 @@ use crate::{
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, Result},
+    hosting::views::Views,
     metrics::{
         counters::{self, Metrics},
         thread::Notes,
     },
-    queries::views::Views,
     state::{GlobalReader, StateError},
     task::Output,
 };

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{super::Next, Every, REQUEST_LIMIT};
-use crate::{cluster::Admin, queries::views::Views, task::KnownCounts};
+use crate::{cluster::Admin, hosting::views::Views, task::KnownCounts};
 
 /// Asks for the partition counts of all topics that are written to or read.
 pub(super) struct Partitions {

@@ -4,7 +4,7 @@
 //! is written beside the marks and compared when the task is opened.
 use std::fmt;
 
-use crate::{StoreKind, StoreSpec, rows::append_only};
+use crate::{StoreKind, StoreSpec, format::is_append_only};
 
 /// What the rows of most stores are written in. A format grows when the bytes of rows change; rows of older ones are read.
 const FORMAT: u32 = 1;
@@ -82,7 +82,7 @@ impl Layout {
         };
         Self {
             kind: name.to_owned(),
-            format: if append_only::suits(kind) { LOG } else { FORMAT },
+            format: if is_append_only(kind) { LOG } else { FORMAT },
             filing,
         }
     }

@@ -22,8 +22,7 @@ use rocksdb::{
 use self::write_memory::{Account, Added, WriteMemory};
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_sound, write_rows};
 use crate::database::layout::{Change, Layout};
-use crate::rows::append_only;
-use crate::rows::segments::suffix_bytes;
+use crate::format::{is_append_only, suffix_bytes};
 use crate::{Result, StateError, StoreSpec, row_cache_bytes};
 
 const MARKS: &str = "millstream-marks";
@@ -147,7 +146,7 @@ impl RocksDatabase {
             .iter()
             .map(|spec| {
                 let mut options = budget.family_options(suffix_bytes(&spec.kind) > 0, account.has_filters());
-                if append_only::suits(&spec.kind) {
+                if is_append_only(&spec.kind) {
                     options.set_level_zero_file_num_compaction_trigger(FILES_OF_PASSING_ROWS);
                     options.set_compression_per_level(&COMPRESSION_OF_PASSING_ROWS);
                 }

@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::database::Database;
 use crate::database::disk::MemoryDisk;
-use crate::database::memory::SharedMemory;
 use crate::instance::directory::{Directory, GLOBAL, new_process_id};
-use crate::{Result, StateError, StoreSpec, TaskDatabase};
+use crate::{Result, StateError, StoreSpec};
 
 #[cfg(feature = "rocksdb")]
 use crate::database::rocksdb::{Budget, RocksDatabase};
@@ -133,30 +132,14 @@ impl StateEngine {
             .map_or_else(|| Ok(Vec::new()), Directory::tasks)
     }
 
-    /// Opens the task's database with these stores.
-    ///
-    /// # Errors
-    /// [`StateError::Locked`] when the task is open already; [`StateError::Damaged`] when its files are not
-    /// readable: [`wipe_task`](Self::wipe_task) then makes it empty.
-    pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
-        let lock = self.lock(task, self.keeps(specs))?;
-        let last_written_ms = self.last_written_ms(task);
-        let persistent: Box<dyn Database> = match self.on_disk(task, specs)? {
-            Some(database) => database,
-            None => Box::new(SharedMemory::of(specs)),
-        };
-        let directory = self.task_dir(task).filter(|_| self.keeps(specs));
-        Ok(TaskDatabase::new(specs, persistent, lock).found(directory, last_written_ms))
-    }
-
     /// To be asked before it is opened, which writes to it.
-    fn last_written_ms(&self, task: &str) -> Option<i64> {
+    pub(crate) fn last_written_ms(&self, task: &str) -> Option<i64> {
         let directory = self.inner.directory.as_ref();
         directory.and_then(|directory| directory.last_written_ms(task))
     }
 
     /// None: nothing is kept on disk.
-    fn on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
+    pub(crate) fn on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
         if !self.keeps(specs) {
             return Ok(None);
         }
@@ -172,11 +155,11 @@ impl StateEngine {
     }
 
     /// Whether there is anything to keep on disk: without it, a task needs no files.
-    fn keeps(&self, specs: &[StoreSpec]) -> bool {
+    pub(crate) fn keeps(&self, specs: &[StoreSpec]) -> bool {
         self.inner.disk.is_some() || specs.iter().any(StoreSpec::is_on_disk)
     }
 
-    fn lock(&self, task: &str, on_disk: bool) -> Result<TaskLock> {
+    pub(crate) fn lock(&self, task: &str, on_disk: bool) -> Result<TaskLock> {
         let mut open = self.inner.open.lock().unwrap_or_else(PoisonError::into_inner);
         if open.contains_key(task) {
             let path = self.task_dir(task).unwrap_or_else(|| PathBuf::from(task));

@@ -3,8 +3,8 @@ use std::ops::Bound;
 
 use crate::Result;
 use crate::database::{BatchWriter, Database, KeyRange};
+use crate::format::keys::Suffix;
 use crate::rows::append_only::Appended;
-use crate::rows::keys::Suffix;
 use crate::rows::row_list::RowList;
 use crate::rows::table::{Found, LendRow, Table, Times};
 use crate::rows::time_ordered::Passing;

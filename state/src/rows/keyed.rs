@@ -6,8 +6,8 @@ use std::cell::Cell;
 
 use hashbrown::HashTable;
 
-use crate::rows::keys::{hash_of, is_same};
-use crate::rows::small_bytes::Key;
+use crate::format::keys::{hash_of, is_same};
+use crate::format::small_bytes::Key;
 
 pub(crate) struct Keyed<T> {
     positions: HashTable<u32>,

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use crate::Result;
 use crate::database::{KeyRange, RawRow, is_sound};
-use crate::rows::small_bytes::Key;
+use crate::format::small_bytes::Key;
 use crate::rows::table::Found;
 
 /// What the database has of a range, from one of its ends on.

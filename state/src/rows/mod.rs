@@ -7,12 +7,10 @@
 pub(crate) mod append_only;
 pub(crate) mod held;
 pub(crate) mod keyed;
-pub(crate) mod keys;
 pub(crate) mod merge;
 pub(crate) mod row_headers;
 pub(crate) mod row_list;
 pub(crate) mod segments;
-pub(crate) mod small_bytes;
 pub(crate) mod table;
 pub(crate) mod time_ordered;
 pub(crate) mod window_list;

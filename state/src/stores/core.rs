@@ -3,17 +3,19 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use crate::database::{BatchWriter, Database, KeyRange, Mark};
+use crate::format::keys::Suffix;
+use crate::format::suffix_bytes;
 use crate::rows::append_only::Appended;
 use crate::rows::held::{Group, HeldRows};
-use crate::rows::keys::Suffix;
 use crate::rows::row_headers::{split_headers, take_headers};
 use crate::rows::row_list::RowList;
-use crate::rows::segments::{CachedSegments, Segments, suffix_bytes};
+use crate::rows::segments::Segments;
 use crate::rows::table::{Found, LendRow, Table, Times};
 use crate::rows::time_ordered::Passing;
 use crate::stores::lru::Recency;
-use crate::task::committed::SharedDatabase;
-use crate::task::global::Watch;
+use crate::stores::segments::CachedSegments;
+use crate::stores::shared::DatabaseCell;
+use crate::stores::watch::Watch;
 use crate::{
     Admission, ChangeLogger, Headers, LoggedHeaders, RecordContext, Result, StateError, StoreIndex, StoreSpec,
     UpdateContext,
@@ -92,7 +94,7 @@ macro_rules! read_rows {
 pub(crate) struct Core {
     pub(crate) spec: StoreSpec,
     pub(crate) index: StoreIndex,
-    pub(crate) database: Rc<SharedDatabase>,
+    pub(crate) database: Rc<DatabaseCell>,
     /// The rows, if any of them is read and replaced. Only such stores have a record cache.
     pub(crate) table: RefCell<Table>,
     /// The rows of all other stores. [`rows`] chooses.
@@ -133,7 +135,7 @@ impl Core {
     pub(crate) fn new(
         spec: StoreSpec,
         index: StoreIndex,
-        database: Rc<SharedDatabase>,
+        database: Rc<DatabaseCell>,
         logger: Rc<dyn ChangeLogger>,
         cache_bytes: usize,
         clean_budget_bytes: usize,

@@ -3,7 +3,8 @@ use std::{ops::Bound, rc::Rc};
 
 use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
-    rows::{keys::hash_of, table::Found},
+    format::keys::hash_of,
+    rows::table::Found,
     stores::core::{Beneath, CachedUpdate, Core},
 };
 

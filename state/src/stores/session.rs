@@ -1,7 +1,8 @@
 //! Sessions of keys.
 use std::rc::Rc;
 
-use crate::rows::segments::{PREFIX_BYTES, Segments, suffix_bytes};
+use crate::format::{PREFIX_BYTES, suffix_bytes};
+use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
 use crate::stores::core::{CachedUpdate, Core};

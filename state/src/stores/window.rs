@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use crate::rows::keys::{Suffix, hash_of};
-use crate::rows::segments::{PREFIX_BYTES, Segments, suffix_bytes};
+use crate::format::keys::{Suffix, hash_of};
+use crate::format::{PREFIX_BYTES, suffix_bytes};
+use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
 use crate::stores::core::{CachedUpdate, Core};

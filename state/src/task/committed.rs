@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::database::memory::SharedMemory;
 use crate::database::{BatchWriter, Database, MakeReader, Mark, write_row};
-use crate::instance::engine::TaskLock;
+use crate::format::is_append_only;
+use crate::instance::engine::{StateEngine, TaskLock};
 use crate::rows::append_only::{self, unpacked};
 use crate::rows::row_headers::keep_headers;
 use crate::rows::segments::Segments;
 use crate::rows::table::Table;
 use crate::stores::lru::Recency;
+use crate::stores::shared::{CommittedState, DatabaseCell};
 use crate::stores::versioned::{Retention, Rows};
 use crate::stores::{record_buffer, suppress};
 use crate::task::load::Load;
@@ -37,6 +39,24 @@ pub struct TaskDatabase {
     last_written_ms: Option<i64>,
     /// Of whoever writes it.
     _lock: Option<TaskLock>,
+}
+
+impl StateEngine {
+    /// Opens the task's database with these stores.
+    ///
+    /// # Errors
+    /// [`StateError::Locked`] when the task is open already; [`StateError::Damaged`] when its files are not
+    /// readable: [`wipe_task`](Self::wipe_task) then makes it empty.
+    pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
+        let lock = self.lock(task, self.keeps(specs))?;
+        let last_written_ms = self.last_written_ms(task);
+        let persistent: Box<dyn Database> = match self.on_disk(task, specs)? {
+            Some(database) => database,
+            None => Box::new(SharedMemory::of(specs)),
+        };
+        let directory = self.task_dir(task).filter(|_| self.keeps(specs));
+        Ok(TaskDatabase::new(specs, persistent, lock).found(directory, last_written_ms))
+    }
 }
 
 impl TaskDatabase {
@@ -438,7 +458,7 @@ type TakeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
 /// Gives the rows that records of a changelog stand for to `f`, and raises `observed` to their times where a store has any.
 fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i64, f: TakeRow<'_>) -> Result<()> {
     let segments = Segments::of(&spec.kind);
-    let may_be_chunk = append_only::suits(&spec.kind);
+    let may_be_chunk = is_append_only(&spec.kind);
     for record in records {
         match &segments {
             Some(segments) => {
@@ -473,59 +493,32 @@ fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: TakeRow
 }
 
 /// The database as the stores of a task share it; taken out when the task closes.
-pub(crate) struct SharedDatabase {
-    inner: RefCell<Option<TaskDatabase>>,
-}
+pub(crate) type SharedDatabase = DatabaseCell<Option<TaskDatabase>>;
 
 impl SharedDatabase {
     pub(crate) fn new(database: TaskDatabase) -> Self {
-        Self {
-            inner: RefCell::new(Some(database)),
-        }
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        self.inner.borrow().is_some()
-    }
-
-    pub(crate) fn with<R>(&self, store: StoreIndex, f: impl FnOnce(&dyn Database) -> Result<R>) -> Result<R> {
-        match &*self.inner.borrow() {
-            Some(database) => f(database.of(store)),
-            None => Err(StateError::Closed),
-        }
+        let (open, inner) = (true.into(), RefCell::new(Some(database)));
+        Self { open, inner }
     }
 
     pub(crate) fn with_mut<R>(&self, f: impl FnOnce(&mut TaskDatabase) -> Result<R>) -> Result<R> {
-        match &mut *self.inner.borrow_mut() {
-            Some(database) => f(database),
-            None => Err(StateError::Closed),
-        }
-    }
-
-    /// So many committed rows of a store are not counted by its database.
-    pub(crate) fn set_uncounted(&self, store: StoreIndex, rows: u64) {
-        let database = self.inner.borrow();
-        let uncounted = database
-            .as_ref()
-            .and_then(|database| database.uncounted.get(store.0 as usize));
-        if let Some(uncounted) = uncounted {
-            uncounted.store(rows, Ordering::Relaxed);
-        }
-    }
-
-    /// The order of use of an LRU store; nothing to do once the task is closed.
-    pub(crate) fn recency<R>(&self, store: StoreIndex, f: impl FnOnce(&mut Recency) -> R) -> Option<R> {
-        self.inner.borrow_mut().as_mut()?.recency(store).map(f)
-    }
-
-    pub(crate) fn mark(&self, store: StoreIndex) -> Option<Mark> {
-        self.inner
-            .borrow()
-            .as_ref()
-            .map(|database| database.of(store).mark(store.0 as usize))
+        f(self.inner.borrow_mut().as_mut().ok_or(StateError::Closed)?)
     }
 
     pub(crate) fn take(&self) -> Option<TaskDatabase> {
+        self.open.set(false);
         self.inner.borrow_mut().take()
+    }
+}
+
+impl CommittedState for Option<TaskDatabase> {
+    fn database(&self, store: StoreIndex) -> Option<&dyn Database> {
+        Some(self.as_ref()?.of(store))
+    }
+    fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
+        self.as_mut()?.recency(store)
+    }
+    fn uncounted(&self, store: StoreIndex) -> Option<&AtomicU64> {
+        self.as_ref()?.uncounted.get(store.0 as usize)
     }
 }

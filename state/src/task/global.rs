@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::database::MakeReader;
 use crate::stores::core::Core;
+use crate::stores::watch::{Published, Shared, Watch};
 use crate::task::committed::SharedDatabase;
 use crate::{
     ChangeLogger, CommittedView, Headers, KeyValueStore, LoggedHeaders, NoChangelog, RecordContext, Result,
@@ -23,51 +24,6 @@ const POSITIONS: [(&str, StoreBackend); 2] = [
     ("positions on disk", StoreBackend::Persistent),
     ("positions in memory", StoreBackend::InMemory),
 ];
-
-/// What readers of one store hear from its writer.
-struct Published {
-    version: AtomicU64,
-    /// Highest time put so far.
-    observed: AtomicI64,
-}
-
-struct Shared {
-    stores: Vec<Published>,
-    /// A reader has met rows that cannot be read.
-    damaged: AtomicBool,
-}
-
-/// What a reader has heard so far.
-pub(crate) struct Watch {
-    shared: Arc<Shared>,
-    store: usize,
-    /// No version: the first look is always news.
-    seen: std::cell::Cell<u64>,
-}
-
-const NOTHING_SEEN: u64 = u64::MAX;
-
-impl Watch {
-    /// The store has been written since the last call: its highest time.
-    pub(crate) fn news(&self) -> Option<i64> {
-        let published = self.shared.stores.get(self.store)?;
-        // Acquire: who sees the version sees the rows and the time that were written before it. A row that is read
-        // between the writing and the raising of the version is newer than its version, and forgotten with it.
-        let version = published.version.load(Ordering::Acquire);
-        (self.seen.replace(version) != version).then(|| published.observed.load(Ordering::Relaxed))
-    }
-
-    /// An error that no task can get over by being opened anew.
-    pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
-        if error.is_damage() {
-            self.shared.damaged.store(true, Ordering::Relaxed);
-        }
-        StateError::Global {
-            store: store.to_owned(),
-            source: Box::new(error),
-        }
-    }
-}
 
 /// Lets the tasks of other threads read the committed rows of the global stores.
 #[derive(Clone)]
@@ -95,11 +51,7 @@ impl GlobalReader {
         let cores = stores.map(|(index, spec)| {
             let (database, logger) = (Rc::clone(&database), Rc::clone(logger));
             let core = Core::new(spec.clone(), StoreIndex(index), database, logger, 0, clean_budget_bytes);
-            core.watching(Watch {
-                shared: Arc::clone(&self.shared),
-                store: index as usize,
-                seen: std::cell::Cell::new(NOTHING_SEEN),
-            })
+            core.watching(Watch::new(Arc::clone(&self.shared), index as usize))
         });
         let cores = cores.collect();
         (database, cores)

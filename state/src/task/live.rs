@@ -23,12 +23,6 @@ const MIN_CLEAN_BYTES: usize = 64 << 10;
 /// What the persistent stores of an instance have where nobody says how much.
 pub const STATE_MEMORY_BYTES: usize = 64 << 20;
 
-/// The part of the memory of the persistent stores that is for committed rows as the stream threads hold them; the
-/// rest is for the database.
-pub fn row_cache_bytes(state_memory_bytes: usize) -> usize {
-    state_memory_bytes / 4
-}
-
 /// Bytes of committed rows that one of so many stores may keep.
 fn clean_share(row_cache_bytes: usize, cache_share: usize, stores: usize) -> usize {
     (row_cache_bytes / stores.max(1)).max(cache_share).max(MIN_CLEAN_BYTES)
@@ -112,7 +106,7 @@ impl TaskState {
             let core = Core::new(
                 spec,
                 StoreIndex(index),
-                Rc::clone(&database),
+                database.clone(),
                 Rc::clone(&logger),
                 share,
                 clean,

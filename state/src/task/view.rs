@@ -12,7 +12,7 @@ use crate::task::committed::SharedDatabase;
 use crate::task::live::Handle;
 use crate::{
     KeyValueStore, NoChangelog, Result, SessionStore, StateError, StoreIndex, StoreKind, StoreSpec, TaskDatabase,
-    VersionedStore, WindowStore, rows::append_only,
+    VersionedStore, WindowStore, format::is_append_only,
 };
 
 /// The rows on disk and those in memory.
@@ -121,7 +121,7 @@ impl CommittedView {
     /// Opens a store. `None`: there is none of this name, or it belongs to one operator alone, as the buffer of a join does.
     pub fn store(&self, name: &str) -> Option<CommittedStore> {
         let (index, spec) = self.find(name)?;
-        if append_only::suits(&spec.kind) || spec.kind == StoreKind::Raw {
+        if is_append_only(&spec.kind) || spec.kind == StoreKind::Raw {
             return None;
         }
         let [on_disk, in_memory] = [0, 1].map(|which| -> Box<dyn Database> {

@@ -1,25 +1,24 @@
-//! The rule that modules of the DSL use each other in one direction.
+//! The rule that modules of a crate use each other in one direction.
 use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
+use super::sources::has_word;
 
-const ROOT: &str = "dsl/src/";
-/// Each module uses those behind it only.
-const ORDER: [&str; 14] = [
-    "testing",
-    "driver",
-    "grouped",
-    "operators",
-    "options",
-    "table",
-    "stream",
-    "processor",
-    "store",
-    "topology",
-    "engine",
-    "serde",
-    "window",
-    "mutants",
+/// The modules of each crate. A module may use only those after it.
+const ORDERS: [(&str, &str); 3] = [
+    (
+        "dsl/src/",
+        "testing driver grouped operators options table stream processor store topology engine serde window mutants",
+    ),
+    (
+        "state/src/",
+        "decoders task instance stores rows database format spec headers error",
+    ),
+    (
+        "src/",
+        "manual testing http streams handle queries client runtime metrics hosting restore commit task membership \
+         assignor config error clock mutants cluster",
+    ),
 ];
 /// Public names that stay where programs look for them, though their home has moved up: the file with the `pub use`, and
 /// the module it takes them from.
@@ -29,42 +28,46 @@ const KEPT_NAMES: [(&str, &str); 2] = [
 ];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
-    files.iter().flat_map(check_file).collect()
+    let mut findings = Vec::new();
+    for (root, order) in ORDERS {
+        let lib = files.iter().find(|file| file.path.strip_prefix(root) == Some("lib.rs"));
+        let exports = lib.map(|lib| code_of(&lib.text)).unwrap_or_default();
+        findings.extend(files.iter().flat_map(|file| check_file(file, root, order, &exports)));
+    }
+    findings
 }
 
-fn check_file(file: &File) -> Vec<Finding> {
-    let Some(module) = module_of(&file.path) else {
+fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Finding> {
+    let path = file.path.as_str();
+    let place_of = |module: &str| order.split(' ').position(|known| known == module);
+    let Some(module) = path.strip_prefix(root).map(word).filter(|module| *module != "lib") else {
         return Vec::new();
     };
     let Some(place) = place_of(module) else {
-        return vec![format!(
-            "{}:1: `{module}` has no place in the order of {ROOT}",
-            file.path
-        )];
+        return vec![format!("{path}:1: `{module}` has no place in the order of {root}")];
     };
-    let code = code_of(&file.text);
-    let against = |(_, used): &(usize, &str)| {
-        place_of(used).is_some_and(|used| used < place) && !KEPT_NAMES.contains(&(file.path.as_str(), used))
+    let mut code = code_of(&file.text);
+    // Unit tests outside the DSL may drive a module through the public API.
+    if root != "dsl/src/" {
+        let tests = path.contains("tests").then_some(0).or(code.find("\nmod tests {"));
+        code.truncate(tests.unwrap_or(code.len()));
+    }
+    let against = |(at, name): (usize, &str)| {
+        let used = place_of(name).map(|_| name).or_else(|| exporter(exports, name))?;
+        let line = code.get(..at)?.matches('\n').count() + 1;
+        (place_of(used)? < place && !KEPT_NAMES.contains(&(path, used)))
+            .then(|| format!("{path}:{line}: `{module}` must not use `{used}`, which is above it"))
     };
-    let say = |(at, used): (usize, &str)| {
-        let line = code.get(..at).unwrap_or_default().matches('\n').count() + 1;
-        format!(
-            "{}:{line}: `{module}` must not use `{used}`, which is above it",
-            file.path
-        )
-    };
-    used_modules(&code).into_iter().filter(against).map(say).collect()
+    used_modules(&code).into_iter().filter_map(against).collect()
 }
 
-/// The module of a file, as a file or a folder; None for the root of the crate and for other crates.
-fn module_of(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix(ROOT)?;
-    let first = inside.split('/').next()?;
-    Some(first.strip_suffix(".rs").unwrap_or(first)).filter(|module| *module != "lib")
-}
-
-fn place_of(module: &str) -> Option<usize> {
-    ORDER.iter().position(|known| *known == module)
+/// The module from which the crate root re-exports a name.
+fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
+    let mut statements = exports
+        .split("\npub use ")
+        .skip(1)
+        .filter_map(|rest| rest.split(';').next());
+    statements.find(|statement| has_word(statement, name)).map(word)
 }
 
 /// Modules behind `crate::`, alone or in braces, with where they are named.
@@ -109,10 +112,11 @@ mod tests {
     use super::*;
 
     fn findings(path: &str, text: &str) -> Vec<Finding> {
-        check_file(&File {
+        let files = [(path, text), ("state/src/lib.rs", "\npub use task::live::TaskState;")];
+        check(&files.map(|(path, text)| File {
             path: path.to_owned(),
             text: text.to_owned(),
-        })
+        }))
     }
 
     #[test]
@@ -132,6 +136,13 @@ mod tests {
             findings("dsl/src/serde/json.rs", "// crate::engine"),
             Vec::<String>::new()
         );
+    }
+
+    #[test]
+    fn a_re_export_counts_as_its_module() {
+        assert_eq!(findings("state/src/rows/a.rs", "use crate::TaskState;").len(), 1);
+        assert_eq!(findings("state/src/task/a.rs", "use crate::TaskState;").len(), 0);
+        assert_eq!(findings("src/runtime/a.rs", "use crate::queries::Local;").len(), 1);
     }
 
     #[test]

@@ -86,7 +86,7 @@ fn is_core(path: &str) -> bool {
 }
 
 /// The word alone, not as a part of a longer name.
-fn has_word(line: &str, word: &str) -> bool {
+pub(super) fn has_word(line: &str, word: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
         let before = line.get(..at).unwrap_or_default();

@@ -12,7 +12,7 @@ use rustc_hash::FxHasher;
 
 use super::grouped::Grouped;
 use crate::database::{KeyRange, Mark, RawRow};
-use crate::rows::small_bytes::{Key, Value};
+use crate::format::small_bytes::{Key, Value};
 
 pub(super) const SHARDS: usize = 64;
 /// The hash bits that choose a shard: neither the lowest nor the highest, which find the place in it.

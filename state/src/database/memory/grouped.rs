@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use super::family::{Hasher, SHARDS, shard_of};
 use crate::database::{KeyRange, RawRow};
-use crate::rows::keys::{Suffix, place, split};
-use crate::rows::small_bytes::{Key, Value};
+use crate::format::keys::{Suffix, place, split};
+use crate::format::small_bytes::{Key, Value};
 
 /// Row keys of a group differ in their ends only, which are the times of windows and sessions. In order.
 type Group = Vec<(Suffix, Value)>;

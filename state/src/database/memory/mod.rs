@@ -7,8 +7,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::family::Family;
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_sound};
-use crate::rows::segments::suffix_bytes;
-use crate::rows::small_bytes::{Key, Value};
+use crate::format::small_bytes::{Key, Value};
+use crate::format::suffix_bytes;
 use crate::{Result, StoreSpec};
 
 /// Families of rows.

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use rocksdb::SliceTransform;
 
 use crate::database::KeyRange;
-use crate::rows::segments::PREFIX_BYTES;
+use crate::format::PREFIX_BYTES;
 
 /// Filters that were made by another rule have another name: RocksDB does not use them.
 const NAME: &str = "millstream.heads.1";

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::at::At;
 use super::log::{Row, each_row};
-use crate::rows::keys::{hash_of, is_same};
+use crate::format::keys::{hash_of, is_same};
 
 /// Where no row is.
 const NONE: u32 = u32::MAX;

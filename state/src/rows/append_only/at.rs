@@ -1,5 +1,5 @@
 //! The end of a row key: time and number, as they are ordered there.
-use crate::rows::keys::Suffix;
+use crate::format::keys::Suffix;
 
 /// Bytes of a row key behind its group: time and number.
 pub(super) const SUFFIX_BYTES: usize = 12;

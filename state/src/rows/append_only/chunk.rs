@@ -8,10 +8,11 @@
 //! that row.
 use super::at::{At, SUFFIX_BYTES};
 use super::log::Row;
-use super::{parts, suits};
+use super::parts;
 use crate::StoreSpec;
-use crate::rows::keys::Suffix;
-use crate::rows::segments::{PREFIX_BYTES, Segments};
+use crate::format::keys::Suffix;
+use crate::format::{PREFIX_BYTES, is_append_only};
+use crate::rows::segments::Segments;
 
 const MAX_ROWS: usize = 64;
 const MAX_BYTES: usize = 4_096;
@@ -34,7 +35,7 @@ pub(super) struct Chunks {
 impl Chunks {
     /// `None`: such a store has none.
     pub(super) fn of(spec: &StoreSpec) -> Option<Self> {
-        let segments = Segments::of(&spec.kind).filter(|_| suits(&spec.kind))?;
+        let segments = Segments::of(&spec.kind).filter(|_| is_append_only(&spec.kind))?;
         let length = segments.last_time(0).cast_unsigned().saturating_add(1);
         Some(Self {
             segments,

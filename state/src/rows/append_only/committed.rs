@@ -7,8 +7,8 @@ use super::chunk::{self, Chunks};
 use super::log::{self, LOG};
 use super::row_key;
 use crate::database::{Database, KeyRange, RawRow, is_sound};
+use crate::format::small_bytes::Value;
 use crate::rows::merge::Base;
-use crate::rows::small_bytes::Value;
 use crate::{Result, StateError, StoreSpec};
 
 /// Keys with more rows or chunks than that behind some time, in a segment of the database, are scanned each time.

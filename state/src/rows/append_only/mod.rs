@@ -27,10 +27,11 @@ use self::left::Left;
 use self::log::Row;
 use self::run::Run;
 use crate::database::{Database, RawRow};
-use crate::rows::keys::split;
-use crate::rows::segments::{PREFIX_BYTES, Segments};
-use crate::rows::small_bytes::{Key, Value};
-use crate::{Result, StoreKind, StoreSpec};
+use crate::format::PREFIX_BYTES;
+use crate::format::keys::split;
+use crate::format::small_bytes::{Key, Value};
+use crate::rows::segments::Segments;
+use crate::{Result, StoreSpec};
 
 /// Runs for which there is room in memory.
 const RUNS: usize = 8;
@@ -228,18 +229,6 @@ fn leave_beyond(budget: usize, runs: &mut [Run], left: &mut Left) {
         held -= run.memory();
         run.leave(left);
     }
-}
-
-/// Whether stores of a kind are such.
-pub(crate) fn suits(kind: &StoreKind) -> bool {
-    matches!(
-        kind,
-        StoreKind::Window {
-            retain_duplicates: true,
-            timestamped: false,
-            ..
-        }
-    )
 }
 
 /// Whether a key of the changelog is one that a row of such a store can have.

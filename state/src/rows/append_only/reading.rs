@@ -8,9 +8,9 @@ use super::log::Row;
 use super::{Appended, row_key, row_parts};
 use crate::Result;
 use crate::database::{Database, KeyRange};
-use crate::rows::keys::hash_of;
+use crate::format::keys::hash_of;
+use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{Sources, in_direction, page};
-use crate::rows::small_bytes::{Key, Value};
 use crate::rows::table::{Found, LendRow, Times};
 
 impl Appended {

@@ -5,7 +5,7 @@ use super::committing::MAX_WAITING;
 use super::*;
 use crate::database::counting::Counting;
 use crate::database::{BatchWriter, Mark};
-use crate::rows::keys::Suffix;
+use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
 use crate::{StoreBackend, StoreKind, StoreSpec};
 

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::{Found, Table};
 use crate::Result;
 use crate::database::Database;
-use crate::rows::small_bytes::Key;
+use crate::format::small_bytes::Key;
 
 const SEGMENT_BYTES: usize = 8;
 const TIME_BYTES: usize = 8;

@@ -12,9 +12,9 @@ use super::overlay::Slot;
 use super::{Found, Table};
 use crate::Result;
 use crate::database::Database;
+use crate::format::keys::{Suffix, place, split};
+use crate::format::small_bytes::Key;
 use crate::rows::keyed::Keyed;
-use crate::rows::keys::{Suffix, place, split};
-use crate::rows::small_bytes::Key;
 
 /// Times of one group, both ends inclusive.
 pub(crate) type Times = (Suffix, Suffix);

@@ -21,8 +21,8 @@ use self::overlay::{Change, Overlay, Slot, row_bytes};
 pub(crate) use self::waiting::Waiting;
 use self::waiting::{UPDATE_BYTES, WaitingList};
 use crate::database::{BatchWriter, Database, KeyRange};
+use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{Base, Sources, in_direction, page};
-use crate::rows::small_bytes::{Key, Value};
 use crate::{Result, UpdateContext};
 
 /// A row that a scan has found.

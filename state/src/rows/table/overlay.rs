@@ -9,8 +9,8 @@ use std::cell::Cell;
 use hashbrown::HashTable;
 
 use super::Found;
-use crate::rows::keys::{hash_of, is_same, sort_by_keys};
-use crate::rows::small_bytes::{Key, Value};
+use crate::format::keys::{hash_of, is_same, sort_by_keys};
+use crate::format::small_bytes::{Key, Value};
 
 /// What a row costs beside bytes that do not fit into it: the slot, and its share of the hash map and of the lists.
 const ROW_BYTES: usize = size_of::<Row>() + 24;

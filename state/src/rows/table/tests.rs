@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use crate::database::Mark;
 use crate::database::counting::Counting;
-use crate::rows::keys::Suffix;
+use crate::format::keys::Suffix;
 
 const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 

@@ -1,7 +1,7 @@
 //! Updates that wait in the record cache: the record of the newest update of a row, and what the row was before.
 use std::rc::Rc;
 
-use crate::rows::small_bytes::Value;
+use crate::format::small_bytes::Value;
 use crate::{Headers, RecordContext, UpdateContext};
 
 /// An update that leaves the record cache.

@@ -14,9 +14,9 @@ use self::place::Place;
 use self::rows::{At, Rows};
 use self::stored::Stored;
 use crate::database::{BatchWriter, Database, KeyRange};
+use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{Base, Sources, page};
 use crate::rows::row_list::RowList;
-use crate::rows::small_bytes::{Key, Value};
 use crate::rows::table::{Found, commit_bytes};
 use crate::{Result, StoreKind};
 

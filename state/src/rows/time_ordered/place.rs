@@ -1,7 +1,7 @@
 //! A key whose order is mostly decided by a comparison of two numbers.
 use std::cmp::Ordering;
 
-use crate::rows::small_bytes::Key;
+use crate::format::small_bytes::Key;
 
 /// Where a row is among the others: the order is that of its key's bytes.
 #[derive(Clone, PartialEq, Eq)]

@@ -17,8 +17,8 @@ use rustc_hash::{FxHashMap, FxHasher};
 pub(crate) use restore::restore;
 pub(crate) use value::{BufferValue, Values, encode};
 
-use crate::rows::keys::sortable;
-use crate::rows::small_bytes::Key;
+use crate::format::keys::sortable;
+use crate::format::small_bytes::Key;
 use crate::rows::table::Found;
 use crate::stores::core::Core;
 use crate::stores::key_value::Scan;

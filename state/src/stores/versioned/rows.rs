@@ -14,8 +14,8 @@ use smallvec::SmallVec;
 
 use super::{Retention, VALID_TO_UNDEFINED, VersionedRow};
 use crate::database::Database;
-use crate::rows::keys::{sortable, sorted_time};
-use crate::rows::small_bytes::Key;
+use crate::format::keys::{sortable, sorted_time};
+use crate::format::small_bytes::Key;
 use crate::rows::table::Table;
 use crate::{Result, StateError};
 

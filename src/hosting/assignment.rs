@@ -52,7 +52,7 @@ pub(crate) struct Assignment {
 }
 
 impl Assignment {
-    pub(super) fn update(&mut self, members: &[MemberStatus<'_>]) {
+    pub(crate) fn update(&mut self, members: &[MemberStatus<'_>]) {
         let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
         if members.len() != self.members.len() || !members.iter().all(unchanged) {
             self.several_members |= members.len().max(self.members.len()) > 1;
@@ -74,18 +74,18 @@ impl Assignment {
         };
     }
 
-    pub(super) fn is_stable(&self) -> bool {
+    pub(crate) fn is_stable(&self) -> bool {
         self.phase == Phase::Stable
     }
 
-    pub(super) fn is_active_on(&self, task: TaskId, member: u64) -> bool {
+    pub(crate) fn is_active_on(&self, task: TaskId, member: u64) -> bool {
         self.members
             .get(&member)
             .is_some_and(|tasks| tasks.active.contains(&task))
     }
 
     /// The partitions of a sub-topology with an active task here or, if requested, a standby task.
-    pub(super) fn partitions(&self, subtopology: u32, standbys: bool) -> impl Iterator<Item = i32> {
+    pub(crate) fn partitions(&self, subtopology: u32, standbys: bool) -> impl Iterator<Item = i32> {
         self.members
             .values()
             .flat_map(move |tasks| {

@@ -11,7 +11,7 @@ use crate::{
 
 /// The reason why this instance has the rows of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// The task runs on the stream thread of this group member.
     Active(u64),
     /// A standby replica, with the time when it last had the whole changelog, in milliseconds since the epoch.
@@ -20,11 +20,11 @@ pub(super) enum Role {
 
 /// The rows of one task.
 #[derive(Clone, Debug)]
-pub(super) struct TaskRows {
-    pub(super) view: CommittedView,
-    pub(super) role: Role,
+pub(crate) struct TaskRows {
+    pub(crate) view: CommittedView,
+    pub(crate) role: Role,
     /// The value of [`CommittedView::wipes`] for which `role` holds.
-    pub(super) wipes: u64,
+    pub(crate) wipes: u64,
 }
 
 /// Written by stream threads and the state updater, read by queries.
@@ -83,7 +83,7 @@ impl Views {
         self.globals.get()
     }
 
-    pub(super) fn of(&self, task: TaskId) -> Option<TaskRows> {
+    pub(crate) fn of(&self, task: TaskId) -> Option<TaskRows> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
         tasks.get(&task).filter(|rows| rows.view.is_open()).cloned()
     }

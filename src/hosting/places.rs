@@ -27,12 +27,12 @@ impl Places {
             .update(&members);
     }
 
-    pub(super) fn assignment(&self) -> RwLockReadGuard<'_, Assignment> {
+    pub(crate) fn assignment(&self) -> RwLockReadGuard<'_, Assignment> {
         self.assignment.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The highest partition of these topics that any instance is known to process.
-    pub(super) fn last_partition(&self, topics: &[String]) -> Option<i32> {
+    pub(crate) fn last_partition(&self, topics: &[String]) -> Option<i32> {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let active = endpoints.iter().flat_map(|endpoint| &endpoint.active);
         let wanted = active.filter(|known| topics.iter().any(|topic| **topic == *known.topic));

@@ -1,0 +1,29 @@
+//! Row formats that the databases and the in-memory structures share.
+pub(crate) mod keys;
+pub(crate) mod small_bytes;
+
+use crate::StoreKind;
+
+/// Length of the segment number that starts a window or session key.
+pub(crate) const PREFIX_BYTES: usize = 8;
+
+/// What row keys have behind the key of the record; 0 where there are no segments.
+pub(crate) fn suffix_bytes(kind: &StoreKind) -> usize {
+    match kind {
+        StoreKind::Window { .. } => 12,
+        StoreKind::Session { .. } => 16,
+        _ => 0,
+    }
+}
+
+/// Whether stores of a kind never replace a row.
+pub(crate) fn is_append_only(kind: &StoreKind) -> bool {
+    matches!(
+        kind,
+        StoreKind::Window {
+            retain_duplicates: true,
+            timestamped: false,
+            ..
+        }
+    )
+}

@@ -1,0 +1,49 @@
+//! Access of a task's stores to the database that they share.
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::database::{Database, Mark};
+use crate::stores::lru::Recency;
+use crate::{Result, StateError, StoreIndex};
+
+/// The committed state of each store. Every method returns `None` once the task is closed.
+pub(crate) trait CommittedState {
+    fn database(&self, store: StoreIndex) -> Option<&dyn Database>;
+    fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency>;
+    fn uncounted(&self, store: StoreIndex) -> Option<&AtomicU64>;
+}
+
+pub(crate) struct DatabaseCell<D: ?Sized = dyn CommittedState> {
+    /// Spares a virtual call when a row is in memory.
+    pub(crate) open: Cell<bool>,
+    pub(crate) inner: RefCell<D>,
+}
+
+impl<D: CommittedState + ?Sized> DatabaseCell<D> {
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.get()
+    }
+
+    pub(crate) fn with<R>(&self, store: StoreIndex, f: impl FnOnce(&dyn Database) -> Result<R>) -> Result<R> {
+        match self.inner.borrow().database(store) {
+            Some(database) => f(database),
+            None => Err(StateError::Closed),
+        }
+    }
+
+    /// Records how many committed rows of a store its database does not count.
+    pub(crate) fn set_uncounted(&self, store: StoreIndex, rows: u64) {
+        if let Some(uncounted) = self.inner.borrow().uncounted(store) {
+            uncounted.store(rows, Ordering::Relaxed);
+        }
+    }
+
+    /// Lends the order of use of an LRU store.
+    pub(crate) fn recency<R>(&self, store: StoreIndex, f: impl FnOnce(&mut Recency) -> R) -> Option<R> {
+        self.inner.borrow_mut().recency(store).map(f)
+    }
+
+    pub(crate) fn mark(&self, store: StoreIndex) -> Option<Mark> {
+        Some(self.inner.borrow().database(store)?.mark(store.0 as usize))
+    }
+}
