@@ -1,14 +1,19 @@
-//! `millstream-api BASELINE JSON ...`: is everything still there that programs could use?
+//! `millstream-api BASELINES JSON...` checks that every public item of each release still exists.
 //!
-//! A baseline has a line for each public item of a released commit, from where on interfaces are only added to. Each pair of files is a crate:
-//! its baseline, and what rustdoc says of it as JSON. `millstream-api JSON` prints a baseline.
+//! `BASELINES/RELEASE/CRATE.txt` has a line for each item. The JSON files are rustdoc's output for all library crates.
+//! `millstream-api --print JSON...` prints a baseline of the first crate.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
+
+mod link;
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use public_api::Builder;
+use serde_json::Value;
 
 /// Baseline lines that no program can use: these types only pass between the methods of `Avro<T>`, and no release hands out a
 /// value of that type.
@@ -18,18 +23,29 @@ const UNUSABLE: [&str; 2] = [
 ];
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
-    let files: Vec<String> = std::env::args().skip(1).collect();
-    if let [json] = &files[..] {
-        print!("{}", items(json)?);
+    let arguments: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    let (baselines, files) = arguments
+        .split_first()
+        .ok_or("usage: millstream-api BASELINES JSON...")?;
+    let crates = read(files)?;
+    if baselines == Path::new("--print") {
+        print!("{}", items(&link::link(&crates, 0))?);
         return Ok(ExitCode::SUCCESS);
     }
-    let mut count = 0;
-    for pair in files.chunks_exact(2) {
-        let [baseline, json] = pair else { continue };
-        let (promised, present) = (std::fs::read_to_string(baseline)?, items(json)?);
-        for line in missing(&promised, &present) {
-            println!("{baseline}: {line}");
-            count += 1;
+    let (mut count, mut present) = (0, vec![String::new(); crates.len()]);
+    for release in fs::read_dir(baselines)? {
+        for baseline in fs::read_dir(release?.path())? {
+            let baseline = baseline?.path();
+            let at = files.iter().position(|json| json.file_stem() == baseline.file_stem());
+            let at = at.ok_or_else(|| format!("no JSON file for {}", baseline.display()))?;
+            if present[at].is_empty() {
+                // Older baselines have a re-export as one `pub use` line.
+                present[at] = items(&crates[at])? + &items(&link::link(&crates, at))?;
+            }
+            for line in missing(&fs::read_to_string(&baseline)?, &present[at]) {
+                println!("{}: {line}", baseline.display());
+                count += 1;
+            }
         }
     }
     if count == 0 {
@@ -39,9 +55,16 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::FAILURE)
 }
 
+fn read(files: &[PathBuf]) -> Result<Vec<Value>, Box<dyn Error>> {
+    let parse = |file| Ok(serde_json::from_slice(&fs::read(file)?)?);
+    files.iter().map(parse).collect()
+}
+
 /// A line for each public item.
-fn items(json: &str) -> Result<String, Box<dyn Error>> {
-    let api = Builder::from_rustdoc_json(json)
+fn items(json: &Value) -> Result<String, Box<dyn Error>> {
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, json.to_string())?;
+    let api = Builder::from_rustdoc_json(file.path())
         .omit_blanket_impls(true)
         .omit_auto_trait_impls(true)
         .omit_auto_derived_impls(true)
@@ -54,8 +77,10 @@ fn items(json: &str) -> Result<String, Box<dyn Error>> {
 fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
     let bare: BTreeSet<String> = present.lines().map(without_modules).collect();
     let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
-    let is_there =
-        |line: &&str| bare.contains(&without_modules(line)) && name(line).is_none_or(|name| named.contains(name));
+    let is_there = |line: &&str| match name(line) {
+        Some(name) if line.strip_prefix("pub use ") == Some(name) => named.contains(name),
+        name => bare.contains(&without_modules(line)) && name.is_none_or(|name| named.contains(name)),
+    };
     let is_usable = |line: &&str| !UNUSABLE.iter().any(|part| line.contains(part));
     promised
         .lines()
@@ -64,7 +89,7 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// The path of a type, trait, module or macro; None for what belongs to one.
+/// The path of a type, trait, module, macro or free function; None for what belongs to one.
 fn name(line: &str) -> Option<&str> {
     const KINDS: [&str; 9] = [
         "struct", "enum", "union", "trait", "mod", "type", "use", "const", "macro",
@@ -72,7 +97,9 @@ fn name(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once("pub ")?;
     let (kind, rest) = rest.split_once(' ')?;
     let end = rest.find(['<', '(', ' ', ';']).unwrap_or(rest.len());
-    KINDS.contains(&kind).then(|| rest.get(..end))?
+    let path = rest.get(..end)?;
+    let is_free = kind == "fn" && path.starts_with("millstream") && !path.contains(char::is_uppercase);
+    (is_free || KINDS.contains(&kind)).then_some(path)
 }
 
 fn without_modules(line: &str) -> String {
@@ -114,6 +141,39 @@ mod tests {
         let changed = BEFORE.replace("&self, core::time::Duration", "&self");
         assert_eq!(missing(BEFORE, &changed).len(), 1);
         assert_eq!(missing(BEFORE, "").len(), 2);
+    }
+
+    /// The items of a crate `a` that depends on a crate `b`.
+    fn linked(a: &str, b: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("a.rs"), a).unwrap();
+        fs::write(dir.path().join("b.rs"), b).unwrap();
+        for (tool, arguments) in [
+            ("rustc", "b.rs --crate-type=lib --emit=metadata"),
+            ("rustdoc", "b.rs -Zunstable-options -wjson"),
+            ("rustdoc", "a.rs -Zunstable-options -wjson --extern=b=libb.rmeta"),
+        ] {
+            let mut command = std::process::Command::new(tool);
+            command
+                .args(arguments.split(' '))
+                .args(["--edition=2024", "-Awarnings"]);
+            command.env("RUSTC_BOOTSTRAP", "1").current_dir(&dir);
+            assert!(command.status().unwrap().success());
+        }
+        let crates = read(&["doc/a.json", "doc/b.json"].map(|file| dir.path().join(file)));
+        items(&link::link(&crates.unwrap(), 0)).unwrap()
+    }
+
+    #[test]
+    fn an_item_may_move_to_another_crate_but_not_disappear() {
+        let shop = "mod m { pub struct Shop; impl Shop { pub fn open(&self) {} } } pub use m::Shop;";
+        let before = linked(shop, "");
+        for export in ["pub use b::Shop;", "pub use b::*;"] {
+            assert_eq!(missing(&before, &linked(export, shop)), [""; 0]);
+            let removed = linked(export, &shop.replace("open", "close"));
+            assert_eq!(missing(&before, &removed), ["pub fn a::Shop::open(&self)"]);
+        }
+        assert!(missing(&before, &linked("pub use b as moved;", shop)).contains(&"pub struct a::Shop"));
     }
 
     #[test]
