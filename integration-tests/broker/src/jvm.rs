@@ -1,6 +1,7 @@
 //! A cluster of JVM brokers on loopback.
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 use super::config::ServerConfig;
 use super::error::{Context, HarnessError, Result};
 use super::jars::kafka_libs_of;
-use super::node::{Node, NodeSpec};
+use super::node::{Node, NodeSpec, QUICK_START};
 use super::ports::free_ports;
 use super::process::Signal;
 use super::properties::{NodePorts, for_loopback, log_dirs};
@@ -91,7 +92,7 @@ fn ports(config: &ServerConfig) -> Result<Vec<NodePorts>> {
 fn jvm_options(config: &ServerConfig) -> Vec<String> {
     let mut options = vec![format!("-Xmx{}m", config.heap_mib), "-XX:+UseSerialGC".to_owned()];
     if config.short_lived {
-        options.push("-XX:TieredStopAtLevel=1".to_owned());
+        options.extend(QUICK_START.map(str::to_owned));
     }
     options.extend(config.jvm_options.iter().cloned());
     options
@@ -127,6 +128,9 @@ pub struct JvmCluster {
 impl JvmCluster {
     /// As described; returns when every broker takes connections.
     pub fn start(config: &ServerConfig) -> Result<Self> {
+        // A starting JVM fills a core. Many at the same time would expire the group sessions of running tests.
+        static STARTING: Mutex<()> = Mutex::new(());
+        let _turn = STARTING.lock();
         let mut attempt = 1;
         loop {
             match Self::try_start(config) {

@@ -21,6 +21,13 @@ rootLogger.appenderRefs=out
 rootLogger.appenderRef.out.ref=out
 ";
 
+/// JVM options that trade peak throughput for start-up time.
+pub(crate) const QUICK_START: [&str; 3] = [
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+];
+
 const START_LIMIT: Duration = Duration::from_secs(180);
 
 /// What a JVM broker is started with.
@@ -81,9 +88,10 @@ impl NodeSpec {
         if self.has_zookeeper {
             return Ok(());
         }
-        let quick = ["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"].map(str::to_owned);
+        let quick = ["-Xmx128m", "-XX:+UseSerialGC"].map(str::to_owned);
         let status = self
             .java(&quick)?
+            .args(QUICK_START)
             .args(["kafka.tools.StorageTool", "format", "-t", cluster_id, "-c"])
             .arg(self.properties())
             .args(&self.format)

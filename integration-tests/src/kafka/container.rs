@@ -1,4 +1,4 @@
-//! A cluster of containers (image `apache/kafka`), where a container runtime answers.
+//! A cluster of containers (image `apache/kafka`).
 //!
 //! Every broker has a port of the host mapped to the same port inside, so that a client outside and a broker that
 //! comes back find it where it was.
@@ -15,18 +15,6 @@ use super::observer::Observer;
 const INTERNAL_PORT: u16 = 19_092;
 const CONTROLLER_PORT: u16 = 9_093;
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-
-/// Whether `docker` reaches a daemon.
-pub(crate) fn runtime_answers() -> bool {
-    let mut docker = Command::new("docker");
-    docker.args(["version", "--format", "{{.Server.Version}}"]);
-    docker
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|s| s.success())
-}
 
 /// Containers of one cluster; removed on drop.
 pub(crate) struct ContainerCluster {

@@ -2,7 +2,7 @@
 //!
 //! [`KafkaServer::start`] takes the first of these that applies:
 //! 1. `MILLSTREAM_TEST_BOOTSTRAP`: a cluster that is already running; it may be filled and emptied freely;
-//! 2. containers (cargo feature `containers`), where a container runtime answers;
+//! 2. containers (cargo feature `containers`); a container that does not start is an error;
 //! 3. JVM brokers on loopback, from the jars of Maven Central.
 //!
 //! With `MILLSTREAM_TEST_SECURED=1` those of ours have a second port with TLS, a password and an authorizer, and [`KafkaServer::access`] leads there.

@@ -1,5 +1,6 @@
 //! The cluster that a test gets, whatever it is made of.
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use millstream_test_broker::{HarnessError, JvmCluster, Result, ServerConfig, Signal};
@@ -28,6 +29,17 @@ enum Kind {
 }
 
 impl KafkaServer {
+    /// Returns the broker that concurrent tests share. It stops with its last user.
+    ///
+    /// Tests must use distinct topics, groups and transactional IDs.
+    pub fn shared() -> Result<Arc<Self>> {
+        static SHARED: Mutex<Weak<KafkaServer>> = Mutex::new(Weak::new());
+        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+        let server = shared.upgrade().map_or_else(|| Self::start(1).map(Arc::new), Ok)?;
+        *shared = Arc::downgrade(&server);
+        Ok(server)
+    }
+
     /// A cluster with the settings for tests; waits until it answers.
     pub fn start(brokers: usize) -> Result<Self> {
         Self::start_with(&ServerConfig::new(brokers))
@@ -73,21 +85,12 @@ impl KafkaServer {
         ready.map(|()| server)
     }
 
-    #[cfg(feature = "containers")]
     fn own_cluster(config: &ServerConfig) -> Result<Kind> {
-        // Containers have one listener for clients, and see no files of ours.
-        if config.listeners.is_empty() && super::container::runtime_answers() {
-            match super::container::ContainerCluster::start(config) {
-                Ok(cluster) => return Ok(Kind::Containers(cluster)),
-                // A runtime that cannot fetch images is common; the brokers are the same either way.
-                Err(error) => eprintln!("no containers ({error}): starting JVM brokers instead"),
-            }
+        // Containers have one listener for clients and see no local files, and old versions have no image.
+        #[cfg(feature = "containers")]
+        if config.listeners.is_empty() && !config.version.has_zookeeper() {
+            return super::container::ContainerCluster::start(config).map(Kind::Containers);
         }
-        JvmCluster::start(config).map(Kind::Jvm)
-    }
-
-    #[cfg(not(feature = "containers"))]
-    fn own_cluster(config: &ServerConfig) -> Result<Kind> {
         JvmCluster::start(config).map(Kind::Jvm)
     }
 

@@ -14,7 +14,6 @@ mod spy;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -134,18 +133,6 @@ impl Proxy {
     /// Whether a transactional producer of that client (a beginning of its client id) has a transaction open.
     pub fn in_transaction(&self, client: &str) -> bool {
         self.shared.spy(|spy| spy.in_transaction(client))
-    }
-
-    /// Waits until that client has a transaction open; false if it never has.
-    pub fn wait_for_transaction(&self, client: &str, limit: Duration) -> bool {
-        let deadline = Instant::now() + limit;
-        while Instant::now() < deadline {
-            if self.in_transaction(client) {
-                return true;
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        false
     }
 }
 

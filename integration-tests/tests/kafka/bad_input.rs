@@ -1,0 +1,230 @@
+//! Bad input where the answer is the broker's: topics that are missing or go away, and records nobody can read.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millstream::cluster::kafka::Client;
+use millstream::dsl::engine::{Handlers, LogAndContinue};
+use millstream::prelude::*;
+use millstream::{Error, ErrorKind};
+use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer};
+use tokio::runtime::Runtime;
+
+use crate::support::{TIMEOUT, until};
+
+/// Bad input must be reported within this time.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// Numbers from one topic to the other.
+fn copying(from: &str, to: &str) -> Topology {
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, i64>(from).to(to);
+    builder.build().unwrap()
+}
+
+fn app(server: &KafkaServer, id: &str, dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
+    let app = server.access().application(id);
+    app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .state_dir(dir.path())
+}
+
+/// The error a running application ends with.
+fn ended(app: &KafkaStreams) -> Error {
+    let start = Instant::now();
+    while !app.state().is_final() {
+        assert!(start.elapsed() < DEADLINE, "still {}", app.state());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    app.error().unwrap()
+}
+
+fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
+    assert_eq!(error.kind(), kind, "{error}");
+    let text = error.to_string();
+    for part in parts.iter().chain(&["what to do: "]) {
+        assert!(text.contains(part), "no {part:?} in: {text}");
+    }
+}
+
+fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
+    let dir = tempfile::tempdir().unwrap();
+    let start = Instant::now();
+    let started = runtime.block_on(app(server, "missing", &dir).start(copying("nowhere", "nowhere-else")));
+    assert!(start.elapsed() < DEADLINE, "{:?}", start.elapsed());
+    assert_says(
+        &started.unwrap_err(),
+        ErrorKind::MissingSourceTopic,
+        &["source topics are missing: nowhere", "create the source topics"],
+    );
+}
+
+fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
+    let observer = server.observer().unwrap();
+    for topic in ["leaving", "left"] {
+        observer.create_topic(topic, 2).unwrap();
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let app = runtime
+        .block_on(app(server, "leaving-app", &dir).start(copying("leaving", "left")))
+        .unwrap();
+    runtime.block_on(app.until_running(TIMEOUT)).unwrap();
+    observer.delete_topic("leaving").unwrap();
+    let error = ended(&app);
+    assert_eq!(error.kind(), ErrorKind::MissingSourceTopic, "{error}");
+    assert!(error.to_string().contains("leaving"), "{error}");
+}
+
+/// The application goes on, whether the new topic is there before the old one is missed or after.
+fn a_topic_that_is_made_anew(server: &KafkaServer, runtime: &Runtime) {
+    let observer = server.observer().unwrap();
+    for topic in ["returning", "returned"] {
+        observer.create_topic(topic, 1).unwrap();
+    }
+    let number = |key: &str, n: i64| NewRecord::new(key, n.to_be_bytes());
+    let first = ["a", "b", "c"].map(|key| number(key, 1));
+    observer.produce("returning", &first).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let app = runtime
+        .block_on(app(server, "returning-app", &dir).start(copying("returning", "returned")))
+        .unwrap();
+    until_written(&observer, "returned", &["a", "b", "c"]);
+    observer.delete_topic("returning").unwrap();
+    std::thread::sleep(Duration::from_secs(2));
+    observer.create_topic("returning", 1).unwrap();
+    // Fewer than have been read: the committed offset does not exist, and the reset policy decides.
+    observer.produce("returning", &[number("d", 2)]).unwrap();
+    until_written(&observer, "returned", &["a", "b", "c", "d"]);
+    runtime.block_on(app.close(CloseOptions::default())).unwrap();
+}
+
+fn until_written(observer: &Observer, topic: &str, expected: &[&str]) {
+    let read = || observer.read_committed(topic).unwrap();
+    until(&format!("{topic} has {expected:?}"), || read().len() >= expected.len());
+    assert_eq!(read().iter().map(|r| r.key_text()).collect::<Vec<_>>(), expected);
+}
+
+fn a_record_nobody_can_read(server: &KafkaServer, runtime: &Runtime) {
+    let observer = server.observer().unwrap();
+    for topic in ["unread", "read"] {
+        observer.create_topic(topic, 1).unwrap();
+    }
+    let number = |key: &str, n: i64| NewRecord::new(key, n.to_be_bytes());
+    let records = [
+        number("before", 1),
+        NewRecord::new("canary", "canary"),
+        number("after", 2),
+    ];
+    observer.produce("unread", &records).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let broken = runtime
+        .block_on(app(server, "unread-app", &dir).start(copying("unread", "read")))
+        .unwrap();
+    let error = ended(&broken);
+    assert_says(
+        &error,
+        ErrorKind::Processing,
+        &["value: ", "task 0_0", "topic unread", "partition 0", "offset 1"],
+    );
+    assert!(!format!("{error} {error:?}").contains("canary"), "{error:?}");
+    drop(broken);
+    let skipping = Handlers {
+        deserialization: Arc::new(LogAndContinue),
+        ..Handlers::default()
+    };
+    let repaired = app(server, "unread-app", &dir).handlers(skipping);
+    let repaired = runtime.block_on(repaired.start(copying("unread", "read"))).unwrap();
+    until_written(&observer, "read", &["before", "after"]);
+    runtime.block_on(repaired.close(CloseOptions::default())).unwrap();
+}
+
+/// Stores bytes in a table whose changelog takes 10,000 bytes, and writes the length of each row to `<id>-out`.
+fn limited_table(id: &str, topic_codec: &str) -> Topology {
+    let builder = StreamsBuilder::new();
+    let store = Materialized::<String, Vec<u8>>::named("rows")
+        .topic_config("max.message.bytes", "10000")
+        .topic_config("compression.type", topic_codec);
+    let rows = builder.stream::<String, Vec<u8>>("sizes").to_table_with(store);
+    rows.map_values(|row| row.len() as i64)
+        .to_stream()
+        .to(format!("{id}-out").as_str());
+    builder.build().unwrap()
+}
+
+fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runtime) {
+    let observer = server.observer().unwrap();
+    observer
+        .create_topic_with("sizes", 1, &[("max.message.bytes", "2000000")])
+        .unwrap();
+    let random = std::iter::successors(Some(1_u64), |n| {
+        Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
+    });
+    let random: Vec<u8> = random.map(|n| (n >> 56) as u8).take(20_000).collect();
+    // With a key of four bytes, a value of 9,924 bytes makes an uncompressed batch of exactly 10,000.
+    let records = [
+        NewRecord::new("fits", vec![0; 9_924]),
+        NewRecord::new("over", vec![0; 9_925]),
+        NewRecord::new("random", random),
+        NewRecord::new("zeros", vec![0; 50_000]),
+        NewRecord::new("huge", vec![0; 1_200_000]),
+        NewRecord::new("last", [0]),
+    ];
+    observer.produce("sizes", &records).unwrap();
+    let (plain, compressed) = (&["fits", "last"][..], &["fits", "over", "zeros", "last"][..]);
+    for (id, client, codec, topic_codec, expected) in [
+        ("native", Client::Native, "none", "producer", plain),
+        ("native-lz4", Client::Native, "lz4", "producer", compressed),
+        ("recompressed", Client::Native, "lz4", "uncompressed", plain),
+        ("rdkafka", Client::Rdkafka, "none", "producer", plain),
+        ("rdkafka-lz4", Client::Rdkafka, "lz4", "producer", compressed),
+    ] {
+        let (out, dead, dir) = (format!("{id}-out"), format!("{id}-dead"), tempfile::tempdir().unwrap());
+        observer.create_topic(&out, 1).unwrap();
+        observer
+            .create_topic_with(&dead, 1, &[("max.message.bytes", "10000")])
+            .unwrap();
+        let handlers = Handlers {
+            production: Arc::new(LogAndContinue),
+            dead_letter_topic: Some(dead.as_str().into()),
+            ..Handlers::default()
+        };
+        let access = match client {
+            // Tests build librdkafka without TLS.
+            Client::Rdkafka => Access::plain(server.bootstrap()),
+            _ => server.access().clone(),
+        };
+        let app = access
+            .application(id)
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .state_dir(dir.path())
+            .client(client)
+            .property("compression.type", codec)
+            .handlers(handlers);
+        let app = runtime.block_on(app.start(limited_table(id, topic_codec))).unwrap();
+        let caught_up = runtime.block_on(app.until_caught_up(TIMEOUT));
+        assert!(caught_up.is_ok(), "{id}: {caught_up:?}");
+        runtime.block_on(app.close(CloseOptions::default())).unwrap();
+        until_written(&observer, &out, expected);
+        let changelog = observer.read_committed(&format!("{id}-rows-changelog")).unwrap();
+        assert!(changelog.iter().all(|row| expected.contains(&row.key_text())), "{id}");
+        let letters = observer.read_committed(&dead).unwrap();
+        assert_eq!(letters.len(), records.len() - expected.len(), "{id}");
+        for letter in letters {
+            let says_so = letter
+                .headers
+                .iter()
+                .any(|(name, _)| name == "millstream.payload.omitted");
+            assert_eq!(letter.value.is_none(), says_so, "{id}");
+        }
+    }
+}
+
+#[test]
+fn every_bad_input_is_an_error_that_says_where_and_what_to_do() {
+    let server = KafkaServer::shared().unwrap();
+    let runtime = Runtime::new().unwrap();
+    rows_and_dead_letters_that_are_too_large(&server, &runtime);
+    a_missing_topic(&server, &runtime);
+    a_record_nobody_can_read(&server, &runtime);
+    a_topic_that_goes_away(&server, &runtime);
+    a_topic_that_is_made_anew(&server, &runtime);
+}

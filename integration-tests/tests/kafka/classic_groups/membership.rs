@@ -1,0 +1,179 @@
+//! Joining, syncing, beating, leaving.
+use std::time::{Duration, Instant};
+
+use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
+
+use super::support::{Member, PROTOCOL, refused, subscription};
+use crate::support::unique;
+
+const A_MOMENT: Duration = Duration::from_millis(400);
+/// Half the session and rebalance timeouts, which a blocked member would wait for.
+const SOON: Duration = Duration::from_secs(30);
+
+pub(crate) fn a_member_is_named_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
+    let mut member = Member::new(kafka, &unique("first"));
+    member.named();
+    let name = member.identity.member_id.clone();
+    assert!(name.starts_with("some-client-"), "{name}");
+    member.begin_join(b"mine");
+    let group = member.joined();
+    assert_eq!((group.generation, group.protocol.as_str()), (1, PROTOCOL));
+    assert_eq!((&group.leader, &group.member_id), (&name, &name));
+    let described: Vec<_> = group.members.iter().map(|m| (&m.member_id, &m.subscription)).collect();
+    assert_eq!(described, [(&name, &subscription("in", b"mine"))]);
+    assert!(!group.skip_assignment);
+
+    member.begin_sync(&[(&name, b"all of it")]);
+    assert_eq!(member.synced(), b"all of it");
+    assert_eq!(member.beat().unwrap(), ClassicResponse::Beaten);
+    member.leave();
+    let error = refused(member.beat(), 25);
+    assert_eq!(error.class, ErrorClass::Migrated);
+}
+
+pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) {
+    let group = unique("two");
+    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut second = Member::new(kafka, &group);
+    second.named();
+    second.begin_join(b"second");
+    first.is_called();
+    second.hears_nothing(A_MOMENT);
+    // Beats are answered while the other one waits.
+    assert_eq!(refused(first.beat(), 27).class, ErrorClass::Retry);
+
+    first.begin_join(b"first");
+    let (led, followed) = (first.joined(), second.joined());
+    assert_eq!((led.generation, followed.generation), (2, 2));
+    assert_eq!(led.leader, first.identity.member_id);
+    assert_eq!((led.members.len(), followed.members.len()), (2, 0));
+
+    second.begin_sync(&[]);
+    second.hears_nothing(A_MOMENT);
+    assert_eq!(first.beat().unwrap(), ClassicResponse::Beaten);
+    let (one, other) = (first.identity.member_id.clone(), second.identity.member_id.clone());
+    first.begin_sync(&[(&one, b"half"), (&other, b"other half")]);
+    assert_eq!(
+        (first.synced(), second.synced()),
+        (b"half".to_vec(), b"other half".to_vec())
+    );
+
+    // An old generation is told so, and keeps its place.
+    first.identity.generation = 1;
+    assert_eq!(refused(first.beat(), 22).class, ErrorClass::Retry);
+}
+
+pub(crate) fn who_leaves_is_not_held_up_by_its_own_join(kafka: &KafkaCluster) {
+    let group = unique("leaving");
+    let member = || {
+        let mut member = Member::new(kafka, &group);
+        member.session_ms = 60_000;
+        member
+    };
+    let mut first = member().settled(b"all");
+    let mut second = member();
+    second.named();
+    second.begin_join(b"");
+    first.is_called();
+    let start = Instant::now();
+    second.leave();
+    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+    second.hears_nothing(A_MOMENT);
+
+    // The broker made a name for this one, which it has never heard: nobody waits for it.
+    member().begins_and_leaves();
+    let members = first.join(b"").members;
+    assert_eq!(members.len(), 1);
+    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+}
+
+pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluster) {
+    let group = unique("static");
+    let mut before = Member::with_instance(kafka, &group, "thread-1").settled(b"its tasks");
+    let mut after = Member::with_instance(kafka, &group, "thread-1");
+    let joined = after.join(b"");
+    assert_eq!(joined.generation, before.identity.generation);
+    assert_ne!(joined.member_id, before.identity.member_id);
+    // Brokers that know of SkipAssignment tell it that it leads.
+    let leads = joined.leader == joined.member_id;
+    assert_eq!(
+        (leads, joined.members.len()),
+        (joined.skip_assignment, usize::from(leads))
+    );
+    after.begin_sync(&[]);
+    assert_eq!(after.synced(), b"its tasks");
+
+    let error = refused(before.beat(), 82);
+    assert_eq!(error.class, ErrorClass::Fatal);
+    assert!(
+        error.message.contains("thread-1") && error.message.contains("group.instance.id"),
+        "{error}"
+    );
+    assert_eq!(after.beat().unwrap(), ClassicResponse::Beaten);
+    after.leave();
+}
+
+pub(crate) fn refusals_say_what_to_do(kafka: &KafkaCluster) {
+    let group = unique("refused");
+    let mut hasty = Member::new(kafka, &group);
+    hasty.session_ms = 1;
+    let answer = hasty.until_ready(|member| member.begin_join(b""));
+    let error = refused(answer, 26);
+    assert_eq!(error.class, ErrorClass::Fatal);
+    assert!(error.message.contains("group.min.session.timeout.ms"), "{error}");
+    assert!(error.message.contains(&group), "{error}");
+
+    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut other = Member::new(kafka, &group);
+    other.protocol = "range".into();
+    let answer = other.until_ready(|member| member.begin_join(b""));
+    let error = refused(answer, 23);
+    assert_eq!(error.class, ErrorClass::Retry);
+    assert!(error.message.contains("members of another kind"), "{error}");
+    first.leave();
+
+    let answer = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
+    assert_eq!(refused(answer, 24).class, ErrorClass::Fatal);
+}
+
+/// Longer than a broker may take for anything else.
+pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
+    let group = unique("slow");
+    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut second = Member::new(kafka, &group);
+    second.named();
+    second.begin_join(b"");
+    first.is_called();
+    for _ in 0..24 {
+        second.hears_nothing(Duration::from_millis(500));
+        refused(first.beat(), 27);
+    }
+    first.begin_join(b"");
+    assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
+}
+
+/// `restart`: of the only broker.
+pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
+    let group = unique("lost");
+    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut second = Member::new(kafka, &group);
+    second.named();
+    second.begin_join(b"");
+    first.is_called();
+    restart();
+    let error = second.hears().unwrap_err();
+    assert_eq!(error.class, ErrorClass::Retry, "{error}");
+
+    // Who was in is still in. Who had only asked to join is forgotten, and asks anew.
+    let answer = first.until_ready(|member| member.begin_beat());
+    assert_eq!(answer.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
+    let answer = second.until_ready(|member| member.begin_join(b""));
+    assert_eq!(refused(answer, 25).class, ErrorClass::Migrated);
+    second.identity.member_id.clear();
+    second.named();
+    second.begin_join(b"");
+    first.is_called();
+    first.begin_join(b"");
+    assert_eq!(first.joined().members.len(), 2);
+    second.joined();
+}

@@ -1,0 +1,86 @@
+//! Classic consumer groups on brokers of several versions: members over their own connections, and offsets that are fenced by the
+//! group's generation.
+mod membership;
+mod narrowed;
+mod offsets;
+mod records;
+mod support;
+mod topics;
+
+use millstream::cluster::kafka::KafkaCluster;
+use millstream_integration_tests::kafka::{Access, KafkaServer, ServerConfig, free_ports};
+
+type Scenario = fn(&KafkaCluster);
+
+const EVERYWHERE: [(&str, Scenario); 9] = [
+    ("named", membership::a_member_is_named_leads_and_gets_its_assignment),
+    ("two", membership::a_second_member_waits_and_nobody_is_blocked),
+    ("leaving", membership::who_leaves_is_not_held_up_by_its_own_join),
+    ("static", membership::a_static_member_comes_back_without_a_rebalance),
+    ("refused", membership::refusals_say_what_to_do),
+    ("offsets", offsets::they_are_fenced_by_the_generation),
+    ("topics", topics::they_are_made_changed_and_deleted),
+    ("records", records::they_are_written_and_read),
+    (
+        "transaction",
+        records::a_transaction_holds_them_and_the_offsets_of_a_member,
+    ),
+];
+
+fn run(access: &Access, scenarios: impl IntoIterator<Item = (&'static str, Scenario)>) -> KafkaCluster {
+    let kafka = access.connect().unwrap();
+    for (name, scenario) in scenarios {
+        eprintln!("{name}");
+        scenario(&kafka);
+    }
+    kafka
+}
+
+#[test]
+fn on_kafka_4_3() {
+    let server = KafkaServer::shared().unwrap();
+    run(server.access(), EVERYWHERE);
+}
+
+mod extended {
+    use super::*;
+
+    fn config(version: &str) -> ServerConfig {
+        ServerConfig::new(1).version(version.parse().unwrap())
+    }
+
+    #[test]
+    fn on_kafka_2_8() {
+        let server = KafkaServer::start_with(&config("2.8.2")).unwrap();
+        run(server.access(), EVERYWHERE);
+    }
+
+    #[test]
+    fn on_kafka_3_9() {
+        let mut server = KafkaServer::start_with(&config("3.9.1")).unwrap();
+        let kafka = run(server.access(), EVERYWHERE);
+        membership::a_join_waits_as_long_as_the_others_need(&kafka);
+        membership::a_lost_coordinator_is_found_again(&kafka, || {
+            server.stop_broker(0).unwrap();
+            server.start_broker(0).unwrap();
+        });
+    }
+
+    fn run_narrowed(highest: &'static [(i16, i16)]) {
+        let ports = free_ports(2).unwrap();
+        let (broker, relay) = (ports[0], ports[1]);
+        let _server = KafkaServer::start_with(&config("3.9.1").second_listener(broker, relay)).unwrap();
+        narrowed::relay(relay, broker, highest);
+        run(&Access::plain(format!("127.0.0.1:{relay}")), EVERYWHERE);
+    }
+
+    #[test]
+    fn with_the_versions_of_kafka_2_8_and_zookeeper() {
+        run_narrowed(&narrowed::KAFKA_2_8);
+    }
+
+    #[test]
+    fn with_the_versions_of_redpanda_24_3() {
+        run_narrowed(&narrowed::REDPANDA_24_3);
+    }
+}

@@ -1,0 +1,80 @@
+//! Offsets under a generation of the group.
+use millstream::cluster::{
+    Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, Result,
+    TopicPartition, kafka::KafkaCluster,
+};
+
+use super::{
+    support::{Member, refused},
+    topics,
+};
+use crate::support::{TIMEOUT, unique, wait_for, waker};
+
+fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
+    let id = client.send(request);
+    let (answered, answer) = wait_for("an answer about offsets", || client.poll());
+    assert_eq!(answered, id);
+    answer
+}
+
+pub(crate) fn they_are_fenced_by_the_generation(kafka: &KafkaCluster) {
+    let (group, topic) = (unique("offsets"), topics::create(kafka, 2));
+    let mut member = Member::new(kafka, &group).settled(b"all");
+    let mut client = kafka.group("some-client", &group, waker()).unwrap();
+    let at = |partition| TopicPartition {
+        topic: topic.as_str().into(),
+        partition,
+    };
+    let offset = |offset, metadata: &str| OffsetToCommit {
+        partition: at(1),
+        offset,
+        metadata: metadata.into(),
+    };
+    let mut commit = |member_id: &str, generation, offset| {
+        let identity = GroupIdentity {
+            group_id: group.clone(),
+            member_id: member_id.into(),
+            member_epoch: generation,
+        };
+        let offsets = vec![offset];
+        ask(&mut *client, GroupRequest::CommitOffsets { identity, offsets })
+    };
+    let (id, now) = (member.identity.member_id.clone(), member.identity.generation);
+    assert_eq!(now, 1);
+    assert!(matches!(
+        commit(&id, now, offset(5, "of one")),
+        Ok(GroupResponse::CommitOffsets)
+    ));
+
+    assert_eq!(member.join(b"other bytes").generation, 2);
+    member.begin_sync(&[(&id, b"all")]);
+    assert_eq!(member.synced(), b"all");
+    refused(commit(&id, 1, offset(6, "late")), 22);
+    assert_eq!(
+        refused(commit("nobody", 2, offset(6, "stranger")), 25).class,
+        ErrorClass::Migrated
+    );
+    assert!(matches!(
+        commit(&id, 2, offset(7, "of two")),
+        Ok(GroupResponse::CommitOffsets)
+    ));
+
+    let request = GroupRequest::FetchOffsets {
+        identity: None,
+        partitions: vec![at(0), at(1)],
+        require_stable: true,
+    };
+    match ask(&mut *client, request) {
+        Ok(GroupResponse::FetchOffsets(offsets)) => assert_eq!(offsets, [offset(7, "of two")]),
+        other => panic!("{other:?} has no offsets"),
+    }
+
+    // From outside, with nobody left in the group.
+    member.leave();
+    let mut admin = kafka.group_admin("some-admin").unwrap().unwrap();
+    assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset(7, "of two")]);
+    admin.commit(&group, &[offset(9, "by hand")], TIMEOUT).unwrap();
+    assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset(9, "by hand")]);
+    admin.delete(&group, TIMEOUT).unwrap();
+    assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), []);
+}

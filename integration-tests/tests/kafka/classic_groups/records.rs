@@ -1,0 +1,122 @@
+//! Records and transactions, which have to get along with the versions of old brokers, too.
+use std::time::Duration;
+
+use millstream::cluster::{
+    Cluster, Consumer, ConsumerConfig, Fetched, GroupIdentity, Isolation, OffsetToCommit, Producer, ProducerConfig,
+    ProducerRecord, Sent, StartOffset, Step, TopicPartition, kafka::KafkaCluster,
+};
+
+use super::{support::Member, topics};
+use crate::support::{TIMEOUT, unique, wait_for, waker};
+
+fn producer(kafka: &KafkaCluster, transactional_id: Option<String>) -> Box<dyn Producer> {
+    let config = ProducerConfig {
+        client_id: "some-producer".into(),
+        transactional_id,
+        transaction_timeout: Duration::from_secs(10),
+    };
+    kafka.producer(&config, waker()).unwrap()
+}
+
+fn done<T>(what: &str, mut step: impl FnMut() -> Step<T>) -> T {
+    wait_for(what, || match step() {
+        Step::Done(value) => Some(value),
+        Step::Pending => None,
+    })
+}
+
+fn send(producer: &mut dyn Producer, topic: &str, value: &str) {
+    let record = ProducerRecord {
+        topic: producer.topic(topic).unwrap(),
+        partition: 0,
+        key: Some(b"k"),
+        value: Some(value.as_bytes()),
+        timestamp: Some(1_000),
+        headers: None,
+    };
+    assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
+}
+
+/// Values up to the end that the consumer may see.
+fn read(kafka: &KafkaCluster, topic: &str, isolation: Isolation) -> Vec<String> {
+    let config = ConsumerConfig {
+        client_id: "some-consumer".into(),
+        isolation,
+    };
+    let mut consumer: Box<dyn Consumer> = kafka.consumer(&config, waker()).unwrap();
+    let partition = TopicPartition {
+        topic: topic.into(),
+        partition: 0,
+    };
+    consumer.assign(&partition, StartOffset::Earliest).unwrap();
+    let mut values = Vec::new();
+    wait_for("the end of the records", || {
+        consumer.serve().unwrap();
+        match consumer.fetch(&partition, 100).unwrap() {
+            Fetched::Records(batch) => {
+                let texts = (0..batch.len()).filter_map(|index| batch.get(index).value.map(<[u8]>::to_vec));
+                values.extend(texts.map(|text| String::from_utf8(text).unwrap()));
+                None
+            }
+            Fetched::End { .. } => Some(()),
+            Fetched::Nothing => None,
+        }
+    });
+    values
+}
+
+pub(crate) fn they_are_written_and_read(kafka: &KafkaCluster) {
+    let topic = topics::create(kafka, 1);
+    let mut producer = producer(kafka, None);
+    for value in ["one", "two"] {
+        send(&mut *producer, &topic, value);
+        done("a flush", || producer.poll_flush().unwrap());
+    }
+    assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted), ["one", "two"]);
+}
+
+pub(crate) fn a_transaction_holds_them_and_the_offsets_of_a_member(kafka: &KafkaCluster) {
+    let (topic, group) = (topics::create(kafka, 1), unique("exactly-once"));
+    let member = Member::new(kafka, &group).settled(b"all");
+    let identity = |member_epoch| GroupIdentity {
+        group_id: group.clone(),
+        member_id: member.identity.member_id.clone(),
+        member_epoch,
+    };
+    let offset = OffsetToCommit {
+        partition: TopicPartition {
+            topic: topic.as_str().into(),
+            partition: 0,
+        },
+        offset: 3,
+        metadata: "inside".into(),
+    };
+    let offsets = std::slice::from_ref(&offset);
+    let transactional_id = unique("producer");
+    let begin = |value| {
+        let mut producer = producer(kafka, Some(transactional_id.clone()));
+        done("a producer", || producer.poll_init_transactions().unwrap());
+        producer.begin_transaction().unwrap();
+        send(&mut *producer, &topic, value);
+        producer
+    };
+
+    let mut aborting = begin("aborted");
+    done("a flush", || aborting.poll_flush().unwrap());
+    done("an abort", || aborting.poll_abort().unwrap());
+    let mut late = begin("of an old generation");
+    let refused = wait_for("a refusal", || match late.poll_commit(offsets, &identity(0)) {
+        Ok(Step::Pending) => None,
+        Ok(Step::Done(())) => panic!("an old generation has committed"),
+        Err(error) => Some(error),
+    });
+    assert_eq!(refused.code, 22, "{refused}");
+    // Its successor aborts what it has left open.
+    let mut committing = begin("committed");
+    done("a commit", || committing.poll_commit(offsets, &identity(1)).unwrap());
+
+    assert_eq!(read(kafka, &topic, Isolation::ReadCommitted), ["committed"]);
+    assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted).len(), 3);
+    let mut admin = kafka.group_admin("some-admin").unwrap().unwrap();
+    assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset]);
+}

@@ -1,0 +1,174 @@
+//! What the scenarios share: a broker of some version, and members that ask and wait.
+use std::time::{Duration, Instant};
+
+use millstream::cluster::{
+    ClassicMember, Cluster, ClusterError, Result,
+    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
+    kafka::KafkaCluster,
+};
+
+use crate::support::{wait_for, waker};
+
+pub(crate) const SESSION_MS: i32 = 10_000;
+pub(crate) const PROTOCOL: &str = "millstream";
+
+/// What brokers read of a subscription: version 0, one topic, and bytes that are nobody's business but the leader's.
+pub(crate) fn subscription(topic: &str, user_data: &[u8]) -> Vec<u8> {
+    let mut bytes = vec![0, 0, 0, 0, 0, 1];
+    bytes.extend((topic.len() as u16).to_be_bytes());
+    bytes.extend(topic.as_bytes());
+    bytes.extend((user_data.len() as u32).to_be_bytes());
+    bytes.extend(user_data);
+    bytes
+}
+
+/// A member of a group that does what the scenario says, step by step.
+pub(crate) struct Member {
+    client: Box<dyn ClassicMember>,
+    pub(crate) identity: ClassicIdentity,
+    pub(crate) session_ms: i32,
+    pub(crate) protocol: String,
+}
+
+impl Member {
+    pub(crate) fn new(kafka: &KafkaCluster, group: &str) -> Self {
+        Self {
+            client: kafka.classic_member("some-client", group, waker()).unwrap(),
+            identity: ClassicIdentity {
+                generation: -1,
+                ..ClassicIdentity::default()
+            },
+            session_ms: SESSION_MS,
+            protocol: PROTOCOL.into(),
+        }
+    }
+
+    pub(crate) fn with_instance(kafka: &KafkaCluster, group: &str, instance: &str) -> Self {
+        let mut member = Self::new(kafka, group);
+        member.identity.instance_id = Some(instance.into());
+        member
+    }
+
+    /// Sends a join with these bytes for the leader, and does not wait.
+    pub(crate) fn begin_join(&mut self, user_data: &[u8]) {
+        self.client.send(ClassicRequest::Join(JoinGroup {
+            identity: self.identity.clone(),
+            session_timeout_ms: self.session_ms,
+            rebalance_timeout_ms: 60_000,
+            protocols: vec![(self.protocol.clone(), subscription("in", user_data))],
+        }));
+    }
+
+    pub(crate) fn begin_sync(&mut self, assignments: &[(&str, &[u8])]) {
+        let assignments = assignments.iter().map(|(id, bytes)| ((*id).into(), bytes.to_vec()));
+        self.client.send(ClassicRequest::Sync(SyncGroup {
+            identity: self.identity.clone(),
+            protocol: self.protocol.clone(),
+            assignments: assignments.collect(),
+        }));
+    }
+
+    /// Nothing comes for so long.
+    pub(crate) fn hears_nothing(&mut self, time: Duration) {
+        let start = Instant::now();
+        while start.elapsed() < time {
+            if let Some(answer) = self.client.poll() {
+                panic!("{answer:?} came too early");
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    pub(crate) fn hears(&mut self) -> Result<ClassicResponse> {
+        wait_for("an answer", || self.client.poll())
+    }
+
+    /// A coordinator that starts, or has not been made yet, is no answer.
+    pub(crate) fn until_ready(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
+        wait_for("a coordinator that is ready", || {
+            send(self);
+            match self.hears() {
+                Err(error) if matches!(error.code, 14..=16 | i32::MIN..0) => None,
+                answer => Some(answer),
+            }
+        })
+    }
+
+    /// Gets a name, if there is none yet; then the join is on its way.
+    pub(crate) fn named(&mut self) {
+        match self.until_ready(|member| member.begin_join(b"")) {
+            Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
+            other => panic!("{other:?} gives no name"),
+        }
+    }
+
+    pub(crate) fn joined(&mut self) -> JoinedGroup {
+        match self.hears() {
+            Ok(ClassicResponse::Joined(group)) => {
+                self.identity.member_id.clone_from(&group.member_id);
+                self.identity.generation = group.generation;
+                group
+            }
+            other => panic!("{other:?} lets nobody in"),
+        }
+    }
+
+    pub(crate) fn join(&mut self, user_data: &[u8]) -> JoinedGroup {
+        if self.identity.member_id.is_empty() && self.identity.instance_id.is_none() {
+            self.named();
+        }
+        self.begin_join(user_data);
+        self.joined()
+    }
+
+    pub(crate) fn synced(&mut self) -> Vec<u8> {
+        match self.hears() {
+            Ok(ClassicResponse::Synced(assignment)) => assignment,
+            other => panic!("{other:?} is no assignment"),
+        }
+    }
+
+    pub(crate) fn begin_beat(&mut self) {
+        self.client.send(ClassicRequest::Beat(self.identity.clone()));
+    }
+
+    pub(crate) fn beat(&mut self) -> Result<ClassicResponse> {
+        self.begin_beat();
+        self.hears()
+    }
+
+    /// Beats until the group wants everybody to join again.
+    pub(crate) fn is_called(&mut self) {
+        wait_for("a rebalance", || {
+            let answer = self.beat().map_err(|error| error.code);
+            (answer == Err(27)).then_some(())
+        });
+    }
+
+    pub(crate) fn leave(&mut self) {
+        self.client.send(ClassicRequest::Leave(self.identity.clone()));
+        assert_eq!(self.hears().map_err(|error| error.message), Ok(ClassicResponse::Left));
+    }
+
+    /// Asks to join without a name, and leaves before it can have heard of one.
+    pub(crate) fn begins_and_leaves(mut self) {
+        self.begin_join(b"");
+        self.leave();
+    }
+
+    /// Alone in its group, with these bytes as its assignment.
+    pub(crate) fn settled(mut self, assignment: &[u8]) -> Self {
+        let group = self.join(b"");
+        assert_eq!((&group.leader, group.members.len()), (&group.member_id, 1));
+        self.begin_sync(&[(&group.member_id, assignment)]);
+        assert_eq!(self.synced(), assignment);
+        self
+    }
+}
+
+#[track_caller]
+pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T>, code: i32) -> ClusterError {
+    let error = answer.expect_err("refused");
+    assert_eq!(error.code, code, "{error}");
+    error
+}

@@ -1,0 +1,113 @@
+//! Clients of the shared broker.
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use millstream::cluster::{
+    Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step,
+    TopicHandle, TopicInfo, TopicPartition, rdkafka::KafkaCluster,
+};
+use millstream_integration_tests::kafka::KafkaServer;
+
+use crate::support::{TIMEOUT, unique, wait_for, waker};
+
+/// A cluster, and a connection to it. The server first lives as long as the test.
+pub(crate) struct Kafka {
+    pub(crate) server: Arc<KafkaServer>,
+    pub(crate) cluster: KafkaCluster,
+    pub(crate) admin: Box<dyn Admin>,
+}
+
+impl Kafka {
+    pub(crate) fn start() -> Self {
+        Self::on(KafkaServer::shared().unwrap())
+    }
+
+    pub(crate) fn on(server: Arc<KafkaServer>) -> Self {
+        let cluster = server.access().connect().unwrap();
+        let admin = cluster.admin("test-admin").unwrap();
+        Self { server, cluster, admin }
+    }
+
+    /// A new topic; gives its name.
+    pub(crate) fn topic(&mut self, name: &str, partitions: i32) -> String {
+        let name = unique(name);
+        let topic = TopicInfo {
+            name: name.clone(),
+            partitions,
+            ..TopicInfo::default()
+        };
+        self.admin.create_topics(&[topic], TIMEOUT).unwrap();
+        name
+    }
+
+    pub(crate) fn consumer(&self, isolation: Isolation) -> Box<dyn Consumer> {
+        let config = ConsumerConfig {
+            client_id: "test-consumer".into(),
+            isolation,
+        };
+        self.cluster.consumer(&config, waker()).unwrap()
+    }
+
+    pub(crate) fn producer(&self, transactional_id: Option<&str>) -> Box<dyn Producer> {
+        let config = ProducerConfig {
+            client_id: "test-producer".into(),
+            transactional_id: transactional_id.map(str::to_owned),
+            transaction_timeout: Duration::from_secs(10),
+        };
+        let mut producer = self.cluster.producer(&config, waker()).unwrap();
+        if transactional_id.is_some() {
+            done(|| producer.poll_init_transactions().unwrap());
+        }
+        producer
+    }
+}
+
+pub(crate) fn partition(topic: &str, partition: i32) -> TopicPartition {
+    TopicPartition {
+        topic: topic.into(),
+        partition,
+    }
+}
+
+/// Polls a step until it is done.
+pub(crate) fn done<T>(mut step: impl FnMut() -> Step<T>) -> T {
+    wait_for("the step is done", || match step() {
+        Step::Done(value) => Some(value),
+        Step::Pending => None,
+    })
+}
+
+pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i32, value: &str) {
+    let record = ProducerRecord {
+        topic,
+        partition,
+        key: Some(b"k"),
+        value: Some(value.as_bytes()),
+        timestamp: Some(1_000),
+        headers: None,
+    };
+    assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
+}
+
+/// Reads values until the end the consumer may see; gives the position there as well.
+pub(crate) fn values(consumer: &mut dyn Consumer, partition: &TopicPartition) -> (Vec<String>, i64) {
+    let (start, mut values) = (Instant::now(), Vec::new());
+    loop {
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "no end of {partition:?} after {} records",
+            values.len()
+        );
+        consumer.serve().unwrap();
+        match consumer.fetch(partition, 100).unwrap() {
+            Fetched::Records(batch) => {
+                let text = |i| String::from_utf8_lossy(batch.get(i).value.unwrap_or_default()).into_owned();
+                values.extend((0..batch.len()).map(text));
+            }
+            Fetched::End { position } => return (values, position),
+            Fetched::Nothing => std::thread::sleep(Duration::from_millis(1)),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Real Kafka: the command line looks at an application with state, replays what it could not process, and lets it start over.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use clap::Parser;
+use millstream::dsl::engine::{Handlers, LogAndContinue};
+use millstream::prelude::*;
+use millstream_cli::{Arguments, Exit, Failure, Terminal, run_arguments};
+use millstream_integration_tests::kafka::{Access, KafkaServer};
+
+use crate::support::TIMEOUT;
+
+const APP: &str = "sums";
+
+/// Sums numbers through a repartition topic. `words`: also those that are written out.
+fn topology(words: &Arc<AtomicBool>) -> Topology {
+    let (builder, words) = (StreamsBuilder::new(), words.clone());
+    let read = move |text: &String| match &**text {
+        "seven" if words.load(SeqCst) => Ok(7),
+        digits => digits.parse::<i64>(),
+    };
+    let numbers = builder.stream::<String, String>("text").try_map_values(read);
+    let grouped = numbers.group_by(|key, _| key.to_uppercase());
+    grouped.reduce(|sum, n| sum + n).to_stream().to("totals");
+    builder.build().unwrap()
+}
+
+async fn start(cluster: &KafkaCluster, topology: Topology, folder: &Path) -> KafkaStreams {
+    let handlers = Handlers {
+        processing: Arc::new(LogAndContinue),
+        dead_letter_topic: Some("failed".into()),
+        ..Handlers::default()
+    };
+    let builder = KafkaStreams::builder(APP)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .state_dir(folder)
+        .handlers(handlers);
+    let app = builder.start_on(cluster.clone(), topology).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    app
+}
+
+/// What the program would end with, and what it would print.
+fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
+    let connection = access.arguments();
+    let connection = connection.iter().map(String::as_str);
+    let all = ["millstream"]
+        .into_iter()
+        .chain(connection)
+        .chain(arguments.iter().copied());
+    let arguments = Arguments::try_parse_from(all).unwrap();
+    let mut out = Vec::new();
+    let mut terminal = Terminal::unattended(&mut out, arguments.json);
+    let outcome = run_arguments(&arguments, &mut terminal);
+    (outcome, String::from_utf8(out).unwrap())
+}
+
+fn sums(cluster: &KafkaCluster) -> BTreeMap<String, i64> {
+    cluster
+        .read("totals", StringSerde, I64Serde)
+        .unwrap()
+        .into_iter()
+        .collect()
+}
+
+#[test]
+fn an_application_is_looked_at_repaired_and_reset() {
+    let server = KafkaServer::shared().unwrap();
+    let (access, folder) = (server.access(), tempfile::tempdir().unwrap());
+    let cluster = access.connect().unwrap();
+    cluster.create_topics(&["text", "totals", "failed"], 2).unwrap();
+    let records = [("a", "1"), ("a", "seven"), ("b", "3"), ("a", "2")];
+    cluster.write("text", StringSerde, StringSerde, records).unwrap();
+    let words = Arc::new(AtomicBool::new(false));
+    let executor = tokio::runtime::Runtime::new().unwrap();
+    let run = || executor.block_on(start(&cluster, topology(&words), folder.path()));
+    let close = |app: KafkaStreams| executor.block_on(app.close(CloseOptions::default())).unwrap();
+    let succeed = |arguments: &[&str]| {
+        let (outcome, text) = command(access, arguments);
+        assert_eq!(outcome, Ok(Exit::Done), "{arguments:?}: {text}");
+        text
+    };
+
+    let app = run();
+    let (found, expected) = (sums(&cluster), BTreeMap::from([("A".into(), 3), ("B".into(), 3)]));
+    assert_eq!(found, expected, "the lag is {:?}", executor.block_on(app.lag()));
+    let described = succeed(&["describe", APP]);
+    assert!(described.contains("streams group, members: 1"), "{described}");
+    assert!(succeed(&["lag", APP]).contains("lag of all topics: 0"));
+    let refused = command(access, &["reset", APP, "--yes"]).0.unwrap_err();
+    assert_eq!(refused.exit, Exit::Refused, "{refused}");
+    close(app);
+
+    words.store(true, SeqCst);
+    assert!(succeed(&["dead-letters", "list", "failed"]).contains("from text-"));
+    for _ in 0..2 {
+        succeed(&["dead-letters", "replay", "failed", "--yes"]);
+    }
+    close(run());
+    assert_eq!(sums(&cluster)["A"], 10, "replayed once");
+
+    let state = folder.path().to_str().unwrap();
+    succeed(&["reset", APP, "--yes", "--state-dir", state]);
+    let internal = server.observer().unwrap().topics().unwrap();
+    assert!(!internal.iter().any(|topic| topic.starts_with(APP)), "{internal:?}");
+    close(run());
+    // The word is in the topic twice now, and both times it is understood.
+    assert_eq!(sums(&cluster), BTreeMap::from([("A".into(), 17), ("B".into(), 3)]));
+}

@@ -1,0 +1,138 @@
+//! The examples on real Kafka: the same binaries' code, both guarantees.
+
+use clap::Parser;
+use millstream_examples::fraud::Kind;
+use millstream_examples::{decisions, fraud, recommendations, word_count};
+use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
+
+/// The harness has a runtime of its own, which must not end inside another one: only the example runs in this one.
+fn wait<T>(example: impl Future<Output = T>) -> T {
+    tokio::runtime::Runtime::new().unwrap().block_on(example)
+}
+
+/// With what leads to the cluster.
+fn on(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
+    let own = arguments.concat().into_iter().map(str::to_owned);
+    own.chain(server.access().arguments()).collect()
+}
+
+fn words(guarantee: &[&str]) {
+    let server = KafkaServer::start(1).unwrap();
+    let input = ["word_count", "--generate", "--repeat", "50"];
+    let arguments = word_count::Arguments::parse_from(on(&server, &[&input, guarantee]));
+    let counts = wait(word_count::run(&arguments)).unwrap();
+    assert_eq!(counts.get("the"), Some(&300));
+    assert_eq!(counts.values().sum::<i64>(), 1_350);
+    let observer = server.observer().unwrap();
+    assert_eq!(
+        observer.open_transactions(word_count::COUNTS).unwrap(),
+        Vec::<i32>::new()
+    );
+}
+
+#[test]
+fn words_are_counted_at_least_once() {
+    words(&[]);
+}
+
+#[test]
+fn words_are_counted_exactly_once() {
+    words(&["--exactly-once"]);
+}
+
+fn fraud(guarantee: &[&str]) {
+    fraud_on(&KafkaServer::start(1).unwrap(), guarantee);
+}
+
+fn fraud_on(server: &KafkaServer, options: &[&str]) {
+    let input = [
+        "fraud_detection",
+        "--generate",
+        "--payments",
+        "20000",
+        "--cards",
+        "2000",
+    ];
+    let arguments = on(server, &[&input, options]);
+    // An error unless everything planted was found.
+    let summary = wait(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
+    assert!(summary.of(Kind::Burst) > 0, "{summary}");
+    let written = server.observer().unwrap().read_committed(fraud::ALERTS).unwrap();
+    assert_eq!(written.len() as u64, summary.alerts());
+}
+
+#[test]
+fn planted_fraud_is_found_at_least_once() {
+    fraud(&[]);
+}
+
+#[test]
+fn planted_fraud_is_found_exactly_once() {
+    fraud(&["--exactly-once"]);
+}
+
+/// Two more instances beside the one that makes its input.
+fn among_three<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
+    wait(async {
+        let others = [other(), other()].map(tokio::spawn);
+        let result = example.await;
+        others.iter().for_each(tokio::task::JoinHandle::abort);
+        result
+    })
+}
+type Instance = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
+
+#[test]
+fn three_instances_decide_each_payment_once() {
+    let server = KafkaServer::start(1).unwrap();
+    let common = ["card_decisions", "--exactly-once", "--threads", "1"];
+    let made = ["--generate", "--payments", "4000", "--cards", "1000"];
+    let one = decisions::Arguments::parse_from(on(&server, &[&common, &made]));
+    let figures = among_three(decisions::run(&one), || {
+        let another = decisions::Arguments::parse_from(on(&server, &[&common]));
+        Box::pin(async move { drop(decisions::run(&another).await) })
+    })
+    .unwrap();
+    assert!(figures.decided >= 4_000, "{figures}");
+    assert_eq!(figures.repeated, 0, "{figures}");
+    assert!(figures.precision() > 0.9 && figures.recall() > 0.6, "{figures}");
+}
+
+#[test]
+fn three_instances_judge_every_click() {
+    let server = KafkaServer::start(1).unwrap();
+    let common = ["recommendations", "--exactly-once", "--threads", "1"];
+    let made = ["--generate", "--visits", "300", "--people", "100"];
+    let one = recommendations::Arguments::parse_from(on(&server, &[&common, &made]));
+    let quality = among_three(recommendations::run(&one), || {
+        let another = recommendations::Arguments::parse_from(on(&server, &[&common]));
+        Box::pin(async move { drop(recommendations::run(&another).await) })
+    })
+    .unwrap();
+    let clicks = recommendations::Generator::new(1, 100, 300).clicks().len();
+    assert_eq!(quality.clicks, clicks as u64);
+}
+
+mod extended {
+    use super::*;
+
+    fn fraud_in_a_classic_group(version: &str) {
+        let config = ServerConfig::new(1).version(version.parse().unwrap());
+        let classic = &["--group-protocol", "classic"][..];
+        for guarantee in [&["--exactly-once"][..], &[]] {
+            // Each on a cluster of its own: both write to the same topics.
+            let server = KafkaServer::start_with(&config).unwrap();
+            fraud_on(&server, &[classic, guarantee].concat());
+        }
+    }
+
+    #[test]
+    fn planted_fraud_is_found_on_kafka_2_8() {
+        fraud_in_a_classic_group("2.8.2");
+    }
+
+    #[test]
+    fn planted_fraud_is_found_on_kafka_3_9() {
+        fraud_in_a_classic_group("3.9.1");
+    }
+}

@@ -1,0 +1,68 @@
+//! Changelogs and global topics that cannot be read while an instance starts.
+use std::path::Path;
+
+use millstream::prelude::*;
+use millstream_integration_tests::proxy::{Action, Rule, Side, api};
+use tokio::runtime::Runtime;
+
+use super::kraft::Kafka;
+use crate::support::{TIMEOUT, until};
+
+/// Application IDs: the changelog cannot be fetched, its end cannot be looked up, the global topic cannot be fetched.
+const FETCHING: &str = "fetching";
+const LISTING: &str = "listing";
+const GLOBAL: &str = "global";
+
+fn application(kafka: &Kafka, id: &str, input: &str, state: &Path) -> (KafkaStreamsBuilder, Topology) {
+    let builder = StreamsBuilder::new();
+    if id == GLOBAL {
+        let _ = builder.global_table::<String, String>(input);
+    } else {
+        let _ = builder
+            .stream::<String, String>(input)
+            .group_by_key()
+            .count_with(Materialized::named("counts"));
+    }
+    let app = KafkaStreams::builder(id).bootstrap_servers(kafka.proxy.bootstrap());
+    (app.state_dir(state).startup_timeout(TIMEOUT), builder.build().unwrap())
+}
+
+pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
+    let (runtime, state) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    for id in [FETCHING, LISTING] {
+        let (app, topology) = application(kafka, id, input, state.path());
+        runtime.block_on(async {
+            let app = app.start(topology).await.unwrap();
+            app.handle().caught_up(TIMEOUT).await.unwrap();
+            app.close(CloseOptions::default()).await.unwrap();
+        });
+    }
+}
+
+/// Starts the applications with empty state directories while every Fetch fails.
+pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
+    let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let rule = Rule::new(api::LIST_OFFSETS, Side::Answer, Action::Rewrite(5));
+    let _leaderless = kafka.proxy.arm(rule.client(LISTING).times(u64::MAX));
+    let started = [LISTING, FETCHING, GLOBAL].map(|id| {
+        let (app, topology) = application(kafka, id, input, state.path());
+        (app.handle(), runtime.spawn(app.start(topology)))
+    });
+    let expected = [
+        ("listing-counts-changelog", "LeaderNotAvailable"),
+        ("fetching-counts-changelog", "KafkaStorageError"),
+        (input, "KafkaStorageError"),
+    ];
+    for ((handle, _), (topic, error)) in started.iter().zip(expected) {
+        until(&format!("{topic} is reported"), || {
+            assert_eq!(handle.what_is_wrong(), None);
+            let unreadable = handle
+                .metrics()
+                .map(|metrics| metrics.report().unreadable)
+                .unwrap_or_default();
+            unreadable
+                .iter()
+                .any(|one| *one.partition.topic == *topic && one.last_error.contains(error))
+        });
+    }
+}

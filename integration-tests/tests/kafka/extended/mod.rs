@@ -1,0 +1,8 @@
+//! Tests that take minutes, or need old brokers or other servers.
+mod beside_kafka_streams;
+mod chaos_smoke;
+mod cluster_events;
+mod kerberos;
+mod large_state;
+mod page;
+mod schema_registry;

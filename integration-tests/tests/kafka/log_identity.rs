@@ -1,0 +1,109 @@
+//! Real Kafka: a source topic that returns filled, a state directory from before a reset, and an offset that is gone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millstream::ErrorKind;
+use millstream::cluster::{Cluster, OffsetToCommit};
+use millstream::prelude::*;
+use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
+use tempfile::{TempDir, tempdir};
+use tokio::runtime::Runtime;
+
+use crate::support::{TIMEOUT, until};
+
+const PARTITIONS: i32 = 8;
+
+struct Shop {
+    runtime: Runtime,
+    observer: Observer,
+    server: KafkaServer,
+}
+
+impl Shop {
+    fn start(&self, dir: &TempDir) -> KafkaStreams {
+        let builder = StreamsBuilder::new();
+        builder
+            .stream::<String, String>("in")
+            .group_by_key()
+            .count_with("counts")
+            .to_stream()
+            .to("out");
+        let app = self.server.access().application("shop").state_dir(dir.path());
+        let app = app
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .group_protocol(GroupProtocol::Classic);
+        let app = app.missing_topic_timeout(TIMEOUT).record_cache_bytes(0);
+        self.runtime.block_on(app.start(builder.build().unwrap())).unwrap()
+    }
+
+    /// Writes `records` records to each partition, and asserts the count that each partition's key has afterwards.
+    fn count(&self, app: &KafkaStreams, key: &str, records: i32, expected: i64) {
+        let record = |n| NewRecord::new(format!("{key}{}", n % PARTITIONS), "x").to_partition(n % PARTITIONS);
+        self.observer
+            .produce("in", &(0..records * PARTITIONS).map(record).collect::<Vec<_>>())
+            .unwrap();
+        self.runtime.block_on(app.until_caught_up(TIMEOUT)).unwrap();
+        let mut counts = BTreeMap::new();
+        for record in &self.observer.read_committed("out").unwrap() {
+            let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
+            counts.insert(record.key_text().to_owned(), count);
+        }
+        assert!(
+            (0..PARTITIONS).all(|n| counts[&format!("{key}{n}")] == expected),
+            "{expected}: {counts:?}"
+        );
+    }
+
+    fn close(&self, app: KafkaStreams) {
+        self.runtime.block_on(app.close(CloseOptions::default())).unwrap();
+    }
+
+    fn change_offsets(&self, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
+        let cluster = self.server.access().connect().unwrap();
+        let mut groups = cluster.group_admin("operator").unwrap().unwrap();
+        let mut offsets = groups.committed("shop", TIMEOUT).unwrap();
+        change(&mut offsets);
+        groups.delete("shop", TIMEOUT).unwrap();
+        groups.commit("shop", &offsets, TIMEOUT).unwrap();
+    }
+}
+
+#[test]
+fn input_is_neither_counted_twice_nor_skipped() {
+    let server = KafkaServer::start(1).unwrap();
+    let shop = Shop {
+        runtime: Runtime::new().unwrap(),
+        observer: server.observer().unwrap(),
+        server,
+    };
+    let (first, second) = (tempdir().unwrap(), tempdir().unwrap());
+    for topic in ["in", "out"] {
+        shop.observer.create_topic(topic, PARTITIONS).unwrap();
+    }
+
+    let app = shop.start(&first);
+    shop.count(&app, "ann", 10, 10);
+    shop.observer.delete_topic("in").unwrap();
+    // Long enough for the consumer to report the topic as missing.
+    std::thread::sleep(Duration::from_secs(12));
+    shop.observer.create_topic("in", PARTITIONS).unwrap();
+    shop.count(&app, "ann", 25, 35);
+    shop.close(app);
+
+    // A reset that leaves the first directory behind.
+    shop.observer.delete_topic("shop-counts-changelog").unwrap();
+    shop.change_offsets(|offsets| offsets.iter_mut().for_each(|offset| offset.metadata.clear()));
+    for (dir, key, records) in [(&second, "ben", 100), (&first, "ann", 1)] {
+        let app = shop.start(dir);
+        shop.count(&app, key, records, records.into());
+        shop.close(app);
+    }
+
+    shop.change_offsets(|offsets| offsets.retain(|offset| offset.partition.partition != 5));
+    let app = shop.start(&first);
+    until("the instance stops", || app.state().is_final());
+    let error = app.error().unwrap();
+    assert_eq!(error.kind(), ErrorKind::OffsetsLost, "{error}");
+    assert!(error.message().contains("in-5 (last known offset 126)"), "{error}");
+}

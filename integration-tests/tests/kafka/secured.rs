@@ -1,0 +1,203 @@
+//! Connections to brokers with TLS, SASL and an authorizer: what should work does, what cannot says why, soon.
+
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use millstream::cluster::{
+    Admin, ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, Isolation,
+    OffsetToCommit, Result, TopicInfo, TopicPartition,
+    wire::{WireClient, WireConfig},
+};
+use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, Shown, free_ports};
+
+use crate::support::{TIMEOUT, waker};
+
+/// "Within seconds": a handshake takes far less, a machine may be busy.
+const SOON: Duration = Duration::from_secs(8);
+
+fn client(bootstrap: &str, properties: &[(String, String)]) -> Result<WireClient> {
+    WireClient::new(WireConfig::from_properties(bootstrap, properties)?)
+}
+
+fn with(mut properties: Vec<(String, String)>, changes: &[(&str, &str)]) -> Vec<(String, String)> {
+    properties.extend(changes.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+    properties
+}
+
+fn topics(client: &WireClient) -> Result<Vec<(String, i32)>> {
+    client.admin("test").partition_counts(&["t".to_owned()], TIMEOUT)
+}
+
+fn ask(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
+    let start = Instant::now();
+    loop {
+        let id = group.send(request.clone());
+        let answer = loop {
+            match group.poll() {
+                Some((answered, answer)) if answered == id => break answer,
+                _ if start.elapsed() > TIMEOUT => panic!("no answer to {request:?}"),
+                _ => std::thread::sleep(Duration::from_millis(2)),
+            }
+        };
+        match answer {
+            Err(error) if error.class == ErrorClass::Retry && start.elapsed() < TIMEOUT => {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            answer => return answer,
+        }
+    }
+}
+
+fn commit(offset: i64) -> GroupRequest {
+    let partition = TopicPartition {
+        topic: "t".into(),
+        partition: 0,
+    };
+    GroupRequest::CommitOffsets {
+        identity: GroupIdentity {
+            group_id: "g".into(),
+            member_id: String::new(),
+            member_epoch: -1,
+        },
+        offsets: vec![OffsetToCommit {
+            partition,
+            offset,
+            metadata: String::new(),
+        }],
+    }
+}
+
+#[test]
+fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are_renewed() {
+    let security = Security::new(1).unwrap();
+    // Short sessions, so that some end here.
+    let config = security
+        .secure(ServerConfig::new(1))
+        .property("connections.max.reauth.ms", 1_500);
+    let _server = KafkaServer::start_with(&config).unwrap();
+    let partition = TopicPartition {
+        topic: "t".into(),
+        partition: 0,
+    };
+    for (number, mechanism) in (1..).zip(["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"]) {
+        let client = client(security.bootstrap(), &security.admin(mechanism)).unwrap();
+        let mut admin = client.admin("test");
+        let topic = TopicInfo {
+            name: "t".into(),
+            partitions: 2,
+            ..TopicInfo::default()
+        };
+        admin.create_topics(&[topic], TIMEOUT).unwrap();
+        assert_eq!(topics(&client).unwrap(), [("t".to_owned(), 2)], "{mechanism}");
+        let mut group = client.group("test", "g", waker());
+        let until = Instant::now() + Duration::from_secs(4);
+        while Instant::now() < until {
+            assert!(matches!(
+                ask(&mut group, &commit(number)),
+                Ok(GroupResponse::CommitOffsets)
+            ));
+            let ends = admin.offsets(std::slice::from_ref(&partition), Isolation::ReadCommitted, TIMEOUT);
+            assert_eq!(ends.unwrap(), [(0, 0)]);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        let fetched = ask(
+            &mut group,
+            &GroupRequest::FetchOffsets {
+                identity: None,
+                partitions: vec![partition.clone()],
+                require_stable: true,
+            },
+        );
+        assert!(matches!(fetched, Ok(GroupResponse::FetchOffsets(offsets)) if offsets[0].offset == number));
+    }
+}
+
+/// What came of a look at the topics, and that it came soon.
+fn refused(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
+    let start = Instant::now();
+    let error = client(bootstrap, properties).and_then(|client| topics(&client));
+    let error = error.expect_err(name);
+    assert!(start.elapsed() < SOON, "{name} took {:?}: {error}", start.elapsed());
+    assert_eq!(error.class, ErrorClass::Fatal, "{name}: {error}");
+    assert!(!error.message.contains("canary"), "{name}: {error}");
+    error
+}
+
+#[test]
+fn whatever_is_wrong_with_security_is_a_sentence_within_seconds() {
+    let security = Security::new(1).unwrap();
+    let bad = [Shown::Expired, Shown::Foreign, Shown::SelfSigned, Shown::OtherHost];
+    let ports = free_ports(bad.len()).unwrap();
+    let mut config = security.secure(ServerConfig::new(1));
+    for (shown, port) in bad.into_iter().zip(&ports) {
+        config = config.tls_listener(*port, &security.certificate(shown).unwrap());
+    }
+    let server = KafkaServer::start_with(&config).unwrap();
+    server.observer().unwrap().create_topic("t", 1).unwrap();
+    let admin = security.admin("SCRAM-SHA-256");
+    let secure = security.bootstrap();
+
+    let expected = HashMap::from([
+        (Shown::Expired, "it has expired"),
+        (
+            Shown::Foreign,
+            "the authority that signed it is not trusted; set ssl.ca.location",
+        ),
+        (Shown::SelfSigned, "the authority that signed it is not trusted"),
+        (Shown::OtherHost, "it is for elsewhere.example, not for localhost"),
+    ]);
+    let tls = with(admin.clone(), &[("security.protocol", "SSL")]);
+    for (shown, port) in bad.into_iter().zip(&ports) {
+        let error = refused(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
+        assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
+    }
+    // Names that nobody looks at cannot be wrong.
+    let any_name = with(tls.clone(), &[("ssl.endpoint.identification.algorithm", "")]);
+    let other_host = format!("localhost:{}", ports[3]);
+    let seen = client(&other_host, &any_name).and_then(|client| topics(&client));
+    assert_eq!(seen.unwrap(), [("t".to_owned(), 1)]);
+
+    for (name, bootstrap, changes, part) in [
+        (
+            "wrong password",
+            secure,
+            &[("sasl.password", "canary")][..],
+            "refused the user name or password",
+        ),
+        (
+            "wrong mechanism",
+            secure,
+            &[("sasl.mechanism", "PLAIN"), ("sasl.password", "canary")],
+            "refused the user name or password",
+        ),
+        (
+            "plain text to TLS",
+            secure,
+            &[("security.protocol", "PLAINTEXT")],
+            "speaks TLS there",
+        ),
+        (
+            "no SASL",
+            secure,
+            &[("security.protocol", "SSL")],
+            "wants SASL: set security.protocol to SASL_SSL",
+        ),
+        (
+            "TLS to plain text",
+            server.bootstrap(),
+            &[],
+            "speaks plain text there, not TLS",
+        ),
+        (
+            "SASL to who wants none",
+            server.bootstrap(),
+            &[("security.protocol", "SASL_PLAINTEXT")],
+            "asks for no SASL there",
+        ),
+    ] {
+        let error = refused(name, bootstrap, &with(admin.clone(), changes));
+        assert!(error.message.contains(part), "{name}: {error}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Real Kafka: a release with another topology goes on where the one before stopped, its coordinator reads that again after a restart,
+//! and what was processed is deleted from repartition topics.
+
+use std::path::Path;
+use std::time::Duration;
+
+use millstream::ErrorKind;
+use millstream::prelude::*;
+use millstream_integration_tests::fold;
+use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer, ServerConfig};
+
+use crate::support::{TIMEOUT, until};
+
+const KEYS: usize = 50;
+
+/// Counts by key; `kept`: how long another count keeps its windows, if there is one.
+fn counting(kept: Option<Duration>) -> Topology {
+    let builder = StreamsBuilder::new();
+    let input = builder.stream::<String, String>("in");
+    if let Some(kept) = kept {
+        let by_value = input.group_by_with(|_, value| value.clone(), Grouped::named("values"));
+        let _ = by_value
+            .windowed_by(TimeWindows::of(minutes(1)))
+            .count_with(Materialized::named("per-minute").retention(kept));
+    }
+    input
+        .group_by_with(|key, _| key.clone(), Grouped::named("keys"))
+        .count_with(Materialized::named("counts"))
+        .to_stream()
+        .to("out");
+    builder.build().unwrap()
+}
+
+fn app(server: &KafkaServer, dir: &Path) -> KafkaStreamsBuilder {
+    let app = server.access().application("shop");
+    app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .repartition_purge_interval(Duration::from_secs(1))
+        .record_cache_bytes(0)
+        .state_dir(dir)
+}
+
+fn written(observer: &Observer) -> usize {
+    observer.read_committed("out").unwrap().len()
+}
+
+#[test]
+fn counts_go_on_from_release_to_release() {
+    let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
+    let mut server = KafkaServer::start_with(&config).unwrap();
+    let observer = server.observer().unwrap();
+    for topic in ["in", "out"] {
+        observer.create_topic(topic, 3).unwrap();
+    }
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let releases = [None, Some(hours(1)), Some(hours(2)), None];
+    for (round, kept) in (1..).zip(releases) {
+        let running = runtime.block_on(app(&server, dir.path()).start(counting(kept)));
+        let running = running.unwrap();
+        let records = (0..KEYS).map(|n| NewRecord::new(format!("k{n}"), "x"));
+        observer.produce("in", &records.collect::<Vec<_>>()).unwrap();
+        until("every record is counted", || written(&observer) >= round * KEYS);
+        until("what was processed is deleted", || {
+            let kept = observer.watermarks("shop-keys-repartition").unwrap();
+            kept.iter().map(|(first, _)| *first).sum::<i64>() >= (round * KEYS) as i64
+        });
+        runtime.block_on(running.close(CloseOptions::default())).unwrap();
+        // The coordinator has to find the group again in its log, with all that has happened to it.
+        server.stop_broker(0).unwrap();
+        server.start_broker(0).unwrap();
+    }
+    let mut counts = fold::PerKey::new();
+    for record in &observer.read_committed("out").unwrap() {
+        let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
+        counts.entry(record.key_text().to_owned()).or_default().push(count);
+    }
+    assert_eq!(counts.len(), KEYS);
+    assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]), "{counts:?}");
+}
+
+#[test]
+fn state_without_a_group_is_not_counted_on() {
+    let server = KafkaServer::start(1).unwrap();
+    let observer = server.observer().unwrap();
+    for topic in ["in", "out"] {
+        observer.create_topic(topic, 1).unwrap();
+    }
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let running = runtime
+        .block_on(app(&server, dir.path()).start(counting(None)))
+        .unwrap();
+    observer.produce("in", &[NewRecord::new("k", "x")]).unwrap();
+    until("the record is counted", || written(&observer) == 1);
+    runtime.block_on(running.close(CloseOptions::default())).unwrap();
+    let cluster = server.access().connect().unwrap();
+    let mut groups = millstream::cluster::Cluster::group_admin(&cluster, "operator")
+        .unwrap()
+        .unwrap();
+    groups.delete("shop", TIMEOUT).unwrap();
+    let refused = runtime.block_on(app(&server, dir.path()).start(counting(None)));
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::OffsetsLost);
+}
