@@ -23,7 +23,7 @@ use millstream::{
         prelude::*,
     },
 };
-use support::{PATIENCE, cluster, log, visit};
+use support::{PATIENCE, cluster, log, until, visit};
 
 /// In every bad record; must never be seen outside of it.
 const CANARY: &[u8] = b"canary-4711";
@@ -128,14 +128,6 @@ fn written(cluster: &MemoryCluster) -> Vec<(String, i64)> {
         all.push((key, i64::from_be_bytes(value.try_into().unwrap())));
     });
     all
-}
-
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// An error and all its causes, as they are printed and as they are debugged.

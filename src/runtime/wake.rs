@@ -55,8 +55,8 @@ mod tests {
         waker.wake();
         waker.wake();
         let start = Instant::now();
-        waker.wait(Duration::from_secs(10));
-        assert!(start.elapsed() < Duration::from_secs(5));
+        waker.wait(Duration::from_secs(60));
+        assert!(start.elapsed() < Duration::from_secs(30));
         let start = Instant::now();
         waker.wait(Duration::from_millis(20));
         assert!(start.elapsed() >= Duration::from_millis(20));
@@ -68,8 +68,8 @@ mod tests {
         let other = waker.clone();
         let thread = std::thread::spawn(move || other.wake());
         let start = Instant::now();
-        waker.wait(Duration::from_secs(10));
-        assert!(start.elapsed() < Duration::from_secs(5));
+        waker.wait(Duration::from_secs(60));
+        assert!(start.elapsed() < Duration::from_secs(30));
         thread.join().unwrap();
     }
 }

@@ -1,12 +1,16 @@
 //! Closing, dropping and restarting an instance: nobody's thread is held up, and whoever goes on does so at once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 
-use crate::support::{Lines, PATIENCE, cluster, records_in};
+use crate::support::{Lines, PARTITIONS, PATIENCE, cluster, records_in, until};
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
-    cluster::{Isolation, memory::MemoryCluster},
+    cluster::{
+        Isolation,
+        memory::{MemoryCluster, MemoryClusterConfig, SystemClock},
+    },
     dsl::prelude::*,
 };
 
@@ -14,50 +18,57 @@ fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("copies").state_dir(dir.path())
 }
 
-/// Each line takes this long.
-fn copies(each: Duration) -> Topology {
+/// Copies lines, and calls `each` for every one.
+fn copies(each: impl Fn() + Send + Sync + 'static) -> Topology {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<Option<String>, String>("lines")
-        .map_values(move |line| {
-            std::thread::sleep(each);
-            line.clone()
-        })
-        .to("counts");
+    let lines = builder.stream::<Option<String>, String>("lines");
+    lines.peek(move |_, _| each()).to("counts");
     builder.build().unwrap()
 }
 
-async fn copied(cluster: &MemoryCluster, lines: usize) -> Duration {
-    let start = Instant::now();
-    while records_in(cluster, "counts", Isolation::ReadCommitted) < lines {
-        assert!(start.elapsed() < PATIENCE, "{lines} lines were not copied");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    start.elapsed()
+async fn copied(cluster: &MemoryCluster, lines: usize) {
+    let count = || records_in(cluster, "counts", Isolation::ReadCommitted);
+    until("the lines are copied", || count() >= lines).await;
 }
 
+/// Returns an instance that is blocked in its function. Sending releases it, and fails if it has given up waiting.
+async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStreams, mpsc::Sender<()>) {
+    let (release, released) = mpsc::channel();
+    let gate = Arc::new(Mutex::new(Some(released)));
+    let entered = gate.clone();
+    let topology = copies(move || {
+        let released = gate.lock().unwrap().take();
+        let _ = released.map(|released| released.recv_timeout(PATIENCE / 3));
+    });
+    let app = app(dir).start_on(cluster.clone(), topology).await.unwrap();
+    Lines::new(cluster).send_many(30);
+    until("the function is called", || entered.lock().unwrap().is_none()).await;
+    (app, release)
+}
+
+/// The tests of `membership` show in simulated time that this takes one second.
 #[tokio::test]
-async fn the_next_instance_has_its_first_record_within_a_second_of_an_orderly_stop() {
-    let cluster = cluster();
+async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_the_brokers_heartbeat_interval() {
+    let config = MemoryClusterConfig {
+        heartbeat_interval_ms: 600_000,
+        session_timeout_ms: 1_800_000,
+        ..MemoryClusterConfig::default()
+    };
+    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
+    for topic in ["lines", "counts"] {
+        cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
+    }
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = app(&dirs[0])
-        .start_on(cluster.clone(), copies(Duration::ZERO))
-        .await
-        .unwrap();
+    let first = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
     first.until_running(PATIENCE).await.unwrap();
-    let second = app(&dirs[1])
-        .start_on(cluster.clone(), copies(Duration::ZERO))
-        .await
-        .unwrap();
+    let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
     second.until_running(PATIENCE).await.unwrap();
     // Long enough that nobody is in a hurry any more.
     tokio::time::sleep(Duration::from_secs(7)).await;
     first.close(CloseOptions::default()).await.unwrap();
-    let start = Instant::now();
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     copied(&cluster, 30).await;
-    assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
     second.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -66,29 +77,11 @@ async fn the_next_instance_has_its_first_record_within_a_second_of_an_orderly_st
 async fn dropping_holds_up_no_thread_of_the_executor_and_commits_all_the_same() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let app = self::app(&dir)
-        .start_on(cluster.clone(), copies(Duration::from_millis(300)))
-        .await
-        .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
-    let mut lines = Lines::new(&cluster);
-    lines.send_many(30);
-    copied(&cluster, 1).await;
-    let start = Instant::now();
+    let (app, release) = blocked(&cluster, &dir).await;
     drop(app);
-    let took = start.elapsed();
-    assert!(took < Duration::from_millis(100), "{took:?}");
-    let committed = || {
-        cluster
-            .committed_offsets("copies")
-            .iter()
-            .map(|o| o.offset)
-            .sum::<i64>()
-    };
-    while committed() == 0 {
-        assert!(start.elapsed() < PATIENCE, "nothing was committed");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    assert!(release.send(()).is_ok(), "dropping waited for the function");
+    let is_committed = || cluster.committed_offsets("copies").iter().any(|o| o.offset > 0);
+    until("the line is committed", is_committed).await;
 }
 
 #[test]
@@ -100,10 +93,7 @@ fn the_last_line_of_a_program_may_drop_an_instance() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let app = self::app(&dir)
-            .start_on(cluster.clone(), copies(Duration::ZERO))
-            .await
-            .unwrap();
+        let app = self::app(&dir).start_on(cluster.clone(), copies(|| ())).await.unwrap();
         app.until_running(PATIENCE).await.unwrap();
         Lines::new(&cluster).send_many(30);
         copied(&cluster, 30).await;
@@ -117,21 +107,13 @@ fn the_last_line_of_a_program_may_drop_an_instance() {
 async fn a_function_that_does_not_return_does_not_hold_up_closing_for_longer_than_its_limit() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let app = self::app(&dir)
-        .start_on(cluster.clone(), copies(Duration::from_secs(5)))
-        .await
-        .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
-    Lines::new(&cluster).send_many(3);
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let start = Instant::now();
+    let (app, release) = blocked(&cluster, &dir).await;
     let error = app
         .close(CloseOptions::default().timeout(Duration::from_secs(1)))
         .await
         .unwrap_err();
-    let took = start.elapsed();
     assert_eq!(error.kind(), ErrorKind::Timeout);
-    assert!(took < Duration::from_millis(1_500), "{took:?}");
+    assert!(release.send(()).is_ok(), "closing waited for the function");
     assert!(error.to_string().contains("function of the topology"), "{error}");
 }
 
@@ -140,14 +122,8 @@ async fn a_function_that_does_not_return_does_not_hold_up_closing_for_longer_tha
 async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let cluster = cluster();
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = app(&dirs[0])
-        .start_on(cluster.clone(), copies(Duration::ZERO))
-        .await
-        .unwrap();
-    let second = app(&dirs[1])
-        .start_on(cluster.clone(), copies(Duration::ZERO))
-        .await
-        .unwrap();
+    let first = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
+    let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     copied(&cluster, 30).await;
@@ -163,10 +139,7 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     assert!(waiting > 0, "they wait for it");
     if cfg!(feature = "rocksdb") {
         // Its directory knows who it is.
-        let again = app(&dirs[0])
-            .start_on(cluster.clone(), copies(Duration::ZERO))
-            .await
-            .unwrap();
+        let again = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
         copied(&cluster, 60).await;
         assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");
         again.close(CloseOptions::default()).await.unwrap();

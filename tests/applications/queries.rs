@@ -12,7 +12,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use millstream::{
@@ -22,7 +22,7 @@ use millstream::{
     queries::Freshness,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::{PATIENCE, until};
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
     let config = MemoryClusterConfig {
@@ -39,14 +39,6 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir)
-}
-
-async fn until(what: &str, done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// Runs the topology until it has seen everything.

@@ -1,7 +1,7 @@
 //! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use millstream::{
     ErrorKind, GroupProtocol,
@@ -14,7 +14,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{PATIENCE, plain_producer};
+use crate::support::{PATIENCE, plain_producer, until};
 
 const PARTITIONS: i32 = 8;
 
@@ -86,14 +86,6 @@ fn table(app: &KafkaStreams, name: &str) -> Local<String, i64> {
 
 fn scanned(table: &Local<String, i64>) -> millstream::Result<usize> {
     table.all().try_fold(0, |rows, row| row.map(|_| rows + 1))
-}
-
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(millis(2)).await;
-    }
 }
 
 #[tokio::test]

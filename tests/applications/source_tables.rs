@@ -1,12 +1,7 @@
 //! Tables that use their source topic as their changelog: restoration, standby replicas, and switching the optimisation.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use millstream::{
     ErrorKind, TopologyChanges,
@@ -20,7 +15,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, PATIENCE};
+use crate::support::{self, PATIENCE, until};
 
 const KEYS: i64 = 40;
 
@@ -370,14 +365,6 @@ fn a_source_table_with_standbys_survives_simulated_faults() {
     for seed in 0..25 {
         let totals = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
         assert_eq!(totals.last().unwrap().1, rows.values().sum::<i64>(), "seed {seed}");
-    }
-}
-
-async fn until(what: &str, done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

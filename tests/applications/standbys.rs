@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PARTITIONS, PATIENCE, assert_exactly_once, counted, records_in, word_count};
+use crate::support::{self, Lines, PARTITIONS, PATIENCE, assert_exactly_once, counted, records_in, until, word_count};
 use millstream::{
     CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     cluster::{
@@ -43,14 +43,6 @@ fn app(dir: &Path) -> KafkaStreamsBuilder {
         .record_cache_bytes(0)
         .state_dir(dir)
         .standby_replicas(1)
-}
-
-async fn until(what: &str, done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 fn send(lines: &mut Lines, words: i32) {

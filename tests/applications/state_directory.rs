@@ -1,14 +1,9 @@
 //! What an instance keeps in its state directory, for how long, and who can do without one.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, PATIENCE, plain_producer, visit};
+use crate::support::{PARTITIONS, PATIENCE, plain_producer, until, visit};
 use millstream::{
     CloseOptions, Error, KafkaStreams, KafkaStreamsBuilder,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
@@ -84,14 +79,6 @@ async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
     let app = app.start_on(cluster.clone(), topology).await.unwrap();
     until("no task", || app.metrics().tasks_restored > 0).await;
     app
-}
-
-async fn until(problem: &str, done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "{problem}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Each page is visited once.

@@ -104,6 +104,15 @@ pub fn app(dir: &Path) -> KafkaStreamsBuilder {
         .state_dir(dir)
 }
 
+/// Polls until the condition holds, and fails after [`PATIENCE`].
+pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !done() {
+        assert!(start.elapsed() < PATIENCE, "timed out waiting: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 /// Waits until it has stopped, in order or with an error.
 pub async fn ended(app: &KafkaStreams) {
     let start = Instant::now();
