@@ -59,39 +59,22 @@ fn run_without_failure(seeds: Range<u64>) -> Tally {
     tally
 }
 
+// `cargo xtask test --all` runs ten times as many seeds with `simulate`, which also requires every kind of event.
 #[test]
-fn five_hundred_seeds_in_classic_groups_lose_nothing_and_repeat_nothing() {
-    let tally = run_without_failure(CLASSIC_SEEDS..CLASSIC_SEEDS + 500);
-    assert!(
-        tally.compared > 50_000,
-        "only {} elements were compared",
-        tally.compared
-    );
+fn seeds_in_classic_groups_lose_nothing_and_repeat_nothing() {
+    assert!(run_without_failure(CLASSIC_SEEDS..CLASSIC_SEEDS + 50).compared > 2_500);
 }
 
 #[test]
-fn a_thousand_seeds_lose_nothing_and_repeat_nothing() {
-    let tally = run_without_failure(0..1_000);
-    assert!(
-        tally.compared > 100_000,
-        "only {} elements were compared",
-        tally.compared
-    );
-    assert_eq!(tally.never_happened(), Vec::<&str>::new(), "faults that never struck");
+fn seeds_in_streams_groups_lose_nothing_and_repeat_nothing() {
+    let tally = run_without_failure(0..100);
+    assert!(tally.compared > 5_000);
     assert_eq!(tally.never_checked(), [], "invariants that were never checked");
-    for application in Application::ALL {
-        assert!(
-            tally.scenarios.contains_key(application.name()),
-            "{} was not simulated",
-            application.name()
-        );
-    }
 }
 
 #[test]
 fn truncation_recreation_expiry_resets_and_deployments_lose_nothing_and_repeat_nothing() {
-    let tally = run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 1_000);
-    assert_eq!(tally.never_happened(), Vec::<&str>::new());
+    assert!(run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 100).compared > 0);
 }
 
 /// The source is recreated between a reset, whose offsets have no topic ID, and the first commit.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, built, cargo_for_tests};
+use crate::run::{self, Result, built, cargo_for_faults};
 
 /// What `chaos` takes.
 #[derive(Args)]
@@ -49,13 +49,7 @@ const RESULTS: &str = "docs/guarantees.md";
 
 pub(crate) fn run(options: &Options) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
-    run::run(
-        cargo_for_tests("build")
-            .args(["--bin", "chaos", "--bin", "counting-app"])
-            // The process dies at named steps, and mistakes can be planted.
-            .args(["--features", "millstream-integration-tests/failpoints"])
-            .args(["--features", "millstream-integration-tests/mutants"]),
-    )?;
+    run::run(&mut cargo_for_faults(&["chaos", "counting-app"]))?;
     let mut chaos = built("chaos");
     chaos.args(["--minutes", &options.minutes.to_string()]);
     chaos.args(["--seed", &options.seed.to_string()]);

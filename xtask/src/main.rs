@@ -35,7 +35,7 @@ struct Arguments {
 enum Chore {
     /// Run the fraud-detection example on the cluster inside the process.
     Demo(demo::Options),
-    /// Run every check: format, lints, architecture, unit, documentation and integration tests, conformance.
+    /// Run lints, unit tests, conformance, simulation and tests against real Kafka; `--all` adds the slow checks.
     Test(test::Options),
     /// Micro-benchmarks; `bench operators` and `bench instructions` give the figures of each kind of operator, `bench peer` runs
     /// side by side with Kafka Streams.

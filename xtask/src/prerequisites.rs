@@ -14,6 +14,10 @@ pub(crate) enum Need {
     Make,
     /// libclang and its headers, for the bindings of both.
     Libclang,
+    /// Headers for the feature `kerberos`.
+    Gssapi,
+    /// Tools and headers for the features `cmake-build`, `tls` and `gssapi`.
+    LibrdkafkaOptions,
     /// Java 17 or newer, for real Kafka.
     Java,
     /// The Java compiler, for the peer of the benchmark.
@@ -34,6 +38,10 @@ impl Need {
             Self::Compiler => ["c++", "g++", "clang++"].iter().any(|p| succeeds(p, &["--version"])),
             Self::Make => succeeds("make", &["--version"]),
             Self::Libclang => has_libclang(),
+            Self::Gssapi => succeeds("krb5-config", &["--libs", "gssapi"]),
+            Self::LibrdkafkaOptions => {
+                succeeds("cmake", &["--version"]) && succeeds("pkg-config", &["openssl", "libsasl2", "libcurl"])
+            }
             Self::Java => major_version("java").is_some_and(|v| v >= 17),
             Self::JavaCompiler => major_version("javac").is_some_and(|v| v >= 17),
             Self::Maven => succeeds("mvn", &["--version"]),
@@ -51,6 +59,8 @@ impl Need {
             Self::Compiler => "a C++ compiler",
             Self::Make => "make",
             Self::Libclang => "libclang with its headers",
+            Self::Gssapi => "the GSSAPI headers",
+            Self::LibrdkafkaOptions => "CMake and the headers of OpenSSL, Cyrus SASL and curl",
             Self::Java => "Java 17 or newer",
             Self::JavaCompiler => "a JDK 17 or newer",
             Self::Maven => "Maven",
@@ -65,6 +75,8 @@ impl Need {
             Self::Compiler => "g++",
             Self::Make => "make",
             Self::Libclang => "libclang-dev",
+            Self::Gssapi => "libkrb5-dev",
+            Self::LibrdkafkaOptions => "cmake pkg-config libssl-dev libsasl2-dev libcurl4-openssl-dev",
             Self::Java | Self::JavaCompiler => jdk_package(),
             Self::Maven => "maven",
             Self::Valgrind => "valgrind",
@@ -74,7 +86,7 @@ impl Need {
     }
 }
 
-/// Names of Chromium and what is made of it, where `integration-tests/tests/page.rs` looks for them.
+/// Names of Chromium and what is made of it, as the test of the web UI looks for them.
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// Makes sure that everything is there.

@@ -1,5 +1,6 @@
 //! What of many steps is next, and how long it took last time.
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -11,7 +12,6 @@ use crate::run::Result;
 pub(crate) struct Progress {
     file: PathBuf,
     last: BTreeMap<String, f64>,
-    took: Vec<(String, Duration)>,
 }
 
 impl Progress {
@@ -23,52 +23,37 @@ impl Progress {
             .ok()
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
             .unwrap_or_default();
-        Self {
-            file,
-            last,
-            took: Vec::new(),
-        }
+        Self { file, last }
     }
 
-    /// Runs all steps up to the first that fails.
-    pub(crate) fn run<S: Copy>(
-        &mut self,
-        steps: &[S],
-        name: impl Fn(S) -> String,
-        mut one: impl FnMut(S) -> Result,
-    ) -> Result {
-        println!("{}", self.forecast(steps.iter().map(|step| name(*step))));
+    /// Runs the steps, up to the first failure unless `keep_going` is set, and prints the time and result of each.
+    pub(crate) fn run<S: Copy + Debug>(&mut self, steps: &[S], keep_going: bool, one: impl Fn(S) -> Result) -> Result {
+        let name = |step: &S| format!("{step:?}");
+        println!("{}", self.forecast(steps.iter().map(name)));
+        let (begin, mut summary, mut failed) = (Instant::now(), String::new(), Vec::new());
         for (index, step) in steps.iter().enumerate() {
-            let (step, next) = (*step, steps.get(index + 1).map(|next| name(*next)));
-            println!(
-                "\n== {}",
-                self.heading(index + 1, steps.len(), &name(step), next.as_deref())
-            );
-            let start = Instant::now();
-            one(step)?;
-            self.finished(name(step), start.elapsed());
+            let (name, next, start) = (name(step), steps.get(index + 1).map(name), Instant::now());
+            println!("\n== {}", self.heading(index + 1, steps.len(), &name, next.as_deref()));
+            let result = one(*step).map_err(|error| println!("error: {error}"));
+            let verdict = if result.is_ok() { "passed" } else { "FAILED" };
+            summary += &format!("  {name:<12} {:>7.1} s  {verdict}\n", start.elapsed().as_secs_f64());
+            match result {
+                Ok(()) => self.finished(name, start.elapsed()),
+                Err(()) => failed.push(name),
+            }
+            if !keep_going && !failed.is_empty() {
+                break;
+            }
         }
-        Ok(())
-    }
-
-    /// The times of this run, one a line.
-    pub(crate) fn summary(&self) -> String {
-        let lines = self
-            .took
-            .iter()
-            .map(|(name, time)| format!("  {name:<18} {:>7.1} s\n", time.as_secs_f64()));
-        let all: Duration = self.took.iter().map(|(_, time)| *time).sum();
-        format!(
-            "{}  {:<18} {:>7.1} s",
-            lines.collect::<String>(),
-            "together",
-            all.as_secs_f64()
-        )
+        println!("\n{summary}  {:<12} {:>7.1} s", "total", begin.elapsed().as_secs_f64());
+        failed
+            .is_empty()
+            .then_some(())
+            .ok_or(format!("failed steps: {}", failed.join(", ")))
     }
 
     fn finished(&mut self, name: String, time: Duration) {
-        self.last.insert(name.clone(), time.as_secs_f64());
-        self.took.push((name, time));
+        self.last.insert(name, time.as_secs_f64());
         // Where nothing can be written, the next run has no forecast.
         if let (Some(folder), Ok(text)) = (self.file.parent(), serde_json::to_vec_pretty(&self.last)) {
             let _ = fs::create_dir_all(folder).and_then(|()| fs::write(&self.file, text));
@@ -112,7 +97,6 @@ mod tests {
         let mut progress = Progress {
             file: std::env::temp_dir().join(format!("xtask-times-{}.json", std::process::id())),
             last: BTreeMap::new(),
-            took: Vec::new(),
         };
         assert_eq!(
             progress.heading(1, 2, "lints", Some("tests")),

@@ -1,30 +1,15 @@
 //! Running programs: says what runs, how long it took, and fails with the command's text.
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
 use std::time::Instant;
 
 use crate::{paths, rocksdb};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
-/// Crates of the workspace that are built with debug assertions in tests.
-pub(crate) const OWN_CRATES: [&str; 14] = [
-    "millstream-record",
-    "millstream-cluster",
-    "millstream-kafka",
-    "millstream-memory",
-    "millstream",
-    "millstream-dsl",
-    "millstream-state",
-    "millstream-schemas",
-    "millstream-cli",
-    "millstream-examples",
-    "millstream-integration-tests",
-    "millstream-test-broker",
-    "millstream-bench",
-    "millstream-conformance",
-];
+/// Crash points and injected bugs. They have no effect until a test enables one.
+pub(crate) const FAULT_FEATURES: &str = "millstream-integration-tests/failpoints,millstream-integration-tests/mutants";
 
 /// Features that need nothing but Rust, and are checked in every build.
 pub(crate) const RUST_FEATURES: &str = "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,\
@@ -47,9 +32,6 @@ pub(crate) fn cargo_on_workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--profile", "release", "--locked", "--workspace"]);
     command.args(["--features", RUST_FEATURES]);
-    if container_runtime_answers() {
-        command.args(["--features", "millstream-integration-tests/containers"]);
-    }
     command
 }
 
@@ -62,9 +44,35 @@ pub(crate) fn cargo_for_tests(subcommand: &str) -> Command {
     command
 }
 
-fn container_runtime_answers() -> bool {
-    static ANSWERS: OnceLock<bool> = OnceLock::new();
-    *ANSWERS.get_or_init(|| succeeds("docker", &["version", "--format", "{{.Server.Version}}"]))
+/// Builds programs for fault tests. Simulation, mutation and chaos tests share this build.
+pub(crate) fn cargo_for_faults(programs: &[&str]) -> Command {
+    let mut command = cargo_for_tests("build");
+    command.args(["--features", FAULT_FEATURES]);
+    command.args(programs.iter().flat_map(|name| ["--bin", name]));
+    command
+}
+
+/// Returns the name and features of each crate that is published.
+pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
+    let text = output(cargo().args(["metadata", "--no-deps", "--format-version=1"]))?;
+    let metadata: serde_json::Value = serde_json::from_str(&text).map_err(|e| format!("cargo metadata: {e}"))?;
+    let packages = metadata["packages"]
+        .as_array()
+        .ok_or("cargo metadata lists no packages")?;
+    let published = packages.iter().filter_map(|package| {
+        let features = package["features"].as_object()?.keys().cloned().collect();
+        package["publish"]
+            .is_null()
+            .then_some((package["name"].as_str()?.to_owned(), features))
+    });
+    Ok(published.collect())
+}
+
+/// Returns the environment variables that a command sets.
+pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
+    let set = command.get_envs();
+    set.filter_map(|(name, value)| Some((name.into(), value?.into())))
+        .collect()
 }
 
 /// Builds a program of the workspace and gives a command that runs it in the repository.
@@ -130,10 +138,15 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 
 /// Runs a command whose output matters only when it fails.
 pub(crate) fn quietly(command: &mut Command) -> Result {
+    captured(command).map(drop)
+}
+
+/// Returns the standard output of a command, or all its output as the error.
+pub(crate) fn captured(command: &mut Command) -> Result<String> {
     let out = command.stdin(Stdio::null()).output();
     let out = out.map_err(|e| format!("{}: {e}", text(command)))?;
     if out.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&out.stdout).into_owned());
     }
     let said = [out.stdout, out.stderr].concat();
     let said = String::from_utf8_lossy(&said);

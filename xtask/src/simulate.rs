@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::run::{self, Result, built, cargo_for_tests};
+use crate::run::{self, Result, built, cargo_for_faults};
 
 /// What `simulate` takes.
 #[derive(Args)]
@@ -47,14 +47,7 @@ pub(crate) struct TeethOptions {
 
 /// Plants known mistakes, one after the other, and shows that each is found.
 pub(crate) fn teeth(options: &TeethOptions) -> Result {
-    let mut build = cargo_for_tests("build");
-    build.args([
-        "--bin",
-        "simulate",
-        "--features",
-        "millstream-integration-tests/mutants",
-    ]);
-    run::run(&mut build)?;
+    run::run(&mut cargo_for_faults(&["simulate"]))?;
     let mut simulate = built("simulate");
     simulate.arg("--teeth");
     simulate.args(["--seeds", &options.seeds.to_string()]);
@@ -63,9 +56,7 @@ pub(crate) fn teeth(options: &TeethOptions) -> Result {
 }
 
 pub(crate) fn run(options: &Options) -> Result {
-    let mut build = cargo_for_tests("build");
-    build.args(["--bin", "simulate"]);
-    run::run(&mut build)?;
+    run::run(&mut cargo_for_faults(&["simulate"]))?;
     let mut simulate = built("simulate");
     simulate.args(["--seeds", &options.seeds.to_string()]);
     simulate.args(["--from", &options.from.to_string()]);

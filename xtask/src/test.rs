@@ -1,235 +1,228 @@
-//! `cargo xtask test`: everything there is to check; what is pure Rust comes first, because it takes minutes and finds most.
-use std::io;
-use std::process::{Child, Command, Stdio};
+//! `cargo xtask test`: the steps, and the tiers that they belong to.
+use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 
 use crate::conformance::CASES;
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::run::{self, OWN_CRATES, Result, built, cargo, cargo_for_tests};
-use crate::{api, lean, outside, paths, rocksdb, test_programs, tidy};
+use crate::run::{self, FAULT_FEATURES, RUST_FEATURES, Result, built, cargo, cargo_for_faults, cargo_for_tests};
+use crate::test_programs::Build;
+use crate::{api, lean, outside, paths, rocksdb, tidy};
 
-/// What `test` takes.
+/// Options of `test`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Only what is pure Rust: no C++, no Kafka. Without the examples of the documentation.
-    #[arg(long)]
+    /// Run only the checks that need nothing but Rust.
+    #[arg(long, conflicts_with = "all")]
     quick: bool,
-    /// Run only these steps (default: all).
-    #[arg(long, value_enum)]
+    /// Also run the steps that need further servers or much time.
+    #[arg(long)]
+    all: bool,
+    /// Run only these steps.
+    #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Step>,
+    /// Continue after a step has failed.
+    #[arg(long)]
+    keep_going: bool,
+    /// Start brokers with testcontainers. A container that does not start fails the run.
+    #[arg(long)]
+    containers: bool,
 }
 
-/// A part of the checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+/// The steps in the order in which they run. The default tier ends with `Tests`.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, ValueEnum)]
 enum Step {
     /// `cargo fmt --check`.
     Format,
-    /// The architecture's sentences.
+    /// The architecture rules.
     Tidy,
-    /// Clippy on what builds without C and C++; warnings are errors.
-    RustLints,
-    /// Unit and integration tests of the same, on the cluster in memory.
-    RustTests,
-    /// The examples of the documentation.
-    DocTests,
-    /// What earlier versions offered to programs is still there.
-    Api,
-    /// What the compiler says to topologies that make no sense.
-    Messages,
-    /// A newcomer's application, with the library from the clone, from git and from its packages.
-    Outside,
-    /// Clippy on everything.
+    /// Clippy on the workspace. This also builds the tests.
     Lints,
-    /// What needs real Kafka, and once more what RocksDB and librdkafka can change.
-    Tests,
-    /// What real Kafka answers over TLS, with a password and an authorizer: the tests against brokers once more, without the longest ones.
-    /// `MILLSTREAM_TEST_SECURED=1` with `--only tests` runs all of them that way.
-    Secured,
-    /// `cargo doc` without warnings.
-    Docs,
     /// Recorded behaviour of Kafka Streams.
     Conformance,
+    /// The examples in the documentation.
+    DocTests,
+    /// Unit tests, simulation, RocksDB and real Kafka.
+    Tests,
+    /// Broker tests again, with TLS, SASL and an authorizer.
+    Secured,
+    /// Old brokers, cluster failures, large state, Kerberos, Kafka Streams, the schema registry and the browser.
+    Extended,
+    /// Long simulation runs and mutation tests.
+    Simulation,
+    /// Clippy without RocksDB and librdkafka.
+    RustLints,
+    /// Tests without RocksDB and librdkafka.
+    RustTests,
+    /// The public API against that of each release.
+    Api,
+    /// `cargo doc` without warnings.
+    Docs,
+    /// Compiler messages for invalid topologies.
+    Messages,
+    /// An application and the CLI outside the checkout, from a path, from git and from packages.
+    Outside,
+    /// Clippy and unit tests with every feature of the published crates.
+    Features,
 }
 
 const QUICK: [Step; 4] = [Step::Format, Step::Tidy, Step::RustLints, Step::RustTests];
-/// RocksDB and librdkafka are compiled once, for the lints.
-const WITH_EVERYTHING: [Step; 9] = [
-    Step::DocTests,
-    Step::Api,
-    Step::Messages,
-    Step::Outside,
-    Step::Lints,
-    Step::Tests,
-    Step::Secured,
-    Step::Docs,
-    Step::Conformance,
-];
 
-/// Packages that are the same with C++ and without: their tests have been run.
-const PURE: [&str; 4] = ["millstream-api", "millstream-dsl", "millstream-test-broker", "xtask"];
+/// `Tests` skips the broker tests with this in their path and `Extended` selects them, so each runs in exactly one.
+const EXTENDED: &str = "extended::";
 
-/// Its tests start brokers, which want the machine for themselves.
-const WITH_BROKERS: &str = "millstream-integration-tests";
+/// Broker tests that `Secured` skips: they set up their own connections, or take long and send no other requests.
+const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults client::tls cluster_events deployments \
+    harness kerberos large_state log_identity page producer schema_registry secured";
 
-/// Its programs that are run over TLS as well. The others ask brokers nothing that these do not, and take longer.
-const SECURED: [&str; 10] = [
-    "bad_input_on_kafka",
-    "behaviour_kafka",
-    "classic_groups_on_kafka",
-    "commands_on_kafka",
-    "examples_on_kafka",
-    "exactly_once_kill",
-    "global_tables_on_kafka",
-    "kafka_client",
-    "standbys_on_kafka",
-    "versions_on_kafka",
+/// Arguments of `simulate`. The default tier runs the first tenth of each range of seeds.
+const SIMULATIONS: [&str; 4] = [
+    "--seeds 1000",
+    "--seeds 500 --classic",
+    "--seeds 1000 --lifecycle",
+    "--seeds 3000 --teeth",
 ];
 
 pub(crate) fn run(options: &Options) -> Result {
-    let all = QUICK
-        .into_iter()
-        .chain(WITH_EVERYTHING.into_iter().filter(|_| !options.quick));
-    let steps: Vec<Step> = all
-        .filter(|step| options.only.is_empty() || options.only.contains(step))
-        .collect();
+    let steps = options.steps();
     if steps.is_empty() {
-        return Err("--quick leaves nothing of what --only names".to_owned());
+        return Err("none of the steps in --only belongs to --quick".to_owned());
     }
     prerequisites::ensure_rust_components()?;
-    if steps.iter().any(|step| WITH_EVERYTHING.contains(step)) {
-        // At once: who has to install something should not hear of it after the first tests.
-        prepare()?;
-        println!("build output: {}", paths::target().display());
-    }
-    let _ahead = Ahead::begin(&steps);
-    let mut progress = Progress::new("test");
-    progress.run(&steps, |step| format!("{step:?}"), one)?;
-    println!("\neverything passed:\n{}", progress.summary());
-    Ok(())
+    prerequisites::ensure(&needs(&steps))?;
+    Progress::new("test").run(&steps, options.keep_going, |step| options.run(step))
 }
 
-fn prepare() -> Result {
-    let mut needs = vec![
-        Need::Compiler,
-        Need::Make,
-        Need::Libclang,
-        Need::Browser,
-        Need::Kerberos,
-    ];
-    if std::env::var_os("MILLSTREAM_TEST_BOOTSTRAP").is_none_or(|v| v.is_empty()) {
+fn needs(steps: &[Step]) -> Vec<Need> {
+    let has = |wanted: &[Step]| steps.iter().any(|step| wanted.contains(step));
+    let mut needs = Vec::new();
+    if steps.iter().any(|step| !QUICK.contains(step)) {
+        needs.extend([Need::Compiler, Need::Make, Need::Libclang, Need::Gssapi]);
+    }
+    if has(&[Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
-    prerequisites::ensure(&needs)
-}
-
-/// Compiled by Clippy, which is the compiler with more lints: checking first and compiling then takes a minute more.
-fn rust_tests() -> Command {
-    let mut tests = lean::cargo_on_all("test");
-    tests.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-    tests
-}
-
-/// A subcommand of cargo on the whole workspace, and what only the checks may install something for.
-fn cargo_with_everything(subcommand: &str) -> Command {
-    let mut cargo = cargo_for_tests(subcommand);
-    cargo.args(["--features", "millstream-integration-tests/kerberos"]);
-    cargo
-}
-
-fn tests_with_everything() -> Command {
-    let mut tests = cargo_with_everything("test");
-    tests.args(PURE.iter().flat_map(|package| ["--exclude", package]));
-    tests.args(debug_assertions());
-    tests
-}
-
-fn lints() -> Command {
-    let mut clippy = cargo_with_everything("clippy");
-    // What `teeth` and `chaos` switch on is compiled nowhere else.
-    for feature in ["failpoints", "mutants"] {
-        clippy.args(["--features", &format!("millstream-integration-tests/{feature}")]);
+    if has(&[Step::Extended]) {
+        needs.extend([Need::Browser, Need::Kerberos]);
     }
-    clippy.args(["--all-targets", "--", "-D", "warnings"]);
-    clippy
+    needs.extend(has(&[Step::Features]).then_some(Need::LibrdkafkaOptions));
+    needs
 }
 
-/// The lints, begun while the steps in front of them run if RocksDB has to be compiled: nothing takes longer, and tests that wait leave it a
-/// core. The step itself waits for what is under way, and says what it has found.
-struct Ahead(Option<Child>);
-
-impl Ahead {
-    fn begin(steps: &[Step]) -> Self {
-        let is_later = steps.iter().skip(1).any(|step| *step == Step::Lints) && rocksdb::ready().is_none();
-        let begun = is_later.then(|| {
-            lints()
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
+impl Options {
+    fn steps(&self) -> Vec<Step> {
+        let mut steps = Step::value_variants().to_vec();
+        steps.retain(|step| !self.quick || QUICK.contains(step));
+        steps.retain(|step| match self.only.is_empty() {
+            true => self.quick || self.all || *step <= Step::Tests,
+            false => self.only.contains(step),
         });
-        // Without it everything takes a little longer.
-        Self(begun.and_then(io::Result::ok))
+        steps
     }
-}
 
-impl Drop for Ahead {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.0 {
-            // It has ended, unless a step in front has failed.
-            let _ = child.kill();
-            let _ = child.wait();
+    fn run(&self, step: Step) -> Result {
+        let build = || Build::of(self.workspace("build").arg("--all-targets"));
+        match step {
+            Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
+            Step::Tidy => tidy::run(),
+            Step::Lints => build().and_then(|build| build.deny_warnings().and(build.deny_unbuilt_tests())),
+            Step::Conformance => run::run(build()?.binary("conformance")?.arg(paths::root().join(CASES))),
+            // One at a time, because examples share the default state directory.
+            Step::DocTests => {
+                run::run(
+                    self.workspace("test")
+                        .args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]),
+                )
+            }
+            Step::Tests => {
+                let build = build()?;
+                build
+                    .run_without_brokers()
+                    .and(run::run(build.broker_tests()?.args(["--skip", EXTENDED])))
+            }
+            Step::Secured => {
+                let mut tests = build()?.broker_tests()?;
+                tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
+                self.run_and_prebuild(tests.env("MILLSTREAM_TEST_SECURED", "1"), Step::Extended, &optimised())
+            }
+            Step::Extended => {
+                run::run(&mut optimised())?;
+                let mut tests = build()?.broker_tests()?;
+                // Several of these tests run three brokers each.
+                tests.args([EXTENDED, "--test-threads=3"]);
+                tests.env("MILLSTREAM_TEST_APP", built("counting-app").get_program());
+                self.run_and_prebuild(&mut tests, Step::RustLints, &pure_rust())
+            }
+            Step::Simulation => {
+                run::run(&mut optimised())?;
+                let results = SIMULATIONS.map(|arguments| run::run(built("simulate").args(arguments.split(' '))));
+                results.into_iter().collect()
+            }
+            Step::RustLints => Build::of(&mut pure_rust())?.deny_warnings(),
+            Step::RustTests => Build::of(&mut pure_rust())?.run_without_brokers(),
+            Step::Api => api::check(),
+            Step::Docs => run::run(
+                cargo_for_tests("doc")
+                    .arg("--no-deps")
+                    .env("RUSTDOCFLAGS", "-D warnings"),
+            ),
+            Step::Messages => run::run(lean::cargo_on("test", "millstream-dsl").args(["--test", "messages"])),
+            Step::Outside => outside::check(),
+            Step::Features => {
+                let mut tests = self.workspace("test");
+                // The bundled OpenSSL takes minutes to compile; the system's exercises the same code of ours.
+                tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
+                for (package, features) in run::published_crates()? {
+                    tests.args(features.iter().map(|name| format!("--features={package}/{name}")));
+                }
+                Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
+            }
         }
     }
-}
 
-fn one(step: Step) -> Result {
-    match step {
-        Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
-        Step::Tidy => tidy::run(),
-        Step::RustLints => test_programs::lint(rust_tests()),
-        Step::RustTests => test_programs::run(rust_tests(), ""),
-        Step::DocTests => run::run(rust_tests().args(["--doc", "--no-fail-fast"])),
-        Step::Api => api::check(),
-        // It compiles the crate's dependencies once more, so `cargo test` leaves it out unless it is named.
-        Step::Messages => run::run(lean::cargo_on("test", "millstream-dsl").args(["--test", "messages"])),
-        Step::Outside => outside::check(),
-        Step::Lints => run::run(&mut lints()),
-        Step::Tests => test_programs::run(tests_with_everything(), WITH_BROKERS),
-        Step::Secured => {
-            let mut tests = tests_with_everything();
-            tests.env("MILLSTREAM_TEST_SECURED", "1");
-            test_programs::run_some(tests, WITH_BROKERS, |source| {
-                SECURED.iter().any(|name| source.contains(name))
-            })
+    /// The one unoptimised build of the default tier. Clippy compiles it, so that lints need no pass of their own.
+    fn workspace(&self, subcommand: &str) -> Command {
+        let mut cargo = cargo();
+        cargo.args([subcommand, "--locked", "--workspace"]);
+        let features = [RUST_FEATURES, FAULT_FEATURES, "millstream-integration-tests/kerberos"];
+        cargo.args(["--features", &features.join(",")]);
+        cargo.args(
+            self.containers
+                .then_some("--features=millstream-integration-tests/containers"),
+        );
+        cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
+            cargo.env(name, std::env::var_os(name).unwrap_or_else(|| "0".into()));
         }
-        Step::Docs => run::run(
-            cargo_for_tests("doc")
-                .arg("--no-deps")
-                .env("RUSTDOCFLAGS", "-D warnings"),
-        ),
-        Step::Conformance => {
-            run::run(
-                cargo_with_everything("build")
-                    .args(debug_assertions())
-                    .args(["--bin", "conformance"]),
-            )?;
-            run::run(built("conformance").arg(CASES))
-        }
+        rocksdb::link(&mut cargo);
+        cargo
     }
-}
 
-/// Assertions for our own crates in the one optimised profile, and several units of each, which compile at the same time; dependencies
-/// are compiled once for everything.
-fn debug_assertions() -> impl Iterator<Item = String> {
-    const SETTINGS: [&str; 2] = ["debug-assertions=true", "codegen-units=16"];
-    OWN_CRATES.iter().flat_map(|name| {
-        SETTINGS.iter().flat_map(move |setting| {
-            [
-                "--config".to_owned(),
-                format!("profile.release.package.{name}.{setting}"),
-            ]
+    /// Runs broker tests, and uses the time that they wait to build for a later step at the lowest priority.
+    fn run_and_prebuild(&self, tests: &mut Command, later: Step, build: &Command) -> Result {
+        let mut nice = Command::new("nice");
+        nice.args(["-n", "19"]).arg(build.get_program()).args(build.get_args());
+        nice.current_dir(paths::root()).envs(run::variables(build));
+        std::thread::scope(|scope| {
+            if self.steps().contains(&later) {
+                // The later step repeats the command and reports its errors.
+                scope.spawn(|| nice.stderr(Stdio::null()).status());
+            }
+            run::run(tests)
         })
-    })
+    }
+}
+
+fn pure_rust() -> Command {
+    let mut build = lean::cargo_on_all("build");
+    build
+        .arg("--all-targets")
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    build
+}
+
+fn optimised() -> Command {
+    cargo_for_faults(&["simulate", "counting-app"])
 }

@@ -1,175 +1,161 @@
-//! Test programs side by side: most of them wait for something most of the time, so a few at once take a fraction of the time.
-use std::collections::{BTreeSet, VecDeque};
+//! Builds test programs and runs them concurrently, because most of them wait most of the time.
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::thread;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
+use std::{fs, thread};
 
 use serde_json::Value;
 
-use crate::run::{Result, output, text};
+use crate::paths;
+use crate::run::{self, Result, text};
 
-/// More would make tests late that mind the time.
-const AT_ONCE: usize = 2;
-/// Tests at once in each of them.
-const THREADS: &str = "4";
+const CONCURRENT_PROGRAMS: usize = 2;
+const THREADS_PER_PROGRAM: &str = "4";
+const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
+/// Tests that a step of their own builds.
+const BUILT_ELSEWHERE: [&str; 2] = [":!dsl/tests/messages.rs", ":!examples/pipelines"];
 
-/// What cargo has built.
-#[derive(Debug, PartialEq)]
 struct Program {
     executable: PathBuf,
-    /// As `cargo test` says it: the source it was made of.
-    source: String,
-    package: String,
-    manifest: PathBuf,
+    /// Relative to the repository.
+    source: PathBuf,
+    package_dir: PathBuf,
+    is_test: bool,
 }
 
-/// Environment of the programs.
-type Variables = Vec<(OsString, OsString)>;
+/// The result of a cargo command.
+pub(crate) struct Build {
+    programs: Vec<Program>,
+    /// A set, because a library is compiled both for itself and for its tests.
+    warnings: BTreeSet<String>,
+    variables: Vec<(OsString, OsString)>,
+}
 
-/// Builds what `tests` (a `cargo test`) would run; a warning is an error.
-pub(crate) fn lint(mut tests: Command) -> Result {
-    tests.args(["--lib", "--bins", "--tests", "--no-run", "--message-format", "json"]);
-    println!("> {}", text(&tests));
-    let start = Instant::now();
-    let out = tests.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let out = out.map_err(|e| format!("{}: {e}", text(&tests)))?;
-    let found = findings(&String::from_utf8_lossy(&out.stdout));
-    println!(
-        "{}  {:.1} s",
-        found.iter().map(String::as_str).collect::<String>(),
-        start.elapsed().as_secs_f64()
-    );
-    match found.len() {
-        0 if out.status.success() => Ok(()),
-        0 => Err(format!("`{}` ended with {}", text(&tests), out.status)),
-        count => Err(format!("the compiler found {count}; warnings are errors here")),
+impl Build {
+    pub(crate) fn of(cargo: &mut Command) -> Result<Self> {
+        println!("> {}", text(cargo));
+        let out = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output();
+        let out = out.map_err(|e| format!("{}: {e}", text(cargo)))?;
+        let lines = String::from_utf8_lossy(&out.stdout);
+        let messages: Vec<Value> = lines.lines().flat_map(serde_json::from_str).collect();
+        let warnings = messages.iter().filter_map(|line| line["message"]["rendered"].as_str());
+        let build = Self {
+            programs: messages.iter().filter_map(program).collect(),
+            warnings: warnings.map(str::to_owned).collect(),
+            variables: run::variables(cargo),
+        };
+        match out.status.success() {
+            true => Ok(build),
+            false => build
+                .deny_warnings()
+                .and(Err(format!("cargo ended with {}", out.status))),
+        }
     }
-}
 
-/// What the compiler has said, each once: a library is compiled for itself and for its tests.
-fn findings(messages: &str) -> BTreeSet<String> {
-    let messages = messages
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let said = messages.filter(|message| message["reason"] == "compiler-message");
-    said.filter_map(|message| Some(message["message"]["rendered"].as_str()?.to_owned()))
-        .collect()
-}
-
-/// Builds the programs that `tests` (a `cargo test`) would run, and runs them. All of it, whatever fails on the way. Programs of the package `alone` come
-/// last, one after the other.
-pub(crate) fn run(tests: Command, alone: &str) -> Result {
-    run_some(tests, alone, |_| true)
-}
-
-/// The same with some of the programs: `chosen` is asked with the source, as in `tests/kill.rs`.
-pub(crate) fn run_some(mut tests: Command, alone: &str, chosen: impl Fn(&str) -> bool) -> Result {
-    tests.args(["--lib", "--bins", "--tests"]);
-    tests.args(["--no-run", "--message-format", "json-render-diagnostics"]);
-    println!("> {}", text(&tests));
-    let start = Instant::now();
-    let mut programs = programs(&output(&mut tests)?);
-    programs.retain(|program| chosen(&program.source));
-    println!("  {:.1} s; {} programs", start.elapsed().as_secs_f64(), programs.len());
-    let variables = tests
-        .get_envs()
-        .filter_map(|(name, value)| Some((name.into(), value?.into())));
-    let variables: Variables = variables.collect();
-    let (alone, together) = programs.into_iter().partition(|program| program.package == alone);
-    let failed = [run_all(together, AT_ONCE, &variables), run_all(alone, 1, &variables)].concat();
-    if failed.is_empty() {
-        return Ok(());
+    pub(crate) fn deny_warnings(&self) -> Result {
+        self.warnings.iter().for_each(|warning| print!("{warning}"));
+        match self.warnings.len() {
+            0 => Ok(()),
+            count => Err(format!("the compiler reported {count} errors or warnings")),
+        }
     }
-    Err(format!("tests failed in {}", failed.join(", ")))
-}
 
-/// Returns those that failed.
-fn run_all(programs: Vec<Program>, at_once: usize, variables: &Variables) -> Vec<String> {
-    let left = Mutex::new(VecDeque::from(programs));
-    let failed = Mutex::new(Vec::new());
-    let next = || left.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-    thread::scope(|scope| {
-        for _ in 0..at_once {
-            scope.spawn(|| {
-                while let Some(program) = next() {
-                    if !succeeds(&program, variables) {
-                        let mut failed = failed.lock().unwrap_or_else(PoisonError::into_inner);
-                        failed.push(format!("{} {}", program.package, program.source));
-                    }
+    /// Fails if a file in a `tests` directory has tests but is part of no program, for example for lack of a `mod` line.
+    pub(crate) fn deny_unbuilt_tests(&self) -> Result {
+        let resolve = |file: &str| paths::root().join(file).canonicalize().ok();
+        let mut built = BTreeSet::new();
+        for program in self.programs.iter().filter(|program| program.is_test) {
+            let dep_info = fs::read_to_string(program.executable.with_extension("d")).unwrap_or_default();
+            built.extend(dep_info.lines().filter_map(|line| resolve(line.strip_suffix(':')?)));
+        }
+        let mut git = Command::new("git");
+        git.args([
+            "grep",
+            "--untracked",
+            "-lE",
+            r"^ *#\[(tokio::)?test",
+            "--",
+            "*tests/*.rs",
+        ]);
+        let files = run::output(git.args(BUILT_ELSEWHERE).current_dir(paths::root()))?;
+        let unbuilt = files
+            .lines()
+            .find(|file| !resolve(file).is_some_and(|path| built.contains(&path)));
+        unbuilt.map_or(Ok(()), |file| {
+            Err(format!("the tests in {file} never run: add it to a test program"))
+        })
+    }
+
+    pub(crate) fn binary(&self, name: &str) -> Result<Command> {
+        let found = self.programs.iter().find(|program| program.executable.ends_with(name));
+        Ok(self.command(found.ok_or(format!("{name} was not built"))?))
+    }
+
+    pub(crate) fn broker_tests(&self) -> Result<Command> {
+        let found = self
+            .programs
+            .iter()
+            .find(|program| program.source.ends_with(BROKER_TESTS));
+        Ok(self.command(found.ok_or(format!("{BROKER_TESTS} was not built"))?))
+    }
+
+    /// Runs every other test program, even after one has failed.
+    pub(crate) fn run_without_brokers(&self) -> Result {
+        let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let work = || {
+            while let Some(program) = self.programs.get(next.fetch_add(1, Relaxed)) {
+                if program.is_test && !program.source.ends_with(BROKER_TESTS) && !self.passes(program) {
+                    failed.fetch_add(1, Relaxed);
                 }
-            });
+            }
+        };
+        thread::scope(|scope| (0..CONCURRENT_PROGRAMS).for_each(|_| drop(scope.spawn(work))));
+        match failed.into_inner() {
+            0 => Ok(()),
+            count => Err(format!(
+                "{count} test programs failed; their output follows FAILED above"
+            )),
         }
-    });
-    failed.into_inner().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Prints a line, or everything that a program has said if it failed.
-fn succeeds(program: &Program, variables: &Variables) -> bool {
-    let start = Instant::now();
-    let folder = program.manifest.parent().unwrap_or(Path::new("."));
-    let mut command = Command::new(&program.executable);
-    command
-        .current_dir(folder)
-        .envs(variables.iter().map(|(name, value)| (name, value)))
-        .env("CARGO_MANIFEST_DIR", folder)
-        .env("CARGO_PKG_NAME", &program.package)
-        .env("RUST_TEST_THREADS", THREADS)
-        .stdin(Stdio::null());
-    let what = format!("{} {}", program.package, program.source);
-    let out = match command.output() {
-        Ok(out) => out,
-        Err(error) => {
-            println!("  {what}: {error}");
-            return false;
-        }
-    };
-    let said = String::from_utf8_lossy(&out.stdout);
-    if !out.status.success() {
-        println!(
-            "{what} ended with {}\n{said}{}",
-            out.status,
-            String::from_utf8_lossy(&out.stderr)
-        );
-        return false;
     }
-    let result = said
-        .lines()
-        .rfind(|line| line.starts_with("test result"))
-        .unwrap_or_default();
-    let passed = result
-        .split(';')
-        .next()
-        .unwrap_or_default()
-        .trim_start_matches("test result: ok. ");
-    println!("  {:6.1} s  {what}: {passed}", start.elapsed().as_secs_f64());
-    true
-}
 
-/// From the messages of cargo, a JSON object in each line.
-fn programs(messages: &str) -> Vec<Program> {
-    let messages = messages
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    messages.filter_map(|message| program(&message)).collect()
+    /// Prints one line, or the whole output of a program that failed.
+    fn passes(&self, program: &Program) -> bool {
+        let start = Instant::now();
+        let result = run::captured(self.command(program).arg("--quiet"));
+        let line = format!(
+            "  {:6.1} s  {}",
+            start.elapsed().as_secs_f64(),
+            program.source.display()
+        );
+        match &result {
+            Ok(out) => {
+                let summary = out.rsplit("test result: ok. ").next().and_then(|s| s.split(';').next());
+                println!("{line}: {}", summary.unwrap_or_default());
+            }
+            Err(out) => println!("{line}: FAILED\n{out}"),
+        }
+        result.is_ok()
+    }
+
+    fn command(&self, program: &Program) -> Command {
+        let mut command = Command::new(&program.executable);
+        command.current_dir(&program.package_dir).envs(self.variables.clone());
+        command.env("CARGO_MANIFEST_DIR", &program.package_dir);
+        command.env("RUST_TEST_THREADS", THREADS_PER_PROGRAM);
+        command
+    }
 }
 
 fn program(message: &Value) -> Option<Program> {
-    let is_test = message["reason"] == "compiler-artifact" && message["profile"]["test"] == true;
-    let manifest = PathBuf::from(message["manifest_path"].as_str()?);
     let source = Path::new(message["target"]["src_path"].as_str()?);
-    let source = source.strip_prefix(manifest.parent()?).unwrap_or(source);
-    // `path+file:///somewhere/cli#millstream-cli@0.1.0`, or without the name where the folder has it.
-    let (place, version) = message["package_id"].as_str()?.rsplit_once('#')?;
-    let folder = place.rsplit('/').next()?;
-    let package = version.split_once('@').map_or(folder, |(name, _)| name);
-    is_test.then_some(Program {
+    Some(Program {
         executable: message["executable"].as_str()?.into(),
-        source: source.display().to_string(),
-        package: package.to_owned(),
-        manifest,
+        source: source.strip_prefix(paths::root()).unwrap_or(source).into(),
+        package_dir: Path::new(message["manifest_path"].as_str()?).parent()?.into(),
+        is_test: message["profile"]["test"] == true && message["target"]["kind"][0] != "bench",
     })
 }
 
@@ -177,21 +163,27 @@ fn program(message: &Value) -> Option<Program> {
 mod tests {
     use super::*;
 
+    /// Stands in for a cargo that has built one program.
+    fn build(executable: &str, kind: &str, test: bool) -> Build {
+        let message = serde_json::json!({
+            "executable": executable, "manifest_path": "/Cargo.toml", "profile": {"test": test},
+            "target": {"src_path": "/tests/reset.rs", "kind": [kind]},
+        });
+        Build::of(Command::new("echo").arg(format!("Compiling\n{message}\n"))).unwrap()
+    }
+
     #[test]
     fn programs_with_tests_are_found_among_the_messages() {
-        let message = |id: &str, test: bool| {
-            format!(
-                r#"{{"reason":"compiler-artifact","package_id":"{id}","manifest_path":"/a/cli/Cargo.toml",
-                "target":{{"src_path":"/a/cli/tests/reset.rs"}},"profile":{{"test":{test}}},"executable":"/t/reset-1"}}"#
-            )
-            .replace('\n', "")
-        };
-        let named = message("path+file:///a/cli#millstream-cli@0.1.0", true);
-        let unnamed = message("path+file:///a/xtask#0.1.0", true);
-        let library = message("path+file:///a/cli#0.1.0", false);
-        let found = programs(&[&*named, "Compiling", &library, &unnamed].join("\n"));
-        let packages: Vec<&str> = found.iter().map(|program| &*program.package).collect();
-        assert_eq!(packages, ["millstream-cli", "xtask"]);
-        assert_eq!(found[0].source, "tests/reset.rs");
+        assert!(build("true", "test", true).run_without_brokers().is_ok());
+        assert!(build("false", "test", true).run_without_brokers().is_err());
+        assert!(build("false", "bench", true).run_without_brokers().is_ok());
+        assert!(build("false", "bin", false).run_without_brokers().is_ok());
+    }
+
+    #[test]
+    fn tests_that_were_not_built_are_an_error() {
+        let build = build("true", "test", true);
+        assert!(build.broker_tests().is_err());
+        assert!(build.deny_unbuilt_tests().unwrap_err().contains("never run"));
     }
 }

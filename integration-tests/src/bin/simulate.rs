@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
+use millstream_integration_tests::applications::Application;
 use millstream_integration_tests::history::{History, Invariant, check};
 use millstream_integration_tests::simulation::{Batch, CLASSIC_SEEDS, Tally, history, lifecycle, run_batch, scenario};
 
@@ -240,11 +241,14 @@ fn verdict(arguments: &Arguments, tally: &Tally) -> bool {
         println!("FAILED {scenario}: {violation}");
         println!("  replay: cargo xtask simulate --from {seed} --trace");
     }
-    if tally.compared == 0 {
-        println!("FAILED: nothing was compared");
+    let draws_applications = arguments.from < lifecycle::FIRST_SEED;
+    if tally.compared == 0 || (draws_applications && tally.runs >= LARGE / 2 && tally.compared <= 100 * tally.runs) {
+        println!("FAILED: only {} results were compared", tally.compared);
         return false;
     }
-    let never = tally.never_happened();
+    let mut never = tally.never_happened();
+    let applications = Application::ALL.map(Application::name).into_iter();
+    never.extend(applications.filter(|name| draws_applications && !tally.scenarios.contains_key(*name)));
     if !never.is_empty() {
         println!("never happened: {}", never.join(", "));
     }

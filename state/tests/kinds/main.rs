@@ -16,7 +16,7 @@ use millstream_state::{StateEngine, StoreIndex, StoreSpec, TaskDatabase, TaskSta
 use proptest::prelude::*;
 use support::{Changelog, Logged};
 
-/// Histories for each kind of store. A build with RocksDB is the optimised one of `cargo xtask test`, and takes the long way.
+/// Histories for each kind of store. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const HISTORIES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
 const STORE: StoreIndex = StoreIndex(0);
 

@@ -15,18 +15,8 @@ const PAGE: &str = "docs/getting-started.md";
 const CLONE: &str = "../millstream";
 /// What the program of the README prints, among others.
 const OF_README: &str = "3 no";
-/// In the order in which they depend on each other.
-const PACKAGES: [&str; 9] = [
-    "millstream-record",
-    "millstream-cluster",
-    "millstream-kafka",
-    "millstream-memory",
-    "millstream-state",
-    "millstream-dsl",
-    "millstream",
-    "millstream-schemas",
-    "millstream-cli",
-];
+const CLI: &str = "millstream-cli";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(crate) fn check() -> Result {
     let folder = std::env::temp_dir().join(format!("millstream-newcomer-{}", std::process::id()));
@@ -55,18 +45,29 @@ fn newcomer(folder: &Path) -> Result {
     }
     write(&main, &of_page)?;
 
-    let root = paths::root();
-    let git = format!(
-        "millstream = {{ git = \"file://{}\", default-features = false }}",
-        root.display()
-    );
-    let packages = packaged(folder)?;
-    for (from, dependency, patch) in [("git", git, String::new()), ("packages", packages.0, packages.1)] {
-        println!("the library from {from}");
-        write(&manifest, &(with_dependency(&from_path, &dependency) + &patch))?;
-        expect(cargo(&project).args(["run", "--quiet"]), &last)?;
-    }
-    Ok(())
+    let run_with = |dependency: String| {
+        println!("{dependency}");
+        write(&manifest, &with_dependency(&from_path, &dependency))?;
+        expect(cargo(&project).args(["run", "--quiet"]), &last)
+    };
+    let url = format!("file://{}", paths::root().display());
+    run_with(format!("millstream = {{ git = \"{url}\", default-features = false }}"))?;
+    unpack_packages(folder)?;
+    let packaged = format!("{{ version = \"{VERSION}\", default-features = false }}");
+    run_with(format!("millstream = {packaged}\nmillstream-schemas = {packaged}"))?;
+
+    let cli = folder.join(format!("{CLI}-{VERSION}"));
+    // The packaged lock file expects the libraries on crates.io.
+    run::quietly(cargo(&cli).args(["update", "--workspace"]))?;
+    run::run(
+        cargo(&cli)
+            .args(["install", "--quiet", "--debug", "--locked", "--path=.", "--root"])
+            .arg(folder),
+    )?;
+    expect(
+        Command::new(folder.join("bin/millstream")).arg("--version"),
+        &[format!("millstream {VERSION}")],
+    )
 }
 
 /// Does what the page says. Gives the folder of the project and what its program prints.
@@ -104,19 +105,16 @@ fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
     Ok((place, last))
 }
 
-/// Packages the library; gives the line of the dependency, and the section that says where the packages are.
-fn packaged(folder: &Path) -> Result<(String, String)> {
+/// Packages every published crate, and makes cargo use the packages instead of crates.io below `folder`.
+fn unpack_packages(folder: &Path) -> Result {
+    let (crates, target) = (run::published_crates()?, folder.join("packages"));
     let mut package = lean::plain_cargo();
     package.args(["package", "--no-verify", "--allow-dirty", "--quiet"]);
-    for name in PACKAGES {
-        package.args(["--package", name]);
-    }
-    let target = folder.join("packages");
+    package.args(crates.iter().flat_map(|(name, _)| ["--package", name]));
     run::run(package.arg("--target-dir").arg(&target))?;
-    let version = env!("CARGO_PKG_VERSION");
-    let mut patch = "\n[patch.crates-io]\n".to_owned();
-    for name in PACKAGES {
-        let unpacked = format!("{name}-{version}");
+    let mut patch = "[patch.crates-io]\n".to_owned();
+    for (name, _) in crates {
+        let unpacked = format!("{name}-{VERSION}");
         let mut tar = Command::new("tar");
         tar.arg("-xzf")
             .arg(target.join("package").join(format!("{unpacked}.crate")));
@@ -127,10 +125,8 @@ fn packaged(folder: &Path) -> Result<(String, String)> {
         }
         patch += &format!("{name} = {{ path = \"{}\" }}\n", folder.join(&unpacked).display());
     }
-    Ok((
-        format!("millstream = {{ version = \"{version}\", default-features = false }}"),
-        patch,
-    ))
+    fs::create_dir(folder.join(".cargo")).map_err(|e| format!("{}: {e}", folder.display()))?;
+    write(&folder.join(".cargo/config.toml"), &patch)
 }
 
 fn with_dependency(manifest: &str, dependency: &str) -> String {
@@ -150,7 +146,7 @@ fn cargo(place: &Path) -> Command {
     cargo
         .current_dir(place)
         .env("CARGO_TARGET_DIR", lean::target())
-        .env("CARGO_PROFILE_DEV_DEBUG", "0");
+        .envs([("CARGO_PROFILE_DEV_DEBUG", "0"), ("CARGO_INCREMENTAL", "0")]);
     cargo
 }
 

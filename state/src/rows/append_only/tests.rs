@@ -224,7 +224,7 @@ const KEYS: [&str; 8] = [
     "a key that is too long to lie inside of what holds it",
 ];
 
-/// A build with RocksDB is the optimised one of `cargo xtask test`, and takes the long way.
+/// `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const STEPS: u32 = if cfg!(feature = "rocksdb") { 3_000 } else { 1_000 };
 
 fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {

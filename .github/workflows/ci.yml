@@ -1,0 +1,27 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        # Every change gets the default tier. Nightly and manual runs get the rest.
+        options: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '[""]' || '["--all", "--containers"]') }}
+    steps:
+      - uses: actions/checkout@v4
+      - name: Select the minimum supported Rust version
+        run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: cargo xtask test --keep-going ${{ matrix.options }}
