@@ -6,7 +6,7 @@ use crate::{
     processor::{Processor, process_node},
     serde::{DefaultSerde, Serde},
     store::Store,
-    topology::{BuildError, Builder, BuilderRef, GraphNode, Topology, TopologyConfig, TopologyWriter},
+    topology::{BuildError, Builder, BuilderRef, EventTime, GraphNode, Topology, TopologyConfig, TopologyWriter},
 };
 
 use super::{Consumed, KStream, source_factory};
@@ -246,6 +246,21 @@ impl StreamsBuilder {
     /// ```
     pub fn require_explicit_names(&self) {
         self.inner.borrow_mut().config.require_explicit_names = true;
+    }
+
+    /// Sets how the whole topology treats event time. It may be called at any time before [`build`](Self::build).
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// builder.event_time(EventTime::ordered().close_when_idle(seconds(30)));
+    /// builder.stream::<String, String>("payments").group_by(|_, merchant| merchant.clone()).count();
+    /// builder.build()?;
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    pub fn event_time(&self, event_time: EventTime) {
+        self.inner.borrow_mut().event_time = event_time;
     }
 
     /// Puts something around every operator, those of the DSL included: to measure, trace or check them.

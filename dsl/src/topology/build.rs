@@ -6,6 +6,7 @@ use super::{BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
+        event_time: builder.event_time,
         wrapper: builder.wrapper.clone(),
         stand_ins: builder.stand_ins.clone(),
         generated_names: builder.generated_names.clone(),

@@ -37,6 +37,7 @@ pub(super) fn topology(writer: TopologyWriter) -> Topology {
             globals,
             description,
             fingerprint,
+            event_time: writer.event_time,
             wrapper: writer.wrapper,
         }),
     }

@@ -46,6 +46,7 @@ pub(crate) struct Builder {
     pub(crate) nodes: Vec<GraphNode>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) config: TopologyConfig,
+    pub(crate) event_time: super::EventTime,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.
@@ -66,6 +67,7 @@ impl Default for Builder {
             nodes: vec![root],
             violations: Vec::new(),
             config: TopologyConfig::default(),
+            event_time: super::EventTime::default(),
             wrapper: None,
             serdes: Serdes::default(),
             join_topics: HashMap::new(),

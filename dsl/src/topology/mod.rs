@@ -4,6 +4,7 @@ mod config;
 mod describe;
 mod draw;
 mod error;
+mod event_time;
 mod fingerprint;
 mod graph_node;
 mod group;
@@ -27,6 +28,7 @@ use crate::engine::{ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub use error::{BuildError, Violation, ViolationKind};
+pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 pub use node::{SinkTarget, SourceTopics};
@@ -70,6 +72,7 @@ pub(crate) struct TopologyData {
     pub(crate) global_stores_built: Vec<StoreBuilder>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
+    pub(crate) event_time: EventTime,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
     pub(crate) config: TopologyConfig,
+    pub(crate) event_time: super::EventTime,
     pub(crate) violations: Vec<Violation>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     /// Stream-stream joins, by name, whose sides are one stream.
