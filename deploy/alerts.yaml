@@ -21,6 +21,14 @@ groups:
         expr: increase(millstream_dropped_records_total{reason="late"}[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} drops late records, so windowed results are incomplete"
+      - alert: MillstreamDropsInvalidRecords
+        expr: increase(millstream_dropped_records_total{reason=~"null|invalid_timestamp|deserialization|processing|production"}[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} drops records ({{ $labels.reason }}); its log names the operator and the input"
+      - alert: MillstreamStreamTimeInTheFuture
+        expr: millstream_task_stream_time_seconds - time() > 300
+        annotations:
+          summary: "Stream time of task {{ $labels.task }} is {{ $value | humanizeDuration }} ahead; the log names the record"
       - alert: MillstreamPartitionUnreadable
         expr: millstream_partition_unreadable_seconds > 60
         annotations:

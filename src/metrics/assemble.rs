@@ -82,6 +82,7 @@ fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> Task
         task: task_name(*id).into(),
         thread,
         is_running: note.is_running,
+        stream_time_ms: note.stream_time_ms,
         dropped: note.dropped,
         uncommitted_bytes: note.uncommitted_bytes,
         partitions: note

@@ -57,6 +57,8 @@ pub struct TaskReport {
     pub is_running: bool,
     /// Records its operators dropped since it was opened.
     pub dropped: DroppedRecords,
+    /// Its stream time in milliseconds since the epoch, once it has one.
+    pub stream_time_ms: Option<i64>,
     /// Bytes of its state that wait for the next commit.
     pub uncommitted_bytes: u64,
     /// The partitions it reads.

@@ -41,6 +41,7 @@ pub(crate) struct ThreadNote {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskNote {
     pub(super) is_running: bool,
+    pub(super) stream_time_ms: Option<i64>,
     pub(super) dropped: DroppedRecords,
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputNote>,
@@ -107,6 +108,7 @@ impl TaskNote {
     fn see(&mut self, task: Option<&Task>, consumer: &dyn Consumer) {
         self.is_running = task.is_some();
         let Some(task) = task else { return };
+        self.stream_time_ms = Some(task.graph().stream_time()).filter(|time| *time >= 0);
         self.dropped = task.graph().dropped_by_reason();
         self.uncommitted_bytes = task.uncommitted_bytes() as u64;
         self.inputs

@@ -49,6 +49,7 @@ impl Replay {
         let task: Arc<str> = task_name(self.task).into();
         let capture = Rc::new(Capture::default());
         let graph = self.build(&task, &capture)?;
+        graph.restore_until(self.committed_time);
         for record in (0..records.len()).map(|index| records.get(index)) {
             capture.offset.set(record.offset);
             if record.offset < limit {

@@ -22,6 +22,13 @@ impl SourceCounts {
         }
     }
 
+    /// Returns the highest known partition count among the source topics of a sub-topology, or zero.
+    pub(super) fn partitions(&self, subtopology: &Subtopology) -> i32 {
+        let is_read = |name: &str| subtopology.sources.iter().any(|topic| **topic.name() == *name);
+        let counts = self.counts.iter().filter(|(name, _)| is_read(name));
+        counts.map(|(_, count)| *count).max().unwrap_or(0)
+    }
+
     /// What watches over the joins of a task.
     pub(super) fn placement(&self, subtopology: &Subtopology, partition: i32) -> Placement {
         let joined = subtopology

@@ -9,18 +9,22 @@ use std::{
 use rustc_hash::FxHashMap;
 
 use super::{
+    interleave::Written,
     output::{Output, Resolved},
     partitioner::{Sticky, partition_of},
+    retention::{RetentionGuard, tombstone_key},
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId},
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic},
+    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology},
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
 
 /// A topic written to, found once per producer.
 struct Target {
     name: Arc<str>,
+    written: Option<Rc<Written>>,
+    retention: Option<RetentionGuard>,
     resolved: Cell<Option<Resolved>>,
     sticky: Cell<Sticky>,
 }
@@ -29,6 +33,8 @@ impl Target {
     fn new(name: Arc<str>, task_partition: i32) -> Self {
         Self {
             name,
+            written: None,
+            retention: None,
             resolved: Cell::new(None),
             sticky: Cell::new(Sticky::starting_at(task_partition)),
         }
@@ -119,7 +125,11 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
-            self.output.send_to_sink(&target.name, &outgoing)
+            self.output.send_to_sink(&target.name, &outgoing)?;
+            if let Some(written) = &target.written {
+                written.add(partition, record.timestamp);
+            }
+            Ok(())
         })
     }
 
@@ -131,6 +141,39 @@ impl Collector for TaskCollector {
 }
 
 impl TaskCollector {
+    /// Tracks writes to repartition topics for interleaving, and guards changelogs against retention.
+    pub(crate) fn for_backlogs(mut self, topology: &Topology, exactly_once: bool) -> Self {
+        for sink in &mut self.sinks {
+            sink.written = self.output.written.get(&*sink.name).cloned();
+        }
+        let may_write = topology.event_time() != crate::dsl::topology::EventTime::default();
+        let parts = topology
+            .subtopologies()
+            .iter()
+            .filter(|part| part.id == self.task.subtopology);
+        for (target, store) in self.changelogs.iter_mut().zip(parts.flat_map(|part| &part.stores)) {
+            if let Some(target) = target.as_mut().filter(|_| may_write || !exactly_once) {
+                target.retention = RetentionGuard::of(store, may_write);
+            }
+        }
+        self
+    }
+
+    #[cold]
+    fn extend_retention(&self, store: StoreIndex, topic: &str, guard: &RetentionGuard) -> Result<(), StateError> {
+        let now_ms = self.output.wall_ms.get();
+        if guard.may_write {
+            return self.log(store, &tombstone_key(now_ms), None, Some(now_ms), None);
+        }
+        tracing::warn!(
+            topic,
+            partition = self.task.partition,
+            "changelog records are so old that the broker may delete them before a restore needs them; use exactly-once or \
+             EventTime::ordered(), or raise retention.ms of the topic for the back-fill"
+        );
+        Ok(())
+    }
+
     #[inline]
     fn changelog_record<'a>(
         &self,
@@ -171,6 +214,11 @@ impl ChangeLogger for TaskCollector {
         let Some(Some(target)) = self.changelogs.get(store.0 as usize) else {
             return Ok(());
         };
+        if let (Some(guard), Some(timestamp)) = (&target.retention, timestamp)
+            && guard.is_due(timestamp, self.output.wall_ms.get())
+        {
+            self.extend_retention(store, &target.name, guard)?;
+        }
         let record = self.changelog_record((store, target), key, value, timestamp, headers)?;
         self.output
             .send(&target.name, &record)

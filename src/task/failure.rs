@@ -8,6 +8,17 @@ const UNREADABLE_ROW: &str = "make the store's serde read the rows that earlier 
     #[serde(default)]), or reset the application; no handler skips the input record, because the fault is in the state";
 const REJECTED_UPDATE: &str = "keep the row smaller, raise max.message.bytes of the changelog topic and max.request.size \
     of the producer, or install a production handler that skips the update";
+pub(super) const INVALID_TIMESTAMP: &str = "correct the producer, the timestamp extractor or the clock; to skip such records, \
+    use Consumed::max_ahead with a deserialization handler that continues (future timestamps) or \
+    TimestampExtractor::LogAndSkip (negative ones)";
+
+/// Explains a failure after the broker rejected a timestamp. The write may have come from a record cache, long after its input.
+pub(crate) fn with_rejected_timestamp(error: Error, task: Option<&super::Task>) -> Error {
+    let jump = task.and_then(|task| task.graph().last_time_jump());
+    let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();
+    let context = format!("the broker rejected a timestamp (INVALID_TIMESTAMP){cause}");
+    error.after(&context).advised(INVALID_TIMESTAMP)
+}
 
 pub(crate) fn with_store(error: Error) -> Error {
     let found = std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| {

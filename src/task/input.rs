@@ -64,6 +64,7 @@ pub(super) struct Input {
     came_to: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
     pub(super) log: SourceLog,
+    pub(super) pacing: super::interleave::Pacing,
     /// The offset is to be committed even if it has not moved.
     pub(super) recommit: bool,
     /// What a commit under way says, to become `committed`.
@@ -103,6 +104,7 @@ impl Input {
             came_to: None,
             committed,
             log: SourceLog::default(),
+            pacing: super::interleave::Pacing::default(),
             recommit: false,
             attempted: None,
             end: None,
@@ -117,7 +119,7 @@ impl Input {
     }
 
     /// Derived, so that nothing is counted for a record.
-    fn processed(&self) -> u64 {
+    pub(super) fn processed(&self) -> u64 {
         self.arrived.saturating_sub(self.buffered as u64)
     }
 

@@ -23,6 +23,7 @@ use super::refusals::{Refusals, Verdict};
 
 /// Waits for room, of a millisecond each, until a record that is sent alone has been answered.
 const LONGEST_WAIT_ALONE: u32 = 120_000;
+const INVALID_TIMESTAMP: i32 = 32;
 
 /// Makes a producer of the thread, always with the same transactional id.
 pub(crate) type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
@@ -54,6 +55,12 @@ pub(crate) struct Output {
     refusals: Refusals,
     limits: RefCell<SizeLimits>,
     counts: Arc<KnownCounts>,
+    /// By the full name of each repartition topic whose reader waits for this thread's records.
+    pub(crate) written: FxHashMap<String, std::rc::Rc<super::interleave::Written>>,
+    /// The wall clock at the start of the current round.
+    pub(crate) wall_ms: Cell<i64>,
+    /// The last records were rejected with INVALID_TIMESTAMP.
+    invalid_timestamp: Cell<bool>,
 }
 
 impl Output {
@@ -77,6 +84,9 @@ impl Output {
             refusals: Refusals::default(),
             limits: RefCell::new(limits),
             counts: Arc::default(),
+            written: FxHashMap::default(),
+            wall_ms: Cell::new(0),
+            invalid_timestamp: Cell::new(false),
         };
         output.renew()?;
         Ok(output)
@@ -248,6 +258,9 @@ impl Output {
             return error;
         }
         let refused = self.with(|p| Ok(p.take_refused())).unwrap_or_default();
+        if !refused.is_empty() {
+            self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
+        }
         let too_large = refused
             .first()
             .filter(|_| error.code == ClusterError::MESSAGE_TOO_LARGE);
@@ -259,6 +272,11 @@ impl Output {
         }
         self.error.borrow_mut().get_or_insert_with(|| error.clone());
         error
+    }
+
+    /// Whether the broker has rejected a record for its timestamp since the last commit.
+    pub(crate) fn has_rejected_timestamp(&self) -> bool {
+        self.invalid_timestamp.get() && !self.refusals.is_empty()
     }
 
     /// Why the producer is finished.

@@ -260,7 +260,7 @@ impl Task {
     ) -> Result<(usize, Option<Duration>)> {
         match self.inputs.len() {
             0 => Ok((0, None)),
-            1 => self.process_single(max, goes_on).map(|n| (n, None)),
+            1 if self.inputs[0].pacing.until.is_none() => self.process_single(max, goes_on).map(|n| (n, None)),
             _ => self.process_by_time(max, now, goes_on),
         }
     }
@@ -299,20 +299,35 @@ impl Task {
         }
         while done < max {
             let Some(n) = self.heads.pop() else { break };
+            let until = self.inputs[n].pacing.until;
+            if until.is_some() && self.inputs[n].head_timestamp > until {
+                break;
+            }
             self.dirty = true;
             done += usize::from(step(&mut self.inputs, n, &self.graph, &self.name)?);
             self.offer(n)?;
-            // An input ran dry: whether the others may go on without it is asked anew.
-            if self.inputs.get(n).is_some_and(|i| i.buffered() == 0)
-                && readiness(&mut self.inputs, self.max_task_idle, now) != Readiness::Ready
-            {
+            if !goes_on(&self.graph) {
                 break;
             }
-            if !goes_on(&self.graph) {
+            // An input ran dry: whether the others may go on without it is asked anew.
+            if self.inputs.get(n).is_some_and(|i| i.buffered() == 0)
+                && (until.is_some() || readiness(&mut self.inputs, self.max_task_idle, now) != Readiness::Ready)
+            {
                 break;
             }
         }
         Ok((done, None))
+    }
+
+    /// Returns the lowest timestamp among the next records of its inputs.
+    pub(crate) fn next_timestamp(&mut self) -> Result<Option<i64>> {
+        let mut lowest: Option<i64> = None;
+        for input in &mut self.inputs {
+            if let Some(timestamp) = head_timestamp(input, &self.graph, &self.name)? {
+                lowest = Some(lowest.map_or(timestamp, |lowest| lowest.min(timestamp)));
+            }
+        }
+        Ok(lowest)
     }
 
     /// Puts the head of an input among the candidates.
@@ -557,6 +572,9 @@ fn process_error(error: ProcessError) -> Error {
         ProcessErrorKind::UnknownChild | ProcessErrorKind::StoreNotConnected => ErrorKind::Topology,
         _ => ErrorKind::Processing,
     };
-    let located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    let mut located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    if error.kind == ProcessErrorKind::InvalidTimestamp {
+        located = located.advised(super::failure::INVALID_TIMESTAMP);
+    }
     super::with_store(located.caused_by(error))
 }

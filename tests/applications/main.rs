@@ -1,5 +1,6 @@
 //! Applications on the cluster in memory, in one program: what each file compares is independent of the others.
 
+mod backlogs;
 mod bad_state;
 mod client;
 mod closing;
@@ -30,5 +31,6 @@ mod store_faults;
 mod stream_threads;
 #[path = "../support/mod.rs"]
 mod support;
+mod time_warnings;
 mod versions;
 mod word_count;

@@ -335,6 +335,52 @@ async fn a_read_only_store_is_restored_through_its_processor() {
     }
 }
 
+/// Writes the price 3 for each key, then 4 from the future.
+fn with_future_prices(cluster: &MemoryCluster) -> Consumed<String, i64> {
+    write(cluster, "prices", 0..KEYS, Some(3));
+    let mut writer = cluster.writer("prices", StringSerde, I64Serde).unwrap();
+    (0..KEYS).for_each(|n| writer.send_at(format!("{n:02}"), 4, i64::MAX / 2).unwrap());
+    writer.flush().unwrap();
+    Consumed::topic("prices").max_ahead(minutes(5))
+}
+
+#[tokio::test]
+async fn a_table_does_not_restore_records_from_the_future() {
+    let cluster = cluster();
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations: Optimizations::ALL,
+        ..TopologyConfig::default()
+    });
+    let prices = builder.table_with::<String, i64>(with_future_prices(&cluster), "prices");
+    builder
+        .stream::<String, i64>("asks")
+        .join(&prices, |_, price| *price)
+        .to("out");
+    assert_eq!(
+        processed_and_restored(&cluster, &builder.build().unwrap()).await,
+        [3; 40]
+    );
+    assert_eq!(records_in(&cluster, "dead"), 40);
+}
+
+#[tokio::test]
+async fn a_read_only_store_does_not_restore_records_from_the_future() {
+    let cluster = cluster();
+    let mut builder = TopologyBuilder::new();
+    let (store, prices) = (Store::<String, i64>::key_value("doubled"), with_future_prices(&cluster));
+    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", prices, "double", || Double);
+    let topology = builder.build().unwrap();
+    for dir in [tempdir().unwrap(), tempdir().unwrap()] {
+        let app = app(&dir).start_on(cluster.clone(), topology.clone()).await.unwrap();
+        until("tasks are restored", || app.metrics().tasks_restored == 4).await;
+        app.until_caught_up(PATIENCE).await.unwrap();
+        let rows = app.local(&app.store::<String, i64>("doubled").unwrap()).unwrap();
+        let is_kept = |n: i64| rows.get(&format!("{n:02}")).is_ok_and(|row| *row == Some(6));
+        until("all rows have the earlier price", || (0..KEYS).all(is_kept)).await;
+        app.close(CloseOptions::default()).await.unwrap();
+    }
+}
+
 /// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
 #[test]
 fn a_source_table_with_standbys_survives_simulated_faults() {

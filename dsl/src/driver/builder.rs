@@ -230,6 +230,14 @@ impl<'t> DriverBuilder<'t> {
     /// # Errors
     /// When a store cannot be opened or a processor refuses to start.
     pub fn build(self) -> Result<TopologyTestDriver> {
+        for warning in self.topology.warnings() {
+            // Most tests install no subscriber.
+            if tracing::enabled!(tracing::Level::WARN) {
+                tracing::warn!("{warning}");
+            } else {
+                eprintln!("warning: {warning}");
+            }
+        }
         Ok(TopologyTestDriver {
             core: Core::start(self.topology, self.settings)?.into(),
         })

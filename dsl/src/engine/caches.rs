@@ -20,6 +20,11 @@ impl TableCache {
         self.context.state().cached_updates(self.store)
     }
 
+    /// Returns the store that it belongs to.
+    pub fn store(&self) -> StoreIndex {
+        self.store
+    }
+
     /// Whether the updates go to sinks only, so that they are cheap.
     pub fn only_writes(&self) -> bool {
         self.only_writes

@@ -37,6 +37,9 @@ pub struct TaskContext {
     stream_time: Cell<i64>,
     wall_clock_ms: Cell<i64>,
     dropped: DropCounters,
+    pub(crate) warnings: super::warnings::Warnings,
+    /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
+    pub(crate) restores_until: Cell<Option<i64>>,
     pub(crate) effects: Effects,
     commit_requested: Cell<bool>,
     /// Time of the record in the processor that runs now, for the updates of its stores.
@@ -44,7 +47,7 @@ pub struct TaskContext {
     /// Headers of that record, kept only where a record cache needs them.
     current_headers: RefCell<Headers>,
     /// Whether the record fills a global table: it belongs to no task's stream time and, by default, to no handler.
-    in_global: Cell<bool>,
+    pub(super) in_global: Cell<bool>,
     keeps_source: bool,
     /// Whether some operator is the user's, who can change headers.
     headers_may_change: Cell<bool>,
@@ -118,6 +121,8 @@ impl TaskContext {
             stream_time: Cell::new(-1),
             wall_clock_ms: Cell::new(environment.wall_clock_ms),
             dropped: DropCounters::default(),
+            warnings: super::warnings::Warnings::default(),
+            restores_until: Cell::new(None),
             effects: Effects::default(),
             commit_requested: Cell::new(false),
             current_time: Cell::new(-1),
@@ -228,6 +233,7 @@ impl TaskContext {
     }
     pub(crate) fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);
+        self.report_drops(now_ms);
     }
 
     /// Returns the record that is processed, for updates of stores.
@@ -430,13 +436,13 @@ impl TaskContext {
     ) -> ProcessResult {
         self.keep_source(raw);
         let handlers = self.handlers.clone();
-        let decided = self.decide(
-            DropReason::Deserialization,
-            error,
-            raw.timestamp,
-            headers,
-            |context, error| handlers.deserialization.on_deserialization_error(context, error),
-        );
+        let reason = match error.kind {
+            ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
+            _ => DropReason::Deserialization,
+        };
+        let decided = self.decide(reason, error, raw.timestamp, headers, |context, error| {
+            handlers.deserialization.on_deserialization_error(context, error)
+        });
         if !self.keeps_source {
             self.source.take();
         }
@@ -480,7 +486,7 @@ impl TaskContext {
         match response {
             Response::Fail => Err(error),
             Response::Continue => {
-                self.count_dropped_as(reason);
+                self.drop_record(&error.node, reason);
                 Ok(())
             }
         }

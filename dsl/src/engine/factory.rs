@@ -31,7 +31,24 @@ impl AnyPort {
 pub trait NodeFactory: Send + Sync {
     /// Makes the operator; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>>;
+    /// Whether its final results can depend on the order of records from different partitions.
+    #[doc(hidden)]
+    fn observes_order(&self) -> bool {
+        false
+    }
 }
+
+/// Marks a factory with [`NodeFactory::observes_order`].
+pub(crate) struct ObservesOrder(pub(crate) Arc<dyn NodeFactory>);
+impl NodeFactory for ObservesOrder {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+        self.0.instantiate(scope)
+    }
+    fn observes_order(&self) -> bool {
+        true
+    }
+}
+
 impl<F> NodeFactory for F
 where
     F: Fn(&mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> + Send + Sync,

@@ -197,6 +197,7 @@ impl TaskGraph {
     }
     /// Calls `close` of user processors. The first error is reported, the others are called all the same.
     pub fn close(&self) -> ProcessResult {
+        self.context.report_drops(i64::MAX);
         let mut result = Ok(());
         for f in &self.hooks.close {
             let closed = f(&self.context);

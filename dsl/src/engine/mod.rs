@@ -19,6 +19,7 @@ mod record;
 mod shared;
 mod source;
 mod topic;
+pub(crate) mod warnings;
 mod wrapper;
 
 // Names that were here first; their homes are above this module.

@@ -130,7 +130,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
     fn take(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         let null_key = self.waiting.key.is_null(record.key);
         if self.waiting.value.is_null(record.value) || (null_key && !self.join.left) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.join.node, DropReason::Null);
             return Ok(());
         }
         if null_key {

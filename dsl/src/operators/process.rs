@@ -275,7 +275,15 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K2, V2> {
         let mut builder = self.builder.borrow_mut();
         let (stores, added) = processing.resolve(&mut builder);
+        let is_rekeyed = self.repartition_required;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            if is_rekeyed && !stores.is_empty() {
+                writer.warnings.push(format!(
+                    "{name} uses the store {} after an operator that may change the key, so records with the same key can \
+                     reach different tasks; call repartition() before it, or keep the key with map_values or process_values",
+                    stores.join(", ")
+                ));
+            }
             writer.add_processor(name, parents, factory.clone());
             for store in &added {
                 writer.add_store(store.clone(), &[]);

@@ -54,7 +54,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
         let row = match self.lookup.find(cx, record)? {
             Found::NoKey if self.left => None,
             Found::NoKey => {
-                cx.count_dropped_as(DropReason::Null);
+                cx.drop_record(&self.node, DropReason::Null);
                 return Ok(None);
             }
             Found::Row(None) if !self.left => return Ok(None),
@@ -75,7 +75,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
 impl<K, V, VT, VR, L: Lookup<K, V, VT>> Receiver<K, V> for RowJoin<K, V, VT, VR, L> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if self.value.as_ref().is_some_and(|serde| serde.is_null(record.value)) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
         self.answer(cx, &record)

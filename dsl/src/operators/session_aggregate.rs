@@ -79,7 +79,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for SessionAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if self.plan.key.is_null(record.key) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
         let mut buffers = self.buffers.take();
@@ -125,7 +125,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             end: all.end.max(row.session().1),
         });
         if session.end < closed {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         } else {
             self.merge_into(cx, record, key, found, session, value_buffer)?;
         }
@@ -185,7 +185,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             .put(key, session.start, session.end, bytes, &context)
             .map_err(|e| faults::store(&self.node, e))?;
         if !kept {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         }
         self.forward(cx, key, session, new.as_ref(), None)
     }

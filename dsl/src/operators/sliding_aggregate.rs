@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for SlidingAggregate<K, 
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let no_value = self.value.as_ref().is_some_and(|serde| serde.is_null(record.value));
         if no_value || self.results.plan.key.is_null(record.key) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.results.node, DropReason::Null);
             return Ok(());
         }
         self.results.process(cx, &record, |key, buffer| {

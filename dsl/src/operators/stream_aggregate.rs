@@ -48,7 +48,7 @@ impl<K, V, A> Receiver<K, V> for StreamAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let no_value = self.value.as_ref().is_some_and(|serde| serde.is_null(record.value));
         if no_value || self.rows.key.is_null(record.key) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
         let mut scratch = self.scratch.take();

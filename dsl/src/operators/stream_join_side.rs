@@ -132,7 +132,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             return self.forward(cx, record, None, record.timestamp);
         }
         if null_key || null_value {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
         if record.timestamp == self.time.stream_time.get() {
@@ -378,7 +378,7 @@ impl<K, V> Remember<K, V> {
             .put(key, value, record.timestamp, record.timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
         if !kept {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(())
     }

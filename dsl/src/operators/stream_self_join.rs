@@ -78,7 +78,7 @@ struct SelfJoin<K, V, VO, VR> {
 impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for SelfJoin<K, V, VO, VR> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if self.plan.key.is_null(record.key) || self.plan.value.is_null(record.value) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
         let mut buffers = self.buffers.take().unwrap_or_default();

@@ -254,7 +254,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     None => Ok(port(join)),
                 }
             });
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, Arc::new(crate::engine::factory::ObservesOrder(factory)));
             if let Some(waiting) = &in_buffer {
                 waiting.write(name, &view.stores, writer);
             }

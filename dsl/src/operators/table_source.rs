@@ -40,6 +40,7 @@ impl<KI, VI, K, V> Clone for Input<KI, VI, K, V> {
 }
 
 struct TableSource<KI, VI, K, V> {
+    node: Arc<str>,
     input: Input<KI, VI, K, V>,
     stored: Option<OpenRows<K, V>>,
     children: TableChildren<K, V>,
@@ -59,6 +60,7 @@ fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
             None => (None, scope.table_children()?),
         };
         Ok(port(TableSource {
+            node: scope.name().clone(),
             input: input.clone(),
             stored,
             children,
@@ -71,7 +73,7 @@ fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
 impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, KI, VI>) -> ProcessResult {
         let Some(key) = (self.input.key)(record.key) else {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         };
         let change = Change {
@@ -224,7 +226,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             key,
             value,
             planned,
-            make_source,
+            make_source: make_source.map(|source| consumed.bounded(source)),
         }
     }
 }
@@ -297,6 +299,8 @@ impl StreamsBuilder {
             versioned: materialized.is_versioned(),
             send_old: Cell::new(false),
         });
+        // A restore from the source topic could not tell which records were ahead of the clock.
+        let is_replayable = consumed.max_ahead.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
         if !matches!(&topics, SourceTopics::Names(names) if names.len() == 1) {
             builder.violation(&name, "a table is read from one topic");
@@ -315,7 +319,7 @@ impl StreamsBuilder {
             );
             if stored {
                 let mut store = planned.store.clone();
-                let reuse = writer.config.optimizations.reuse_table_source_topics;
+                let reuse = is_replayable && writer.config.optimizations.reuse_table_source_topics;
                 if let SourceTopics::Names(names) = &topics
                     && let Some(topic) = names.first().cloned()
                 {

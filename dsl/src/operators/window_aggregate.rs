@@ -40,7 +40,7 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for WindowAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if self.results.plan.key.is_null(record.key) {
-            cx.count_dropped_as(DropReason::Null);
+            cx.drop_record(&self.results.node, DropReason::Null);
             return Ok(());
         }
         self.results.process(cx, &record, |key, buffer| {

@@ -133,7 +133,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             closed,
             "record of a closed window dropped"
         );
-        cx.count_dropped_as(DropReason::Late);
+        cx.drop_record(&self.node, DropReason::Late);
     }
 
     fn read(&self, bytes: &[u8]) -> Result<A, Box<ProcessError>> {
@@ -208,7 +208,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             .put(key, value, window.start, timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
         if !kept {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(())
     }

@@ -296,11 +296,12 @@ where
     V2: 'static,
     P: Processor<K, V, K2, V2> + 'static,
 {
-    factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
+    let make = factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
         let connected = Connected::<K2, V2>::new(scope)?;
         let node = ProcessorNode::<K, V, K2, V2, P>::start(supplier(), connected, scope);
         Ok(port(node))
-    })
+    });
+    Arc::new(crate::engine::factory::ObservesOrder(make))
 }
 
 impl<K, V, K2, V2, P> Inner<K, V, K2, V2, P>

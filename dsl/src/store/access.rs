@@ -237,7 +237,7 @@ impl StoreAccess {
         if let Some(store) = state.session(&self.name).filter(|s| s.is_cached()) {
             expired += store.log_cache()?;
         }
-        (0..expired).for_each(|_| self.context.count_dropped_as(DropReason::Late));
+        (0..expired).for_each(|_| self.context.drop_record(&self.name, DropReason::Late));
         Ok(())
     }
     pub(crate) fn typed<K: 'static, V: 'static, S>(
@@ -280,7 +280,7 @@ impl<K, V, S> Typed<K, V, S> {
     /// A write that came too late for the store is a dropped record, as in Kafka Streams.
     pub(crate) fn count_late(&self, taken: bool) -> bool {
         if !taken {
-            self.context.count_dropped_as(DropReason::Late);
+            self.context.drop_record(&self.name, DropReason::Late);
         }
         taken
     }

@@ -87,7 +87,7 @@ impl StreamsBuilder {
         let source = key
             .clone()
             .zip(value.clone())
-            .map(|(k, v)| source_factory(k, v, consumed.extractor));
+            .map(|(k, v)| consumed.bounded(source_factory(k, v, consumed.extractor.clone())));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             if let Some(source) = &source {
@@ -100,6 +100,7 @@ impl StreamsBuilder {
             node,
             topics: consumed.topics,
             reset: consumed.reset,
+            max_ahead: consumed.max_ahead,
             types,
         });
         KStream {

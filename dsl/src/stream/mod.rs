@@ -1,6 +1,7 @@
 //! A stream of records while a topology is made: cheap handles on nodes of the logical graph.
 mod builder;
 mod low_level;
+mod max_ahead;
 mod options;
 mod sink;
 mod source;

@@ -79,6 +79,8 @@ pub struct Consumed<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
+    pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(super) is_global: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
     /// Tells the builder of serdes that belong to the types. Only where it is known that they have some.
@@ -93,6 +95,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             key: None,
             value: None,
             extractor: TimestampExtractor::default(),
+            max_ahead: None,
+            is_global: false,
             reset: None,
             name: Named::default(),
             learn: None,
@@ -206,7 +210,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
 }
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Without the extractor: Kafka Streams asks none for records of global stores.
-    pub(crate) fn with_times_of_records(self) -> Self {
+    pub(crate) fn with_times_of_records(mut self) -> Self {
+        self.is_global = true;
         self.timestamps(TimestampExtractor::default())
     }
     /// The source of exactly one topic; anything else is a violation.
@@ -224,10 +229,11 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// The source with the serdes found for its types.
     pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Option<Arc<dyn SourceFactory>> {
         let (key, value) = self.serdes(name, builder);
-        Some(source_factory(key?, value?, self.extractor.clone()))
+        Some(self.bounded(source_factory(key?, value?, self.extractor.clone())))
     }
     /// The serdes given, or those of the types.
     pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> SerdesOf<K, V> {
+        self.check_global_limit(name, builder);
         if let Some(learn) = self.learn {
             learn(builder);
         }

@@ -217,8 +217,11 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
                 offset = raw.offset,
                 "record without a valid timestamp dropped"
             );
-            cx.count_dropped_as(DropReason::InvalidTimestamp);
+            cx.drop_record(&self.name, DropReason::InvalidTimestamp);
             return Ok(());
+        }
+        if timestamp - crate::engine::warnings::JUMP_MS > cx.stream_time() {
+            cx.note_jump(&self.name, timestamp, raw.timestamp);
         }
         cx.advance_stream_time(timestamp);
         let record = Record {

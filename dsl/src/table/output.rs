@@ -67,7 +67,7 @@ impl<K, V> Forwarder<K, V> {
     /// One update that leaves the cache of the store, in the context it was made in.
     fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>) -> ProcessResult {
         if !update.kept {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         }
         if update.new.is_none() && update.old.is_none() {
             return Ok(());
@@ -248,7 +248,7 @@ impl<K, V> Rows<K, V> {
             .put(key, bytes, timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
         if placed == Placed::Refused {
-            cx.count_dropped_as(DropReason::Late);
+            cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(placed)
     }
@@ -417,7 +417,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
                 }
                 EmitStrategy::OnWindowClose => scope.on_flush(move |cx| {
                     let expired = store.log_cache().map_err(|e| faults::store(&forwarder.node, e))?;
-                    (0..expired).for_each(|_| cx.count_dropped_as(DropReason::Late));
+                    (0..expired).for_each(|_| cx.drop_record(&forwarder.node, DropReason::Late));
                     Ok(())
                 }),
             }

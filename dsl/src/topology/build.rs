@@ -42,6 +42,8 @@ fn merge_sources(builder: &mut Builder) {
             builder.violation(&name, "it shares topics with another stream, but not all of them");
         } else if first.reset != source.reset {
             builder.violation(&name, "another stream of its topics has a different offset reset");
+        } else if first.max_ahead != source.max_ahead {
+            builder.violation(&name, "another stream of its topics has a different max_ahead");
         } else if first.types != source.types {
             builder.violation(&name, "another stream of its topics has different types");
         } else {

@@ -32,6 +32,7 @@ pub(super) fn topology(writer: TopologyWriter) -> Topology {
             asked_copartitions: asked_copartitions(&writer),
             nodes: writer.nodes,
             stores: writer.stores,
+            warnings: writer.warnings,
             global_stores_built: writer.global_stores,
             subtopologies,
             globals,

@@ -113,6 +113,8 @@ pub(super) fn build(
             }
         }
     }
+    let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
+    context.warnings.reports_jumps.set(depends_on_time);
     let mut all = in_order(hooks);
     let entries = source_topics
         .iter()

@@ -19,6 +19,7 @@ pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
+    pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) types: &'static str,
 }
 

@@ -19,6 +19,7 @@ mod origin;
 mod serdes;
 mod source_table;
 mod store;
+mod time_dependence;
 mod writer;
 
 use std::sync::Arc;
@@ -36,6 +37,8 @@ pub use origin::StoreOrigin;
 pub(crate) use source_table::StoreSource;
 pub(crate) use store::StoreBuilder;
 pub use store::StoreDefinition;
+#[doc(hidden)]
+pub use time_dependence::InterleavingPlan;
 // A name that was here first; its home is above this module.
 pub use crate::stream::TopologyBuilder;
 pub(crate) use writer::TopologyWriter;
@@ -70,6 +73,7 @@ pub(crate) struct TopologyData {
     pub(crate) global_stores: Vec<StoreDefinition>,
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_stores_built: Vec<StoreBuilder>,
+    pub(crate) warnings: Vec<String>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
@@ -290,6 +294,11 @@ impl Topology {
     /// ```
     pub fn has_dynamic_sinks(&self) -> bool {
         self.inner.nodes.iter().any(Node::is_dynamic_sink)
+    }
+    /// Returns likely mistakes that do not prevent the topology from running, such as a processor with a store after a key
+    /// change. An application logs them when it starts, and the test driver prints them.
+    pub fn warnings(&self) -> &[String] {
+        &self.inner.warnings
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {

@@ -42,6 +42,14 @@ impl Topology {
 }
 
 impl TaskGraph {
+    /// Marks the graph as one that restores a table. Processing accepted no record later than `committed_time`, unless that is
+    /// negative, which means unknown.
+    #[doc(hidden)]
+    pub fn restore_until(&self, committed_time: i64) {
+        let latest = if committed_time < 0 { i64::MAX } else { committed_time };
+        self.context.restores_until.set(Some(latest));
+    }
+
     /// Sets the clock that operators see for a replayed record, without running punctuations.
     #[doc(hidden)]
     pub fn replay_at(&self, wall_clock_ms: i64) {

@@ -28,6 +28,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) nodes: Vec<Node>,
     pub(crate) by_name: HashMap<Arc<str>, usize>,
     pub(crate) stores: Vec<StoreBuilder>,
+    pub(crate) warnings: Vec<String>,
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
     pub(crate) config: TopologyConfig,

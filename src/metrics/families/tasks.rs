@@ -17,6 +17,11 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let help = "State that waits for the next commit.";
     families.push(gauge("task_uncommitted", "bytes", help, |n| whole(*n)).of(&uncommitted));
 
+    let stream_time = |task: &TaskReport| Some((vec![("task", task.task.clone())], task.stream_time_ms? as f64 / 1e3));
+    let stream_times: Vec<(Labels, f64)> = report.tasks.iter().filter_map(stream_time).collect();
+    let help = "Stream time of the task, since the epoch.";
+    families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&stream_times));
+
     let by_reason = report.tasks.iter().flat_map(|task| {
         let some = task.dropped.iter().filter(|(_, records)| *records > 0);
         some.map(move |(reason, records)| {

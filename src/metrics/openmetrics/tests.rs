@@ -118,6 +118,7 @@ fn report() -> MetricsReport {
         task: "0_3".into(),
         thread: 1,
         is_running: true,
+        stream_time_ms: Some(1_500),
         dropped: Default::default(),
         uncommitted_bytes: 12,
         partitions: vec![partition],

@@ -345,7 +345,8 @@ impl StreamThread {
         let source_changelogs = in_source(&opened.tables)
             .map(|t| (t.replay.store, t.replay.partition.topic.clone()))
             .collect();
-        let collector = Rc::new(TaskCollector::new(self.output.clone(), id, sinks, changelogs));
+        let collector = TaskCollector::new(self.output.clone(), id, sinks, changelogs);
+        let collector = Rc::new(collector.for_backlogs(&self.cx.topology, self.cx.config.exactly_once()));
         let (cache_bytes, row_cache_bytes) = self.memory_of_a_task();
         let options = TaskOptions {
             cache_bytes,

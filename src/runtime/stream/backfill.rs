@@ -79,6 +79,10 @@ impl Backfills {
         }
     }
 
+    pub(super) fn is_pending(&self, task: TaskId) -> bool {
+        self.pending.get(&task).is_some_and(|pending| !pending.is_empty())
+    }
+
     pub(super) fn cancel(&mut self, task: TaskId, consumer: &mut dyn Consumer) {
         for backfill in self.pending.remove(&task).into_iter().flatten() {
             consumer.unassign(&backfill.changelog);

@@ -198,7 +198,7 @@ impl CacheBudget {
         task.flush_caches()
     }
 
-    fn flush(&mut self, task: &Task, index: usize, most: usize) -> Result<()> {
+    pub(super) fn flush(&mut self, task: &Task, index: usize, most: usize) -> Result<()> {
         let Some(cache) = task
             .graph()
             .table_caches()

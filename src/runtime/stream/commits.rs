@@ -183,6 +183,7 @@ impl StreamThread {
     fn undone(&mut self, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         self.aborts_in_a_row += 1;
+        self.interleaving.aborted();
         if self.aborts_in_a_row > MAX_ABORTS {
             let times = self.aborts_in_a_row;
             return Err(Error::from(cause).after(&format!("{times} commits in a row came to nothing, the last one")));

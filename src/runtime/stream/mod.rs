@@ -6,6 +6,7 @@ mod cache_budget;
 mod commits;
 mod expiry;
 mod fetch;
+mod interleave;
 mod offsets;
 mod round;
 mod slot;
@@ -49,7 +50,7 @@ use crate::{
     commit::{CommitMachine, Settings},
     config::StreamsConfig,
     dsl::engine::Topology,
-    error::{Error, Result},
+    error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::{
         counters::{self, Metrics},
@@ -121,6 +122,7 @@ pub(crate) struct StreamThread {
     /// The task at which time was up in the last round.
     worked_last: Option<TaskId>,
     caches: CacheBudget,
+    interleaving: interleave::Interleaving,
     /// The longest step since the last commit or abort.
     longest_step: Duration,
     /// Since when it has been stopping.
@@ -138,7 +140,7 @@ impl StreamThread {
     pub(crate) fn new(
         cx: ThreadContext,
         consumer: Box<dyn Consumer>,
-        output: Output,
+        mut output: Output,
         group: Box<dyn GroupClient>,
         link: MemberLink,
         now: Now,
@@ -158,6 +160,7 @@ impl StreamThread {
         Self {
             slots: BTreeMap::new(),
             consumer,
+            interleaving: interleave::Interleaving::new(&cx, &mut output),
             output: Rc::new(output),
             offsets: OffsetClient::new(group),
             link,
@@ -294,6 +297,14 @@ impl StreamThread {
                         .filter(|_| is_damage(&error)),
                 );
                 self.abort(state_failed(&error));
+            }
+            None if self.output.has_rejected_timestamp()
+                && matches!(error.kind(), ErrorKind::State | ErrorKind::Production) =>
+            {
+                let mut tasks = self.slots.values().filter_map(Slot::running);
+                let task = tasks.find(|task| error.context().task.as_ref() == Some(task.name()));
+                let error = crate::task::with_rejected_timestamp(error, task);
+                self.fail(error, now);
             }
             None => self.fail(error, now),
         }

@@ -30,13 +30,26 @@ impl Work {
 }
 
 impl StreamThread {
+    fn begin_round(&mut self, now: Now) {
+        self.output.wall_ms.set(now.wall_ms);
+        for task in self.slots.values().filter_map(Slot::running) {
+            // After a pause, the previous round's clock would make current records seem to be from the future.
+            task.graph().replay_at(now.wall_ms);
+            if let Some(clock) = self.cx.pace.coarse_ms() {
+                task.graph().time_calls(clock);
+            }
+        }
+        self.caches.begin_round(self.slots.values().filter_map(Slot::running));
+    }
+
     /// One bounded batch of each task, as long as there is time. Gives the time it is then, too.
     pub(super) fn work(&mut self, now: Now) -> Result<(Work, Duration)> {
         let mut work = Work::default();
+        self.begin_round(now);
+        let (interleaved, now) = self.work_interleaved(now, &mut work)?;
         let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now);
         round.is_over = self.cx.stop.is_paused();
-        let (mut processed, mut dropped) = (0, DroppedRecords::default());
-        self.caches.begin_round(self.slots.values().filter_map(Slot::running));
+        let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
         for part in order(self.worked_last.take()) {
             for (id, slot) in self.slots.range_mut::<TaskId, _>(part) {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
@@ -49,13 +62,13 @@ impl StreamThread {
                     work.any |= moved;
                     continue;
                 }
-                fetch(task, self.consumer.as_mut(), &self.cx, now.elapsed, &mut work)?;
-                if let Some(clock) = self.cx.pace.coarse_ms() {
-                    task.graph().time_calls(clock);
+                let is_interleaved = self.interleaving.includes(*id);
+                if !is_interleaved {
+                    fetch(task, self.consumer.as_mut(), &self.cx, now.elapsed, &mut work)?;
                 }
                 self.caches.begin_turn(task);
                 let (is_blocked, limit) = (self.caches.blocks(task), self.caches.limit(task));
-                let batch = if is_blocked { 0 } else { BATCH };
+                let batch = if is_blocked || is_interleaved { 0 } else { BATCH };
                 let (records, wake_at) = task.process(batch, now.elapsed, |graph| {
                     round.goes_on() && limit.is_none_or(|limit| cached_updates(graph) < limit)
                 })?;

@@ -70,7 +70,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         match record.key {
             None if record.value.instruction != Instruction::KeepAndAnswer => {
-                cx.count_dropped_as(DropReason::Null);
+                cx.drop_record(&self.node, DropReason::Null);
                 Ok(())
             }
             // A row of a left join that points nowhere: to be answered, never to be found.

@@ -73,7 +73,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         Ok(if self.left {
             left_plan(change, old, new, moved)
         } else {
-            inner_plan(cx, change, old, new, moved)
+            inner_plan(cx, &self.node, change, old, new, moved)
         })
     }
 
@@ -123,6 +123,7 @@ fn left_plan<K, V, KO>(change: &Change<'_, K, V>, old: Option<KO>, new: Option<K
 
 fn inner_plan<K, V, KO>(
     cx: &TaskContext,
+    node: &Arc<str>,
     change: &Change<'_, K, V>,
     old: Option<KO>,
     new: Option<KO>,
@@ -130,7 +131,7 @@ fn inner_plan<K, V, KO>(
 ) -> Plan<KO> {
     if change.new.is_some() && new.is_none() {
         // A row without a foreign key has no result.
-        cx.count_dropped_as(DropReason::Null);
+        cx.drop_record(node, DropReason::Null);
     }
     match (old, new) {
         // The result of the old foreign key may have to go, so there is an answer in any case.

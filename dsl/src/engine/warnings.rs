@@ -1,0 +1,208 @@
+//! Rate-limited warnings about dropped records and jumps of stream time.
+use std::{
+    cell::{Cell, RefCell},
+    fmt,
+    rc::Rc,
+    sync::Arc,
+};
+
+use super::{DropReason, TaskContext, TaskGraph};
+
+/// A task repeats a warning at most this often.
+const INTERVAL_MS: i64 = 60_000;
+/// Smaller steps of stream time, and smaller differences between clocks, are not examined.
+pub(crate) const JUMP_MS: i64 = 5 * 60_000;
+/// A jump within past times may be a gap in the data, so it is reported only from this size.
+const LARGE_JUMP_MS: i64 = 24 * 3_600_000;
+
+/// The input record that was being processed.
+struct Position(Option<Rc<str>>, i32, i64);
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self(Some(topic), partition, offset) => write!(f, "{topic}-{partition} offset {offset}"),
+            Self(None, ..) => f.write_str("a punctuation"),
+        }
+    }
+}
+
+/// Counts occurrences between two warnings.
+#[derive(Default)]
+struct Throttle {
+    count: u64,
+    logged_at: Option<i64>,
+}
+
+impl Throttle {
+    /// Returns the count if a warning is due, which it also is after the clock was set back.
+    fn take(&mut self, now: i64) -> Option<u64> {
+        let is_recent = self
+            .logged_at
+            .is_some_and(|at| (0..INTERVAL_MS).contains(&now.saturating_sub(at)));
+        (self.count > 0 && !is_recent).then(|| {
+            self.logged_at = Some(now);
+            std::mem::take(&mut self.count)
+        })
+    }
+}
+
+struct Drops {
+    operator: Arc<str>,
+    reason: DropReason,
+    last: Position,
+    throttle: Throttle,
+}
+
+/// The warnings of one task.
+#[derive(Default)]
+pub(crate) struct Warnings {
+    /// Some operator of the topology depends on time.
+    pub(crate) reports_jumps: Cell<bool>,
+    drops: RefCell<Vec<Drops>>,
+    jumps: RefCell<Throttle>,
+    last_jump: RefCell<Option<(i64, Position)>>,
+}
+
+/// Returns the end of a sentence if the timestamp would be a date between 2001 and 2096 in another unit.
+pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
+    let fits = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
+    let hints = [
+        (1, "; the timestamp seems to be in seconds, but must be in milliseconds"),
+        (
+            1_000_000,
+            "; the timestamp seems to be in microseconds, but must be in milliseconds",
+        ),
+        (
+            1_000_000_000,
+            "; the timestamp seems to be in nanoseconds, but must be in milliseconds",
+        ),
+    ];
+    hints
+        .into_iter()
+        .find(|(unit, _)| fits(*unit))
+        .map_or("", |(_, hint)| hint)
+}
+
+/// None: the drop is part of normal operation.
+fn remedy(reason: DropReason) -> Option<&'static str> {
+    Some(match reason {
+        DropReason::Late => {
+            "check that timestamps are in milliseconds, and raise the grace period or retention; after a repartition use \
+             EventTime::ordered(); against future timestamps use Consumed::max_ahead; late(name) keeps late records"
+        }
+        DropReason::Null => "filter or replace null keys and values before this operator",
+        DropReason::InvalidTimestamp => "correct the producer's timestamps or the timestamp extractor",
+        DropReason::Deserialization | DropReason::Processing | DropReason::Production => {
+            "the error handler skipped them; a dead-letter topic keeps such records"
+        }
+        DropReason::Superseded | DropReason::NoPartition | DropReason::Other => return None,
+    })
+}
+
+impl TaskContext {
+    fn position(&self) -> Position {
+        Position(self.topic(), self.partition(), self.offset())
+    }
+
+    /// Counts a record that `operator` dropped, and warns about it.
+    #[cold]
+    pub(crate) fn drop_record(&self, operator: &Arc<str>, reason: DropReason) {
+        self.count_dropped_as(reason);
+        if remedy(reason).is_none() || self.restores_until.get().is_some() {
+            return;
+        }
+        let mut drops = self.warnings.drops.borrow_mut();
+        if let Some(known) = drops.iter_mut().find(|d| d.reason == reason && d.operator == *operator) {
+            known.last = self.position();
+            known.throttle.count += 1;
+            return;
+        }
+        let throttle = Throttle {
+            count: 1,
+            logged_at: None,
+        };
+        drops.push(Drops {
+            operator: operator.clone(),
+            reason,
+            last: self.position(),
+            throttle,
+        });
+        drop(drops);
+        self.report_drops(self.wall_clock_ms());
+    }
+
+    /// Logs the counts that are due at `now`.
+    pub(super) fn report_drops(&self, now: i64) {
+        for drops in self.warnings.drops.borrow_mut().iter_mut() {
+            let Some(count) = drops.throttle.take(now) else {
+                continue;
+            };
+            tracing::warn!(
+                task = self.task_id(),
+                operator = &*drops.operator,
+                reason = drops.reason.name(),
+                count,
+                last_input = %drops.last,
+                stream_time = self.stream_time(),
+                last_jump = self.last_jump().filter(|_| drops.reason == DropReason::Late),
+                "an operator dropped records: {}",
+                remedy(drops.reason).unwrap_or_default()
+            );
+        }
+    }
+
+    /// Examines a record that is about to advance stream time by more than [`JUMP_MS`].
+    #[cold]
+    pub(crate) fn note_jump(&self, source: &str, timestamp: i64, kafka_timestamp: i64) {
+        if self.in_global.get() {
+            return;
+        }
+        let (from, now, hint) = (self.stream_time(), self.wall_clock_ms(), unit_hint(timestamp));
+        self.warnings.last_jump.replace(Some((timestamp, self.position())));
+        let written = if kafka_timestamp < 0 {
+            now
+        } else {
+            now.min(kafka_timestamp)
+        };
+        let is_future = timestamp.saturating_sub(written) > JUMP_MS;
+        // A jump to the present ends a quiet period.
+        let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > JUMP_MS;
+        let is_suspect = is_future || is_large || !hint.is_empty();
+        if !is_suspect || !self.warnings.reports_jumps.get() || self.restores_until.get().is_some() {
+            return;
+        }
+        let mut jumps = self.warnings.jumps.borrow_mut();
+        jumps.count += 1;
+        if let Some(count) = jumps.take(now) {
+            tracing::warn!(
+                task = self.task_id(),
+                operator = source,
+                count,
+                input = %self.position(),
+                from,
+                to = timestamp,
+                wall_clock = now,
+                "stream time jumped, so older records may be dropped as late{hint}; if the timestamp is wrong, correct \
+                 the producer or the extractor, set Consumed::max_ahead, and recover with rewind_stream_time"
+            );
+        }
+    }
+
+    fn last_jump(&self) -> Option<String> {
+        let jump = self.warnings.last_jump.borrow();
+        let (timestamp, position) = jump.as_ref()?;
+        Some(format!(
+            "{position} moved stream time to {timestamp}{}",
+            unit_hint(*timestamp)
+        ))
+    }
+}
+
+impl TaskGraph {
+    /// Describes the last input record that advanced stream time by minutes or more.
+    #[doc(hidden)]
+    pub fn last_time_jump(&self) -> Option<String> {
+        self.context.last_jump()
+    }
+}

@@ -1,0 +1,124 @@
+//! Rejects records with timestamps from the future, before they advance partition time or stream time.
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use millstream_state::Headers;
+
+use super::Consumed;
+use crate::{
+    engine::{
+        NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext,
+        Upcoming, warnings::unit_hint,
+    },
+    topology::Builder,
+    window::whole_millis,
+};
+
+impl<K, V> Consumed<K, V> {
+    /// Rejects a record whose event time is more than `limit` ahead of the wall clock or, with a custom extractor, of
+    /// its Kafka timestamp. Such a record would close the windows of all keys. Default: no limit.
+    ///
+    /// A rejected record advances no time. It goes to the deserialization handler, which fails by default, and to the
+    /// dead-letter topic. A table with a limit always has its own changelog. Global tables do not support a limit.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// builder.stream(Consumed::<String, i64>::topic("in").max_ahead(minutes(5))).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// let input = driver.input("in", StringSerde, I64Serde)?;
+    /// assert!(input.at_ms(1_800_000_000_000_000).pipe("microseconds", 1).is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn max_ahead(mut self, limit: Duration) -> Self {
+        self.max_ahead = Some(limit);
+        self
+    }
+
+    /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned as it is.
+    pub(crate) fn bounded(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+        let Some(limit_ms) = self.max_ahead.map(whole_millis) else {
+            return source;
+        };
+        let is_custom = matches!(self.extractor, super::TimestampExtractor::Custom(_));
+        Arc::new(
+            move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+                let (name, inner) = (scope.name().clone(), source.instantiate(scope)?);
+                Ok(Rc::new(Bounded {
+                    name,
+                    inner,
+                    limit_ms,
+                    is_custom,
+                }))
+            },
+        )
+    }
+
+    /// Instances read a global topic at different times, so they would reject different records.
+    pub(crate) fn check_global_limit(&self, name: &Arc<str>, builder: &mut Builder) {
+        if self.is_global && self.max_ahead.is_some() {
+            builder.violation(
+                name,
+                "max_ahead does not apply to global stores, which do not advance stream time",
+            );
+        }
+    }
+}
+
+struct Bounded {
+    name: Arc<str>,
+    inner: Rc<dyn SourcePort>,
+    limit_ms: i64,
+    is_custom: bool,
+}
+
+impl SourcePort for Bounded {
+    /// Returns the complement of a rejected timestamp: callers ignore negative times, and pass them on to `process`.
+    fn extract_timestamp(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        partition_time: i64,
+    ) -> Result<i64, Box<ProcessError>> {
+        let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
+        let by_clock = cx.wall_clock_ms().max(0).saturating_add(self.limit_ms);
+        let mut latest = cx.restores_until.get().unwrap_or(by_clock);
+        if self.is_custom && raw.timestamp >= 0 {
+            latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
+        }
+        Ok(if timestamp > latest { !timestamp } else { timestamp })
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.inner.expect(next)
+    }
+
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.inner.can_read(cx, raw)
+    }
+
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        if timestamp >= -1 {
+            return self.inner.process(cx, raw, timestamp, headers);
+        }
+        if cx.restores_until.get().is_some() {
+            // The handler saw this record when it was processed.
+            return Ok(());
+        }
+        let (timestamp, now) = (!timestamp, cx.wall_clock_ms());
+        let message = format!(
+            "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
+            self.limit_ms,
+            raw.timestamp,
+            unit_hint(timestamp),
+        );
+        let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
+        // The broker could reject a dead letter from the future.
+        let raw = RawRecord {
+            timestamp: raw.timestamp.min(now),
+            ..*raw
+        };
+        cx.deserialization_failed(error, &raw, headers)
+    }
+}

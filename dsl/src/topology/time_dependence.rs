@@ -1,0 +1,184 @@
+//! Finds the sources whose relative order affects results, so that a stream thread can interleave them by timestamp.
+use std::{collections::BTreeSet, sync::Arc};
+
+use millstream_state::{StoreIndex, StoreKind};
+
+use super::{
+    Subtopology, TopicRef, Topology, TopologyData,
+    node::{Node, NodeKind},
+};
+
+/// A sub-topology whose tasks do not simply take turns.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct InterleavingPlan {
+    pub subtopology: u32,
+    /// Its tasks feed a topic with a time-dependent reader. Otherwise each task only aligns its own inputs.
+    pub across_tasks: bool,
+    /// For each source, the sources of this sub-topology that it must not overtake.
+    pub waits_for: Vec<Vec<usize>>,
+    /// For each source, the sub-topologies and sources that feed it.
+    pub upstream: Vec<Vec<(u32, usize)>>,
+    /// Stores whose record cache delays writes to such a topic, and whether a delayed record could be dropped as late.
+    pub caches: Vec<(StoreIndex, bool)>,
+}
+
+impl Topology {
+    /// Returns nothing if no result depends on the order in which tasks run.
+    #[doc(hidden)]
+    pub fn interleaving(&self) -> Vec<InterleavingPlan> {
+        let graph = Reachability::new(&self.inner);
+        // With ordering, a task does its own waiting. Serving the oldest plain source first only keeps buffers small.
+        let is_ordered = self.event_time().ordering_slack().is_some();
+        let parts = self.subtopologies().iter();
+        let parts = parts.filter(|part| !is_ordered || matches!(part.sources[..], [TopicRef::External(_)]));
+        parts.filter_map(|part| graph.plan(part, is_ordered)).collect()
+    }
+}
+
+impl TopologyData {
+    /// Whether the node has a store that expires or releases rows by stream time.
+    fn expires(&self, node: &Node) -> bool {
+        let mut stores = self
+            .stores
+            .iter()
+            .filter(|store| node.stores.contains(&store.spec.name));
+        stores.any(|store| {
+            !matches!(
+                store.spec.kind,
+                StoreKind::KeyValue { .. } | StoreKind::Lru { .. } | StoreKind::Raw
+            )
+        })
+    }
+
+    pub(super) fn depends_on_time(&self, node: &Node) -> bool {
+        let observes_order = matches!(&node.kind, NodeKind::Processor { factory } if factory.observes_order());
+        !node.stores.is_empty() && (observes_order || self.expires(node))
+    }
+
+    /// Returns the first node that is connected to the store. For a table, that node writes it.
+    fn owner(&self, store: &Arc<str>) -> Option<usize> {
+        self.nodes.iter().position(|node| node.stores.contains(store))
+    }
+
+    fn reader(&self, topic: &TopicRef) -> Option<usize> {
+        let same = |other: &TopicRef| other.name() == topic.name() && is_internal(other) == is_internal(topic);
+        self.nodes.iter().position(
+            |node| matches!(&node.kind, NodeKind::Source { topics, global: false, .. } if topics.refs().iter().any(same)),
+        )
+    }
+}
+
+fn is_internal(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Internal(_))
+}
+
+/// The nodes that each node affects through forwarding, stores and topics, including itself.
+struct Reachability<'a> {
+    data: &'a TopologyData,
+    affected: Vec<BTreeSet<usize>>,
+}
+
+fn closure<'a>(start: usize, successors: impl Fn(usize) -> &'a [usize]) -> BTreeSet<usize> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![start]);
+    while let Some(node) = open.pop() {
+        if found.insert(node) {
+            open.extend(successors(node));
+        }
+    }
+    found
+}
+
+impl<'a> Reachability<'a> {
+    fn new(data: &'a TopologyData) -> Self {
+        let mut edges: Vec<Vec<usize>> = data.nodes.iter().map(|node| node.children.clone()).collect();
+        for (index, node) in data.nodes.iter().enumerate() {
+            if let NodeKind::Sink { target, .. } = &node.kind {
+                edges[index].extend(target.topic().and_then(|topic| data.reader(&topic)));
+            }
+            for owner in node.stores.iter().filter_map(|store| data.owner(store)) {
+                edges[owner].push(index);
+            }
+        }
+        let affected = (0..edges.len())
+            .map(|start| closure(start, |node| &edges[node]))
+            .collect();
+        Self { data, affected }
+    }
+
+    fn affects(&self, from: usize, to: usize) -> bool {
+        self.affected[from].contains(&to)
+    }
+
+    fn affects_any(&self, from: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
+        self.affected[from]
+            .iter()
+            .any(|node| test(self.data, &self.data.nodes[*node]))
+    }
+
+    fn is_sink_before(&self, node: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
+        matches!(self.data.nodes[node].kind, NodeKind::Sink { .. }) && self.affects_any(node, test)
+    }
+
+    fn plan(&self, part: &Subtopology, is_ordered: bool) -> Option<InterleavingPlan> {
+        let nodes: Vec<usize> = part
+            .sources
+            .iter()
+            .map(|topic| self.data.reader(topic))
+            .collect::<Option<_>>()?;
+        let across_tasks = (is_ordered && part.sinks.iter().any(is_internal))
+            || part
+                .nodes
+                .iter()
+                .any(|node| self.is_sink_before(*node, TopologyData::depends_on_time));
+        let waits = |source: usize, other: usize| {
+            if source == other || !is_internal(&part.sources[other]) {
+                return across_tasks;
+            }
+            // Waiting for its own output would cost a task one round trip for each record.
+            let is_own_output = nodes
+                .iter()
+                .any(|node| *node != nodes[other] && self.affects(*node, nodes[other]));
+            !is_own_output && self.affects_any(nodes[other], TopologyData::depends_on_time)
+        };
+        let waits_for: Vec<Vec<usize>> = (0..nodes.len())
+            .map(|source| (0..nodes.len()).filter(|other| waits(source, *other)).collect())
+            .collect();
+        waits_for
+            .iter()
+            .any(|others| !others.is_empty())
+            .then(|| InterleavingPlan {
+                subtopology: part.id,
+                across_tasks,
+                waits_for,
+                upstream: nodes.iter().map(|node| self.upstream(*node)).collect(),
+                caches: if is_ordered { Vec::new() } else { self.caches(part) },
+            })
+    }
+
+    fn upstream(&self, node: usize) -> Vec<(u32, usize)> {
+        let mut found = Vec::new();
+        for part in &self.data.subtopologies {
+            for (source, topic) in part.sources.iter().enumerate() {
+                let reader = self.data.reader(topic);
+                if reader.is_some_and(|reader| self.affects(reader, node) && !self.affects(node, reader)) {
+                    found.push((part.id, source));
+                }
+            }
+        }
+        found
+    }
+
+    fn caches(&self, part: &Subtopology) -> Vec<(StoreIndex, bool)> {
+        let cached = (0..).zip(&part.stores).filter(|(_, store)| store.spec.caching);
+        let delaying = cached.filter_map(|(index, store)| {
+            let forwarded = closure(self.data.owner(&store.spec.name)?, |node| {
+                &self.data.nodes[node].children
+            });
+            let feeds =
+                |test: fn(&TopologyData, &Node) -> bool| forwarded.iter().any(|node| self.is_sink_before(*node, test));
+            feeds(TopologyData::depends_on_time).then(|| (StoreIndex(index), feeds(TopologyData::expires)))
+        });
+        delaying.collect()
+    }
+}

@@ -1,0 +1,337 @@
+//! Processes the tasks that feed a time-dependent reader in timestamp order, so that a backlog reaches it like live input.
+//!
+//! A record waits only for earlier records: those that are buffered, being fetched, or written by this thread and not yet
+//! read back. The earliest buffered record therefore waits for I/O alone, which rules out a deadlock.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    time::Duration,
+};
+
+use super::{
+    BACKOFF, BATCH, StreamThread, ThreadContext,
+    cache_budget::{CacheBudget, cached_updates},
+    fetch::fetch,
+    round::Round,
+    slot::Slot,
+    work::Work,
+};
+use crate::{
+    clock::Now,
+    cluster::{Consumer, TaskId},
+    dsl::{engine::TopicRef, topology::InterleavingPlan},
+    error::Result,
+    repeated,
+    task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
+};
+
+/// How long a fetch is awaited if other threads have tasks too. They do not wait, so a longer wait would make this
+/// thread's records late.
+const SHARED_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a record may take from its commit to the consumer.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+/// The interleaved sub-topologies of a thread, by ID.
+pub(super) struct Interleaving {
+    groups: BTreeMap<u32, Group>,
+    last_round: Option<Duration>,
+}
+
+struct Group {
+    plan: InterleavingPlan,
+    sources: Vec<SourceProgress>,
+    /// A task that cannot process yet, and since when there has been one.
+    restoring: Option<(TaskId, Duration)>,
+    /// Rotates the tasks, so that none starves when timestamps are equal.
+    rounds: usize,
+    /// The stream time of each task when its caches were last flushed.
+    flushed_at: BTreeMap<TaskId, i64>,
+}
+
+impl Interleaving {
+    pub(super) fn new(cx: &ThreadContext, output: &mut Output) -> Self {
+        let mut groups = BTreeMap::new();
+        for plan in cx.topology.interleaving() {
+            let parts = cx
+                .topology
+                .subtopologies()
+                .iter()
+                .filter(|part| part.id == plan.subtopology);
+            let sources = parts.flat_map(|part| &part.sources).map(|topic| SourceProgress {
+                written: matches!(topic, TopicRef::Internal(_)).then(|| {
+                    output
+                        .written
+                        .entry(topic.full_name(&cx.config.application_id))
+                        .or_default()
+                        .clone()
+                }),
+                ..SourceProgress::default()
+            });
+            let sources = sources.collect();
+            let group = Group {
+                plan,
+                sources,
+                restoring: None,
+                rounds: 0,
+                flushed_at: BTreeMap::new(),
+            };
+            groups.insert(group.plan.subtopology, group);
+        }
+        Self {
+            groups,
+            last_round: None,
+        }
+    }
+
+    pub(super) fn includes(&self, task: TaskId) -> bool {
+        self.groups.contains_key(&task.subtopology)
+    }
+
+    fn sources(&mut self) -> impl Iterator<Item = &mut SourceProgress> {
+        self.groups.values_mut().flat_map(|group| &mut group.sources)
+    }
+
+    /// Forgets the records of an aborted transaction.
+    pub(super) fn aborted(&mut self) {
+        self.sources()
+            .filter_map(|source| source.written.as_ref())
+            .for_each(|written| written.clear());
+    }
+
+    /// Returns the lowest `value` among the sources that feed each source.
+    fn lowest_upstream<T: Ord>(&self, value: impl Fn(&SourceProgress) -> T) -> Vec<Option<T>> {
+        let find = |(id, source): &(u32, usize)| self.groups.get(id)?.sources.get(*source);
+        let lists = self.groups.values().flat_map(|group| &group.plan.upstream);
+        lists
+            .map(|list| list.iter().filter_map(find).map(&value).min())
+            .collect()
+    }
+
+    /// Readers wait for their writers only during a backlog. With live input that would add latency, and a writer whose
+    /// timestamps lag permanently would block the reader's other inputs.
+    fn begin_round(&mut self, waits: bool, timeouts: Timeouts, now: Duration) {
+        if self
+            .last_round
+            .replace(now)
+            .is_none_or(|last| now > last + BACKLOG_AFTER)
+        {
+            self.sources().for_each(|source| source.backlog_at = now);
+        }
+        let live_for = self.lowest_upstream(|source| now.saturating_sub(source.backlog_at));
+        for (source, live_for) in self.sources().zip(live_for) {
+            source.expects_more = waits && source.written.is_some() && live_for.is_some_and(|t| t < timeouts.written);
+            source.earliest = i64::MAX;
+        }
+    }
+
+    fn propagate(&mut self) {
+        let earliest = self.lowest_upstream(|source| source.earliest);
+        for (source, earliest) in self.sources().zip(earliest) {
+            source.upstream = earliest.filter(|_| source.expects_more).unwrap_or(i64::MAX);
+        }
+    }
+}
+
+impl Group {
+    fn wait_for(&mut self, task: Option<TaskId>, now: Duration) {
+        self.restoring = task.map(|task| (task, self.restoring.map_or(now, |(_, since)| since)));
+        let Some((task, since)) = self.restoring else { return };
+        for source in &mut self.sources {
+            (source.earliest, source.backlog_at) = (-1, now);
+        }
+        let message = "tasks wait for the restoration of another task, whose records would otherwise be late; \
+            max_task_idle(None) disables waiting";
+        if now > since + WARN_AFTER && repeated::left_out(message).is_some() {
+            tracing::warn!(restoring = task_name(task), "{message}");
+        }
+    }
+}
+
+impl StreamThread {
+    /// Fetches and processes the input of the interleaved tasks. Returns the number of records and the time afterwards.
+    pub(super) fn work_interleaved(&mut self, mut now: Now, work: &mut Work) -> Result<(usize, Now)> {
+        if self.interleaving.groups.is_empty() || self.cx.stop.is_paused() {
+            return Ok((0, now));
+        }
+        let (waits, timeouts) = self.waiting_policy();
+        self.interleaving.begin_round(waits, timeouts, now.elapsed);
+        let (cx, consumer, caches) = (&self.cx, self.consumer.as_mut(), &mut self.caches);
+        let mut pass = Pass {
+            cx,
+            consumer,
+            caches,
+            work,
+            waits,
+            timeouts,
+            now,
+        };
+        let mut running: BTreeMap<u32, Vec<&mut Task>> = BTreeMap::new();
+        let mut restoring = BTreeMap::new();
+        for (id, slot) in &mut self.slots {
+            let Some(group) = self.interleaving.groups.get_mut(&id.subtopology) else {
+                continue;
+            };
+            match Slot::running_mut(slot).filter(|_| !self.backfills.is_pending(*id)) {
+                Some(task) => {
+                    pass.refill(task, group)?;
+                    running.entry(id.subtopology).or_default().push(task);
+                }
+                None if waits && group.plan.across_tasks => {
+                    restoring.insert(id.subtopology, *id);
+                }
+                None => {}
+            }
+        }
+        for (id, group) in &mut self.interleaving.groups {
+            group.wait_for(restoring.remove(id), now.elapsed);
+        }
+        self.interleaving.propagate();
+        let mut processed = 0;
+        for (id, group) in &mut self.interleaving.groups {
+            let Some(tasks) = running.get_mut(id).filter(|_| group.restoring.is_none()) else {
+                continue;
+            };
+            let count = tasks.len();
+            group.rounds = group.rounds.wrapping_add(1);
+            tasks.rotate_left(group.rounds % count);
+            let mut round = Round::new(&*cx.pace, &cx.stop, now);
+            for tasks in tasks.chunks_mut(if group.plan.across_tasks { count } else { 1 }) {
+                processed += pass.merge(tasks, group, &mut round)?;
+            }
+            now.elapsed = round.at;
+        }
+        Ok((processed, now))
+    }
+
+    /// Returns whether tasks wait for each other as long as it takes, which helps only if this thread has all of them.
+    fn waiting_policy(&self) -> (bool, Timeouts) {
+        let (config, topology) = (&self.cx.config, &self.cx.topology);
+        let has_all_tasks = topology.subtopologies().iter().all(|part| {
+            let own = || self.slots.keys().filter(|id| id.subtopology == part.id);
+            let partitions = own()
+                .next_back()
+                .map_or(1, |id| id.partition + 1)
+                .max(self.cx.sources.partitions(part));
+            usize::try_from(partitions) == Ok(own().count())
+        });
+        let fetch = match config.max_task_idle {
+            None => Duration::ZERO,
+            Some(_) if has_all_tasks && topology.event_time().ordering_slack().is_none() => Duration::MAX,
+            Some(_) => SHARED_FETCH_TIMEOUT,
+        };
+        let uncommitted = if config.exactly_once() {
+            config.effective_commit_interval()
+        } else {
+            Duration::ZERO
+        };
+        (
+            fetch == Duration::MAX,
+            Timeouts {
+                fetch,
+                written: uncommitted + DELIVERY_TIMEOUT,
+            },
+        )
+    }
+}
+
+/// The parts of the thread that one round uses.
+struct Pass<'a> {
+    cx: &'a ThreadContext,
+    consumer: &'a mut dyn Consumer,
+    caches: &'a mut CacheBudget,
+    work: &'a mut Work,
+    waits: bool,
+    timeouts: Timeouts,
+    now: Now,
+}
+
+impl Pass<'_> {
+    fn refill(&mut self, task: &mut Task, group: &mut Group) -> Result<()> {
+        fetch(task, self.consumer, self.cx, self.now.elapsed, self.work)?;
+        task.next_timestamp()?;
+        task.observe(&mut group.sources, self.consumer, self.timeouts, self.now.elapsed);
+        Ok(())
+    }
+
+    /// Processes the records of `tasks` in timestamp order, until one has to wait or the round is over.
+    fn merge(&mut self, tasks: &mut [&mut Task], group: &mut Group, round: &mut Round<'_>) -> Result<usize> {
+        let mut awaited = vec![i64::MAX; group.sources.len()];
+        let mut heads = BinaryHeap::new();
+        for (index, task) in tasks.iter_mut().enumerate() {
+            task.note_awaited(&group.sources, &mut awaited);
+            heads.extend(task.next_timestamp()?.map(|timestamp| Reverse((timestamp, index))));
+        }
+        let (mut processed, budget) = (0, BATCH * tasks.len());
+        while processed < budget
+            && !round.is_over
+            && let Some(Reverse((_, index))) = heads.pop()
+        {
+            let task = &mut *tasks[index];
+            let next = heads.peek().map_or(i64::MAX, |Reverse((timestamp, _))| *timestamp);
+            task.process_until(|source| {
+                group.plan.waits_for[source]
+                    .iter()
+                    .map(|other| awaited[*other])
+                    .fold(next, i64::min)
+            });
+            let empty = task.empty_inputs();
+            let records = self.process(task, group, round)?;
+            if records == 0 {
+                self.work.wake_by(self.now.elapsed + BACKOFF);
+                if self.waits {
+                    break;
+                }
+                continue;
+            }
+            processed += records;
+            if task.empty_inputs() > empty {
+                self.refill(task, group)?;
+                task.note_awaited(&group.sources, &mut awaited);
+            }
+            if let Some(timestamp) = task.next_timestamp()? {
+                heads.push(Reverse((timestamp, index)));
+            }
+        }
+        self.work.any |= processed > 0 || round.is_over;
+        Ok(processed)
+    }
+
+    fn process(&mut self, task: &mut Task, group: &mut Group, round: &mut Round<'_>) -> Result<usize> {
+        if task.graph().table_caches().is_empty() {
+            return Ok(task.process(BATCH, self.now.elapsed, |_| round.goes_on())?.0);
+        }
+        self.caches.begin_turn(task);
+        if self.caches.blocks(task) {
+            // The task's regular turn flushes them.
+            return Ok(0);
+        }
+        let limit = self.caches.limit(task);
+        let (records, _) = task.process(BATCH, self.now.elapsed, |graph| {
+            round.goes_on() && limit.is_none_or(|limit| cached_updates(graph) < limit)
+        })?;
+        self.caches.relieve(task, round)?;
+        self.flush_delayed(task, group)?;
+        Ok(records)
+    }
+
+    /// Cached updates that could become late leave before the next task runs. Others leave once in each commit interval of
+    /// event time, as they do with live input.
+    fn flush_delayed(&mut self, task: &Task, group: &mut Group) -> Result<()> {
+        let stream_time = task.graph().stream_time();
+        let flushed_at = group.flushed_at.entry(task.id()).or_insert(stream_time);
+        let is_due =
+            Duration::from_millis(stream_time.abs_diff(*flushed_at)) >= self.cx.config.effective_commit_interval();
+        if is_due {
+            *flushed_at = stream_time;
+        }
+        for (index, cache) in task.graph().table_caches().iter().enumerate() {
+            let mut delaying = group.plan.caches.iter();
+            if delaying.any(|(store, can_be_late)| *store == cache.store() && (*can_be_late || is_due)) {
+                self.caches.flush(task, index, usize::MAX)?;
+            }
+        }
+        Ok(())
+    }
+}
