@@ -7,6 +7,7 @@ mod examples;
 mod files;
 mod layers;
 mod lexer;
+mod links;
 mod metrics;
 mod sources;
 mod text;
@@ -23,6 +24,7 @@ pub(crate) fn run() -> Result {
     findings.extend(sources::check(&files));
     findings.extend(layers::check(&files));
     findings.extend(text::check(&files));
+    findings.extend(links::check(&files));
     findings.extend(examples::check(&files));
     findings.extend(metrics::check(&files));
     findings.extend(client_traits::check(&files));
