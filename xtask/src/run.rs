@@ -68,6 +68,15 @@ pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
     Ok(published.collect())
 }
 
+/// Returns a copy of the command that runs at the lowest CPU priority.
+pub(crate) fn niced(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.arg("-n19").arg(command.get_program()).args(command.get_args());
+    nice.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
+    nice.envs(variables(command));
+    nice
+}
+
 /// Returns the environment variables that a command sets.
 pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
     let set = command.get_envs();

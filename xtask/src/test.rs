@@ -137,9 +137,7 @@ impl Options {
             }
             Step::Tests => {
                 let build = build()?;
-                build
-                    .run_without_brokers()
-                    .and(run::run(build.broker_tests()?.args(["--skip", EXTENDED])))
+                build.run_with(build.broker_tests()?.args(["--skip", EXTENDED]))
             }
             Step::Secured => {
                 let mut tests = build()?.broker_tests()?;
@@ -202,13 +200,10 @@ impl Options {
 
     /// Runs broker tests, and uses the time that they wait to build for a later step at the lowest priority.
     fn run_and_prebuild(&self, tests: &mut Command, later: Step, build: &Command) -> Result {
-        let mut nice = Command::new("nice");
-        nice.args(["-n", "19"]).arg(build.get_program()).args(build.get_args());
-        nice.current_dir(paths::root()).envs(run::variables(build));
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {
                 // The later step repeats the command and reports its errors.
-                scope.spawn(|| nice.stderr(Stdio::null()).status());
+                scope.spawn(|| run::niced(build).stderr(Stdio::null()).status());
             }
             run::run(tests)
         })

@@ -15,6 +15,8 @@ use crate::run::{self, Result, text};
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
+/// Programs that only compute, so that no delay can fail them.
+const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation.rs", "state/tests/kinds", "dsl"];
 /// Tests that a step of their own builds.
 const BUILT_ELSEWHERE: [&str; 2] = [":!dsl/tests/messages.rs", ":!examples/pipelines"];
 
@@ -78,7 +80,7 @@ impl Build {
             "-lE",
             r"^ *#\[(tokio::)?test",
             "--",
-            "*tests/*.rs",
+            ":(glob)**/tests/**/*.rs",
         ]);
         let files = run::output(git.args(BUILT_ELSEWHERE).current_dir(paths::root()))?;
         let unbuilt = files
@@ -104,10 +106,26 @@ impl Build {
 
     /// Runs every other test program, even after one has failed.
     pub(crate) fn run_without_brokers(&self) -> Result {
+        self.run(|program| Some(self.command(program)))
+    }
+
+    /// Runs the same programs and then `broker_tests`. The CPU-bound programs fill the time that the others wait.
+    pub(crate) fn run_with(&self, broker_tests: &mut Command) -> Result {
+        let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
+        thread::scope(|scope| {
+            let background = scope.spawn(|| self.run(|p| computes(p).then(|| run::niced(&self.command(p)))));
+            let result = self.run(|p| (!computes(p)).then(|| self.command(p)));
+            let result = result.and(run::run(broker_tests));
+            result.and(background.join().map_err(|_| "the test runner panicked")?)
+        })
+    }
+
+    fn run(&self, select: impl Fn(&Program) -> Option<Command> + Sync) -> Result {
         let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let work = || {
             while let Some(program) = self.programs.get(next.fetch_add(1, Relaxed)) {
-                if program.is_test && !program.source.ends_with(BROKER_TESTS) && !self.passes(program) {
+                let is_due = program.is_test && !program.source.ends_with(BROKER_TESTS);
+                if is_due && select(program).is_some_and(|command| !Self::passes(program, command)) {
                     failed.fetch_add(1, Relaxed);
                 }
             }
@@ -122,9 +140,9 @@ impl Build {
     }
 
     /// Prints one line, or the whole output of a program that failed.
-    fn passes(&self, program: &Program) -> bool {
+    fn passes(program: &Program, mut command: Command) -> bool {
         let start = Instant::now();
-        let result = run::captured(self.command(program).arg("--quiet"));
+        let result = run::captured(command.arg("--quiet"));
         let line = format!(
             "  {:6.1} s  {}",
             start.elapsed().as_secs_f64(),
@@ -178,6 +196,17 @@ mod tests {
         assert!(build("false", "test", true).run_without_brokers().is_err());
         assert!(build("false", "bench", true).run_without_brokers().is_ok());
         assert!(build("false", "bin", false).run_without_brokers().is_ok());
+    }
+
+    #[test]
+    fn a_failure_in_the_foreground_the_background_or_on_brokers_fails_the_step() {
+        for source in ["cli/src/lib.rs", "dsl/src/lib.rs"] {
+            for (program, brokers) in [("true", "true"), ("false", "true"), ("true", "false")] {
+                let mut build = build(program, "lib", true);
+                build.programs[0].source = source.into();
+                assert_eq!(build.run_with(&mut Command::new(brokers)).is_ok(), program == brokers);
+            }
+        }
     }
 
     #[test]
