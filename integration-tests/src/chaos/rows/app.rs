@@ -314,6 +314,7 @@ fn twins(s: &mut Scenario<'_>) -> Attempt {
 /// Returns when all records of a transaction are written, and its offsets are on the way for a moment longer.
 fn between_records_and_offsets(s: &Scenario<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
-    let offsets = Rule::new(api::ADD_OFFSETS_TO_TXN, Side::Request, delay).client(client);
+    let first = super::spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+    let offsets = Rule::new(first[0], Side::Request, delay).client(client);
     await_match(&s.world.proxy.arm(offsets), NO_OFFSETS)
 }
