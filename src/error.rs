@@ -5,7 +5,7 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    cluster::{ClusterError, ErrorClass},
+    cluster::{ClusterError, ErrorClass, codes::UNSUPPORTED_VERSION},
     state::StateError,
 };
 
@@ -300,7 +300,7 @@ impl From<ClusterError> for Error {
             ErrorClass::Migrated => ErrorKind::Migrated,
             ErrorClass::Corrupted => ErrorKind::State,
             // Kafka's UNSUPPORTED_VERSION: the group coordinator has no streams groups.
-            ErrorClass::Fatal if error.code == 35 => ErrorKind::UnsupportedBroker,
+            ErrorClass::Fatal if error.code == UNSUPPORTED_VERSION => ErrorKind::UnsupportedBroker,
             ErrorClass::Refused => ErrorKind::Production,
             _ => ErrorKind::Fatal,
         };
@@ -339,12 +339,7 @@ mod tests {
 
     #[test]
     fn an_error_returned_from_main_says_what_to_do_and_what_is_behind_it() {
-        let cause = |text: &str| ClusterError {
-            class: ErrorClass::Fatal,
-            code: 0,
-            message: text.into(),
-            partition: None,
-        };
+        let cause = |text: &str| ClusterError::new(ErrorClass::Fatal, 0, text);
         let e = Error::new(ErrorKind::State, "no state").caused_by(cause("disk full"));
         assert_eq!(
             format!("{e:?}"),
@@ -365,14 +360,7 @@ mod tests {
 
     #[test]
     fn the_advice_fits_what_happened() {
-        let failed = |class, code| {
-            Error::from(ClusterError {
-                class,
-                code,
-                message: "it failed".into(),
-                partition: None,
-            })
-        };
+        let failed = |class, code| Error::from(ClusterError::new(class, code, "it failed"));
         assert!(
             failed(ErrorClass::Migrated, 90)
                 .to_string()
@@ -395,12 +383,7 @@ mod tests {
 
     #[test]
     fn a_broker_without_streams_groups_has_its_own_kind() {
-        let e = Error::from(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 35,
-            message: "no streams groups".into(),
-            partition: None,
-        });
+        let e = Error::from(ClusterError::new(ErrorClass::Fatal, 35, "no streams groups"));
         assert_eq!(e.kind(), ErrorKind::UnsupportedBroker);
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use millstream::cluster::{
     Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, TopicPartition,
-    TopologyDescription,
+    TopologyDescription, codes::UNSUPPORTED_VERSION,
 };
 
 use crate::failure::{Exit, Failure, Result};
@@ -15,7 +15,6 @@ use crate::failure::{Exit, Failure, Result};
 /// How long a question may take.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
-const UNSUPPORTED_VERSION: i32 = 35;
 
 /// Looks at a cluster and changes it, from outside of any group.
 pub(crate) struct Operator {

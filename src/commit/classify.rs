@@ -1,5 +1,6 @@
 //! What a failed step of a commit means. The table of the protocol: every class at every step.
 
+use crate::cluster::codes::{ILLEGAL_GENERATION, STALE_MEMBER_EPOCH};
 use crate::{
     cluster::{ClusterError, ErrorClass},
     mutants::{Mutant, planted},
@@ -36,10 +37,6 @@ pub(super) enum Verdict {
     /// A person is needed.
     Fail,
 }
-
-/// Of a classic group; and the name of a stale epoch inside of transactions.
-pub(super) const ILLEGAL_GENERATION: i32 = 22;
-const STALE_MEMBER_EPOCH: i32 = 113;
 
 pub(super) fn is_stale_epoch(error: &ClusterError) -> bool {
     matches!(error.code, STALE_MEMBER_EPOCH | ILLEGAL_GENERATION)

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::{
     Attempt, CommitIo,
-    classify::{At, ILLEGAL_GENERATION, Verdict, is_stale_epoch, verdict},
+    classify::{At, Verdict, is_stale_epoch, verdict},
 };
+use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
     failpoint::fail_point,
@@ -409,19 +410,17 @@ enum Progress {
 
 /// The client has said nothing for so long that nobody knows what the coordinator has done.
 fn no_answer() -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Unknown,
-        code: -185,
-        message: "a transaction was not committed in time".into(),
-        partition: None,
-    }
+    ClusterError::new(
+        ErrorClass::Unknown,
+        TIMED_OUT,
+        "a transaction was not committed in time",
+    )
 }
 
 fn not_a_member() -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Migrated,
-        code: 25,
-        message: "this instance is not a member of the group any more".into(),
-        partition: None,
-    }
+    ClusterError::new(
+        ErrorClass::Migrated,
+        UNKNOWN_MEMBER_ID,
+        "this instance is not a member of the group any more",
+    )
 }

@@ -29,12 +29,7 @@ fn the_same_offsets_of_somebody_else_are_not_the_own_commit() {
 type Answer<T> = Result<T, ClusterError>;
 
 fn error(class: ErrorClass, code: i32) -> ClusterError {
-    ClusterError {
-        class,
-        code,
-        message: format!("{class:?}"),
-        partition: None,
-    }
+    ClusterError::new(class, code, format!("{class:?}"))
 }
 
 /// Each call takes the next answer of its kind (default: success) and is written down.

@@ -1,7 +1,10 @@
 //! The state machine of one member.
 use super::{Action, GroupStatus, MemberConfig, StatusCode, audit::Audit, requests, tasks};
 use crate::{
-    cluster::{ClusterError, ErrorClass, GroupIdentity, HeartbeatResponse, MemberDescription, Result, TaskLists},
+    cluster::{
+        ClusterError, ErrorClass, GroupIdentity, HeartbeatResponse, MemberDescription, Result, TaskLists,
+        codes::GROUP_ID_NOT_FOUND,
+    },
     mutants::{Mutant, planted},
 };
 
@@ -9,7 +12,6 @@ use crate::{
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR; librdkafka's "all brokers down", which
 /// our own clients give when no connection could be made.
 const REFUSED: [i32; 4] = [14, 15, 16, -187];
-const GROUP_ID_NOT_FOUND: i32 = 69;
 
 /// What we are to the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@ use crate::{
     cluster::{
         ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, Result, Sent, Step, TaskId,
         TopicHandle,
+        codes::{INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
     },
     state::{Admission, StoreIndex},
 };
@@ -23,7 +24,6 @@ use super::refusals::{Refusals, Verdict};
 
 /// Waits for room, of a millisecond each, until a record that is sent alone has been answered.
 const LONGEST_WAIT_ALONE: u32 = 120_000;
-const INVALID_TIMESTAMP: i32 = 32;
 
 /// Makes a producer of the thread, always with the same transactional id.
 pub(crate) type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
@@ -261,9 +261,7 @@ impl Output {
         if !refused.is_empty() {
             self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
         }
-        let too_large = refused
-            .first()
-            .filter(|_| error.code == ClusterError::MESSAGE_TOO_LARGE);
+        let too_large = refused.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
         if too_large.is_some_and(|record| self.limits.borrow_mut().learn(&record.partition.topic))
             || self.refusals.learn(refused)
         {
@@ -399,12 +397,7 @@ impl Output {
 }
 
 fn stopped(why: &str) -> ClusterError {
-    ClusterError {
-        class: ErrorClass::AbortTransaction,
-        code: 0,
-        message: why.to_owned(),
-        partition: None,
-    }
+    ClusterError::new(ErrorClass::AbortTransaction, 0, why.to_owned())
 }
 
 fn no_producer() -> ClusterError {

@@ -2,17 +2,13 @@
 //! the middle of a commit.
 
 use super::{random::Random, run::micros, simulator::Plan};
+use crate::cluster::codes::*;
 use crate::cluster::{ClusterError, memory::RequestKind};
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 /// Keeps these draws apart from those of the faults.
 const OWN_NUMBERS: u64 = 0x6a09_e667_f3bc_c908;
-
-/// GROUP_, TOPIC_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
-const NO_GROUP: i32 = 30;
-const NO_TOPIC: i32 = 29;
-const NO_TRANSACTION: i32 = 53;
 
 #[derive(Clone, Debug)]
 pub(super) enum Change {
@@ -39,9 +35,13 @@ impl Right {
     pub(super) fn refusal(self, kind: RequestKind) -> Option<i32> {
         use RequestKind as R;
         match (self, kind) {
-            (Self::Group, R::Heartbeat | R::CommitOffsets | R::FetchOffsets | R::DescribeMember) => Some(NO_GROUP),
-            (Self::Topics, R::Produce | R::AddPartition) => Some(NO_TOPIC),
-            (Self::Transactions, R::InitProducerId | R::AddOffsets | R::EndTransaction) => Some(NO_TRANSACTION),
+            (Self::Group, R::Heartbeat | R::CommitOffsets | R::FetchOffsets | R::DescribeMember) => {
+                Some(GROUP_AUTHORIZATION_FAILED)
+            }
+            (Self::Topics, R::Produce | R::AddPartition) => Some(TOPIC_AUTHORIZATION_FAILED),
+            (Self::Transactions, R::InitProducerId | R::AddOffsets | R::EndTransaction) => {
+                Some(TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            }
             _ => None,
         }
     }
@@ -60,7 +60,12 @@ pub(super) fn is_denial(error: &crate::Error) -> bool {
 }
 
 pub(super) fn is_denied(code: i32) -> bool {
-    [NO_GROUP, NO_TOPIC, NO_TRANSACTION].contains(&code)
+    [
+        GROUP_AUTHORIZATION_FAILED,
+        TOPIC_AUTHORIZATION_FAILED,
+        TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    ]
+    .contains(&code)
 }
 
 /// What is still to come, last first.

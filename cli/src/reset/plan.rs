@@ -5,6 +5,7 @@ use std::{
 };
 
 use millstream::cluster::OffsetToCommit;
+use millstream::cluster::codes::GROUP_AUTHORIZATION_FAILED;
 use serde_json::{Value, json};
 
 use super::begin;
@@ -17,8 +18,6 @@ use crate::{
     operator::{Application, LIMIT, Operator},
     terminal::{row, table},
 };
-
-const GROUP_AUTHORIZATION_FAILED: i32 = 30;
 
 /// What is there, and what becomes of it.
 pub(super) struct Plan {

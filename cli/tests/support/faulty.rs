@@ -31,12 +31,7 @@ impl Faulty {
         if !breaks {
             return Ok(());
         }
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 0,
-            message: "broken off".into(),
-            partition: None,
-        })
+        Err(ClusterError::new(ErrorClass::Fatal, 0, "broken off"))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{ClusterError, ErrorClass, OffsetToCommit, Result, TaskLists, TopologyDescription};
+use crate::{
+    ClusterError, ErrorClass, OffsetToCommit, Result, TaskLists, TopologyDescription, codes::UNSUPPORTED_VERSION,
+};
 
 /// A streams group as its coordinator knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,12 +53,11 @@ pub trait GroupAdmin: Send {
     fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>>;
     /// Who is in a group, of whichever kind; None: there is none of this name. By default this is refused.
     fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 35,
-            message: format!("this client cannot tell who is in group {group}"),
-            partition: None,
-        })
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            UNSUPPORTED_VERSION,
+            format!("this client cannot tell who is in group {group}"),
+        ))
     }
     /// Every offset a group has committed; `Retry` while a transaction holds one.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
@@ -64,12 +65,11 @@ pub trait GroupAdmin: Send {
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
     /// Changes some settings of a group, under the names that brokers have for them; the others stay. By default this is refused.
     fn set_configs(&mut self, group: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 35,
-            message: format!("this client cannot change the settings of group {group}"),
-            partition: None,
-        })
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            UNSUPPORTED_VERSION,
+            format!("this client cannot change the settings of group {group}"),
+        ))
     }
     /// Forgets a group with its offsets; `Migrated` if it has members. One that does not exist is no error.
     fn delete(&mut self, group: &str, timeout: Duration) -> Result<()>;

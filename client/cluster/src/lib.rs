@@ -5,6 +5,8 @@
 #![allow(missing_docs, reason = "contract, documented as the implementations land")]
 pub mod classic;
 #[doc(hidden)]
+pub mod codes;
+#[doc(hidden)]
 pub mod derivation;
 mod endpoints;
 #[doc(hidden)]
@@ -18,6 +20,7 @@ mod refused;
 #[doc(hidden)]
 pub mod repeated;
 
+use crate::codes::UNSUPPORTED_VERSION;
 use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
 
 pub use classic::ClassicMember;
@@ -89,6 +92,16 @@ pub struct ClusterError {
 }
 
 impl ClusterError {
+    /// Creates an error that concerns no particular partition.
+    pub fn new(class: ErrorClass, code: i32, message: impl Into<String>) -> Self {
+        Self {
+            class,
+            code,
+            message: message.into(),
+            partition: None,
+        }
+    }
+
     /// Reclassifies the error, for a request on which its code demands another action.
     #[doc(hidden)]
     pub fn of_class(self, class: ErrorClass) -> Self {
@@ -96,11 +109,11 @@ impl ClusterError {
     }
 
     /// Code of a `Corrupted` fetch: a broker says that the position is outside the log.
-    pub const OFFSET_OUT_OF_RANGE: i32 = 1;
+    pub const OFFSET_OUT_OF_RANGE: i32 = codes::OFFSET_OUT_OF_RANGE;
     /// Code of a `Corrupted` fetch: the topic's ID has changed since the partition was assigned (INCONSISTENT_TOPIC_ID).
-    pub const TOPIC_RECREATED: i32 = 103;
+    pub const TOPIC_RECREATED: i32 = codes::INCONSISTENT_TOPIC_ID;
     /// Code of a `Corrupted` fetch: the log has lost records below the position. See [`Consumer::truncated_at`].
-    pub const LOG_TRUNCATED: i32 = -139;
+    pub const LOG_TRUNCATED: i32 = codes::LOG_TRUNCATED;
 
     /// The brokers know no such topic or partition: UNKNOWN_TOPIC_OR_PARTITION, and librdkafka's two names for it.
     pub fn is_unknown_topic(&self) -> bool {
@@ -145,12 +158,11 @@ pub trait Cluster: Send + Sync {
         group_id: &str,
         _waker: Arc<dyn Waker>,
     ) -> Result<Box<dyn ClassicMember>> {
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 35,
-            message: format!("this cluster has no classic groups, and {group_id} was to be one"),
-            partition: None,
-        })
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            UNSUPPORTED_VERSION,
+            format!("this cluster has no classic groups, and {group_id} was to be one"),
+        ))
     }
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>>;
     /// None, the default: groups cannot be looked at or changed from outside.
@@ -513,12 +525,11 @@ pub trait Admin: Send {
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
     /// Names of all topics that may be seen. By default this is refused.
     fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 0,
-            message: "this client cannot list topics".into(),
-            partition: None,
-        })
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            0,
+            "this client cannot list topics",
+        ))
     }
     /// All partitions of the topics that exist.
     fn partitions(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<TopicPartition>> {
@@ -556,12 +567,11 @@ pub trait Admin: Send {
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()>;
     /// Changes some settings of a topic; the others stay. By default this is refused.
     fn set_topic_configs(&mut self, topic: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        Err(ClusterError {
-            class: ErrorClass::Fatal,
-            code: 0,
-            message: format!("this client cannot change the settings of topic {topic}"),
-            partition: None,
-        })
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            0,
+            format!("this client cannot change the settings of topic {topic}"),
+        ))
     }
     /// Those of the topics that have a partition on one broker only, although there are others. By default none is known.
     fn single_replicas(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {

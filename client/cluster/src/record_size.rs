@@ -1,5 +1,5 @@
 //! The size of a record as producers and brokers count it.
-use crate::{ClusterError, ErrorClass, ProducerRecord};
+use crate::{ClusterError, ErrorClass, ProducerRecord, codes::MESSAGE_TOO_LARGE};
 
 /// The size of a batch with one record after compression, which a broker compares with `max.message.bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,15 +24,12 @@ impl ProducerRecord<'_> {
 }
 
 impl ClusterError {
-    #[doc(hidden)]
-    pub const MESSAGE_TOO_LARGE: i32 = 10;
-
     /// Rejects one record. The producer remains usable.
     #[doc(hidden)]
     pub fn too_large(bytes: usize, limit: &str) -> Self {
         Self {
             class: ErrorClass::Refused,
-            code: Self::MESSAGE_TOO_LARGE,
+            code: MESSAGE_TOO_LARGE,
             message: format!("a record of {bytes} bytes exceeds {limit} (MESSAGE_TOO_LARGE)"),
             partition: None,
         }

@@ -1,6 +1,7 @@
 //! The reading client: positions of assigned partitions, fetched when asked.
 use std::sync::Arc;
 
+use millstream_cluster::codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED};
 use millstream_cluster::{
     Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicId, TopicPartition, Waker,
 };
@@ -10,7 +11,7 @@ use crate::{
     admin::ask,
     broker::Broker,
     dispatch::{MemoryCluster, Request, RequestKind},
-    errors::Code,
+    errors::failure_on,
     log::Read,
 };
 
@@ -129,7 +130,7 @@ impl Request for Fetch<'_> {
         self.seen.topic_id = self.seen.topic_id.or(id);
         if self.seen.topic_id != id {
             let message = format!("topic {topic} was deleted and recreated");
-            return Err(Code::InconsistentTopicId.on(self.partition, message));
+            return Err(failure_on(INCONSISTENT_TOPIC_ID, self.partition, message));
         }
         let unseen = log
             .truncations()
@@ -146,7 +147,7 @@ impl Request for Fetch<'_> {
             .filter(|end| *end < from && self.from == StartOffset::At(from));
         if let Some(end) = self.seen.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
-            return Err(Code::LogTruncated.on(self.partition, message));
+            return Err(failure_on(LOG_TRUNCATED, self.partition, message));
         }
         let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
             error.message = format!(
@@ -290,7 +291,8 @@ impl Drop for MemoryConsumer {
 }
 
 fn not_assigned(partition: &TopicPartition) -> millstream_cluster::ClusterError {
-    Code::InvalidRequest.on(
+    failure_on(
+        INVALID_REQUEST,
         partition,
         format!(
             "{}-{} is not assigned to this consumer",

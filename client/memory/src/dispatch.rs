@@ -1,6 +1,7 @@
 //! How does a client reach the cluster? Every request of every client passes [`MemoryCluster::dispatch`].
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use millstream_cluster::codes::{INVALID_GROUP_ID, INVALID_REQUEST};
 use millstream_cluster::{
     Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, OffsetToCommit,
     Producer, ProducerConfig, Result, TopicInfo, TopicPartition, Waker,
@@ -13,7 +14,7 @@ use crate::{
     clock::{Clock, SystemClock},
     config::MemoryClusterConfig,
     consumer::MemoryConsumer,
-    errors::Code,
+    errors::failure,
     group_admin::MemoryGroupAdmin,
     group_client::MemoryGroupClient,
     producer::MemoryProducer,
@@ -311,14 +312,14 @@ impl Cluster for MemoryCluster {
 
     fn group(&self, _client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
         if group_id.is_empty() {
-            return Err(Code::InvalidRequest.error("the group id is empty"));
+            return Err(failure(INVALID_REQUEST, "the group id is empty"));
         }
         Ok(Box::new(MemoryGroupClient::new(self.clone(), group_id, waker)))
     }
 
     fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
         if group_id.is_empty() {
-            return Err(Code::InvalidGroupId.error("the group id is empty"));
+            return Err(failure(INVALID_GROUP_ID, "the group id is empty"));
         }
         let member = MemoryClassicMember::new(self.clone(), client_id, group_id, waker);
         Ok(Box::new(member))

@@ -1,11 +1,12 @@
 //! Groups looked at and changed from outside.
 use std::time::Duration;
 
+use millstream_cluster::codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP};
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupMembers, OffsetToCommit, Result,
 };
 
-use crate::{admin::ask, dispatch::MemoryCluster, errors::Code};
+use crate::{admin::ask, dispatch::MemoryCluster};
 
 pub(crate) struct MemoryGroupAdmin {
     cluster: MemoryCluster,
@@ -42,8 +43,8 @@ impl GroupAdmin for MemoryGroupAdmin {
 
     fn delete(&mut self, group: &str, _timeout: Duration) -> Result<()> {
         ask(&self.cluster, |broker| match broker.groups.delete(group) {
-            Err(e) if e.code == Code::GroupIdNotFound as i32 => Ok(()),
-            Err(e) if e.code == Code::NonEmptyGroup as i32 => Err(e.of_class(ErrorClass::Migrated)),
+            Err(e) if e.code == GROUP_ID_NOT_FOUND => Ok(()),
+            Err(e) if e.code == NON_EMPTY_GROUP => Err(e.of_class(ErrorClass::Migrated)),
             other => other,
         })
     }

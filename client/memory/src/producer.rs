@@ -1,6 +1,7 @@
 //! The writing client: records gathered per partition, sent as one shared batch; transactions around them.
 use std::sync::Arc;
 
+use millstream_cluster::codes::*;
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordPrint,
     RecordSize, RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
@@ -9,7 +10,7 @@ use millstream_cluster::{
 use crate::{
     batch::Batch,
     dispatch::{MemoryCluster, RequestKind, partition},
-    errors::Code,
+    errors::failure,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
     sequence::{Stamp, advance},
     transactions::ProducerIdentity,
@@ -118,15 +119,18 @@ impl MemoryProducer {
             return Err(error.clone());
         }
         self.identity
-            .ok_or_else(|| Code::InvalidTxnState.error("init_transactions has not been called"))
+            .ok_or_else(|| failure(INVALID_TXN_STATE, "init_transactions has not been called"))
     }
 
     fn open_transaction(&self) -> Result<(Arc<str>, ProducerIdentity)> {
         let identity = self.usable()?;
         match &self.transactional_id {
             Some(id) if self.in_transaction => Ok((id.clone(), identity)),
-            Some(id) => Err(Code::InvalidTxnState.error(format!("{id}: no transaction has been begun"))),
-            None => Err(Code::InvalidTxnState.error("this producer has no transactional id")),
+            Some(id) => Err(failure(
+                INVALID_TXN_STATE,
+                format!("{id}: no transaction has been begun"),
+            )),
+            None => Err(failure(INVALID_TXN_STATE, "this producer has no transactional id")),
         }
     }
 
@@ -327,11 +331,14 @@ impl MemoryProducer {
         let count = self.topics.get(topic).map_or(0, |t| t.partitions.len());
         match usize::try_from(record.partition) {
             Ok(partition) if partition < count => Ok((topic, partition)),
-            _ => Err(Code::UnknownTopicOrPartition.error(format!(
-                "topic {} has no partition {}",
-                self.topics.get(topic).map_or("?", |t| &t.name),
-                record.partition
-            ))),
+            _ => Err(failure(
+                UNKNOWN_TOPIC_OR_PARTITION,
+                format!(
+                    "topic {} has no partition {}",
+                    self.topics.get(topic).map_or("?", |t| &t.name),
+                    record.partition
+                ),
+            )),
         }
     }
 }
@@ -352,7 +359,10 @@ impl Producer for MemoryProducer {
     fn partition_count(&mut self, topic: TopicHandle) -> Result<i32> {
         match self.topics.get(topic.0 as usize) {
             Some(topic) => Ok(topic.partitions.len() as i32),
-            None => Err(Code::UnknownTopicOrPartition.error("a topic handle of another producer")),
+            None => Err(failure(
+                UNKNOWN_TOPIC_OR_PARTITION,
+                "a topic handle of another producer",
+            )),
         }
     }
 
@@ -386,7 +396,10 @@ impl Producer for MemoryProducer {
     fn measure(&mut self, record: &ProducerRecord<'_>, _above: usize) -> Result<Option<RecordSize>> {
         let size = record.payload_bytes();
         if size > MAX_RECORD_BYTES {
-            let error = Code::MessageTooLarge.error(format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"));
+            let error = failure(
+                MESSAGE_TOO_LARGE,
+                format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"),
+            );
             return Err(error.of_class(ErrorClass::Refused));
         }
         Ok(Some(RecordSize::Exact(size)))
@@ -405,10 +418,10 @@ impl Producer for MemoryProducer {
 
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
         if self.transactional_id.is_none() {
-            return Err(Code::InvalidTxnState.error("this producer has no transactional id"));
+            return Err(failure(INVALID_TXN_STATE, "this producer has no transactional id"));
         }
         if self.identity.is_some() {
-            return Err(Code::InvalidTxnState.error("init_transactions has been called before"));
+            return Err(failure(INVALID_TXN_STATE, "init_transactions has been called before"));
         }
         let outcome = self.initialise();
         self.remember(outcome)
@@ -417,9 +430,10 @@ impl Producer for MemoryProducer {
     fn begin_transaction(&mut self) -> Result<()> {
         self.usable()?;
         if self.transactional_id.is_none() || self.in_transaction {
-            return Err(
-                Code::InvalidTxnState.error("a transaction cannot be begun here: no transactional id, or one is open")
-            );
+            return Err(failure(
+                INVALID_TXN_STATE,
+                "a transaction cannot be begun here: no transactional id, or one is open",
+            ));
         }
         self.in_transaction = true;
         Ok(())
@@ -491,7 +505,7 @@ impl Partition {
 
 /// The records of a batch that was refused for what is in it. The brokers do not say which of them is the reason.
 fn refused(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> Vec<RefusedRecord> {
-    if ![Code::MessageTooLarge as i32, Code::InvalidRecord as i32].contains(&error.code) {
+    if ![MESSAGE_TOO_LARGE, INVALID_RECORD].contains(&error.code) {
         return Vec::new();
     }
     let refused = |index| {

@@ -1,13 +1,14 @@
 //! The requests a producer sends, each as it is applied to the cluster.
 use std::sync::Arc;
 
+use millstream_cluster::codes::{INVALID_RECORD, MESSAGE_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION};
 use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
 
 use crate::{
     batch::Batch,
     broker::Broker,
     dispatch::{Request, RequestKind},
-    errors::Code,
+    errors::{failure, failure_on},
     sequence::Stamp,
     transactions::ProducerIdentity,
 };
@@ -42,7 +43,10 @@ impl Request for PartitionCount<'_> {
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<usize> {
         match broker.topics.get(self.topic) {
             Some(topic) => Ok(topic.partitions.len()),
-            None => Err(Code::UnknownTopicOrPartition.error(format!("topic {} does not exist", self.topic))),
+            None => Err(failure(
+                UNKNOWN_TOPIC_OR_PARTITION,
+                format!("topic {} does not exist", self.topic),
+            )),
         }
     }
 }
@@ -86,7 +90,8 @@ impl Request for Produce {
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<i64> {
         let (log, config) = broker.topics.log_mut(&self.partition)?;
         if config.compact && self.batch.has_null_key() {
-            return Err(Code::InvalidRecord.on(
+            return Err(failure_on(
+                INVALID_RECORD,
                 &self.partition,
                 format!("a record without key in the compacted topic {}", self.partition.topic),
             ));
@@ -94,7 +99,7 @@ impl Request for Produce {
         let most = config.max_message_bytes;
         if most != i64::MAX && self.batch.largest_record() as i64 > most {
             let message = format!("a record is larger than the {most} bytes of `max.message.bytes`");
-            return Err(Code::MessageTooLarge.on(&self.partition, message));
+            return Err(failure_on(MESSAGE_TOO_LARGE, &self.partition, message));
         }
         let base_offset = log
             .append(Some(self.stamp), self.transactional, self.batch)

@@ -56,12 +56,7 @@ impl Trouble {
             Self::Broken => (-195, "the connection broke before the answer came"),
             Self::TimedOut => (-185, "no answer in time"),
         };
-        ClusterError {
-            class,
-            code,
-            message: what.into(),
-            partition: None,
-        }
+        ClusterError::new(class, code, what)
     }
 }
 

@@ -3,21 +3,11 @@ use super::{
     Answer, Assigned, ClassicAction,
     machine::{Asked, ClassicMembership, Kind, Phase, UnderWay},
 };
+use crate::cluster::codes::*;
 use crate::{
     cluster::{ClusterError, ErrorClass, TaskLists, classic::JoinedGroup},
     membership::{Timing, tasks},
 };
-
-const ILLEGAL_GENERATION: i32 = 22;
-const INCONSISTENT_GROUP_PROTOCOL: i32 = 23;
-const UNKNOWN_MEMBER_ID: i32 = 25;
-const REBALANCE_IN_PROGRESS: i32 = 27;
-/// To a join: the group is one of another type.
-const GROUP_ID_NOT_FOUND: i32 = 69;
-const FENCED_INSTANCE_ID: i32 = 82;
-/// Of our own clients: the connection broke, or there was none.
-const LOST: i32 = -195;
-const NOT_SENT: i32 = -187;
 
 /// Who is fenced three times in so many sessions shares its state directory with somebody.
 const FENCED_SESSIONS: i64 = 3;

@@ -117,12 +117,7 @@ fn whoever_joined_again_because_of_what_was_seen_does_not_look_more_often() {
 fn a_description_that_fails_changes_nothing() {
     let mut a = Script::settled(&[0]);
     a.looks();
-    let error = ClusterError {
-        class: ErrorClass::Retry,
-        code: 16,
-        message: "moved".into(),
-        partition: None,
-    };
+    let error = ClusterError::new(ErrorClass::Retry, 16, "moved");
     a.member.described(a.now_ms, Err(error));
     a.wake();
     a.member.described(a.now_ms, Ok(None));

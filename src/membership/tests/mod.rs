@@ -127,12 +127,7 @@ impl Script {
 
     fn fail(&mut self, class: ErrorClass, code: i32) -> &mut Self {
         self.now_ms += 1;
-        let error = ClusterError {
-            class,
-            code,
-            message: format!("error {code}"),
-            partition: None,
-        };
+        let error = ClusterError::new(class, code, format!("error {code}"));
         self.step(Some(Err(error)))
     }
 

@@ -14,7 +14,9 @@ use sha2::{Digest, Sha256};
 use super::classic::bytes_of;
 use crate::{
     assignor::{Instructions, Subscription},
-    cluster::{ClusterError, ErrorClass, TaskId, TopicPartition, classic::JoinedMember},
+    cluster::{
+        ClusterError, ErrorClass, TaskId, TopicPartition, classic::JoinedMember, codes::STREAMS_INVALID_TOPOLOGY,
+    },
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind},
     runtime::patterns::Patterns,
@@ -25,7 +27,6 @@ use crate::{
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
 /// The group status of a member that gets no tasks because of its topology. Brokers use small numbers; earlier releases log it.
 const EXCLUDED: i8 = 100;
-const STREAMS_INVALID_TOPOLOGY: i32 = 130;
 const DIFFERS: &str = "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
 const UNVERIFIED: &str =
     "it runs an earlier release of Millstream, which neither reports its topology nor checks its tasks";
@@ -219,12 +220,7 @@ impl Admission {
 
 /// Ends the membership of an instance whose topology is not the group's.
 pub(super) fn rejection(reason: &str) -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Fatal,
-        code: STREAMS_INVALID_TOPOLOGY,
-        message: reason.to_owned(),
-        partition: None,
-    }
+    ClusterError::new(ErrorClass::Fatal, STREAMS_INVALID_TOPOLOGY, reason.to_owned())
 }
 
 pub(super) fn is_rejection(error: &ClusterError) -> bool {

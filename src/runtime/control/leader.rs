@@ -255,12 +255,11 @@ impl GroupLeader {
             .into_iter()
             .map(|member| match Instructions::decode(&member.assignment) {
                 Ok(instructions) => Ok((member.id, instructions)),
-                Err(_) => Err(ClusterError {
-                    class: ErrorClass::Retry,
-                    code: 0,
-                    message: format!("the member {} has no assignment yet", member.id),
-                    partition: None,
-                }),
+                Err(_) => Err(ClusterError::new(
+                    ErrorClass::Retry,
+                    0,
+                    format!("the member {} has no assignment yet", member.id),
+                )),
             });
         decoded.collect::<Result<_, _>>().map(Some)
     }
@@ -533,11 +532,12 @@ fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignmen
 
 /// Lists and names have lengths that the protocol can say.
 pub(super) fn written(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, ClusterError> {
-    bytes.map_err(|error| ClusterError {
-        class: ErrorClass::Fatal,
-        code: 0,
-        message: format!("the group cannot be told of the application: {error}"),
-        partition: None,
+    bytes.map_err(|error| {
+        ClusterError::new(
+            ErrorClass::Fatal,
+            0,
+            format!("the group cannot be told of the application: {error}"),
+        )
     })
 }
 

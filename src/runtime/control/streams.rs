@@ -17,7 +17,7 @@ use crate::{
     clock::Now,
     cluster::{
         ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatResponse, MemberDescription,
-        RequestId, TopologyDescription,
+        RequestId, TopologyDescription, codes::UNKNOWN_SERVER_ERROR,
     },
     hosting::{
         assignment::{Heartbeats, MemberStatus},
@@ -194,12 +194,11 @@ fn description(answer: Result<GroupResponse, ClusterError>) -> Result<Option<Mem
 }
 
 fn something_else() -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Fatal,
-        code: -1,
-        message: "a request to the group was answered with something else".into(),
-        partition: None,
-    }
+    ClusterError::new(
+        ErrorClass::Fatal,
+        UNKNOWN_SERVER_ERROR,
+        "a request to the group was answered with something else",
+    )
 }
 
 impl Member {

@@ -15,6 +15,7 @@ pub(crate) use operator::Operator;
 use operator::REQUEST_LIMIT;
 
 use super::topology;
+use crate::cluster::codes::*;
 use crate::{
     clock::Now,
     cluster::{
@@ -28,11 +29,11 @@ use crate::{
 };
 
 const PAUSE: Duration = Duration::from_millis(200);
-const GROUP_AUTHORIZATION_FAILED: i32 = 30;
-const UNSUPPORTED_VERSION: i32 = 35;
-const INVALID_REQUEST: i32 = 42;
-/// TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
-const FORBIDDEN: [i32; 3] = [29, 30, 31];
+const FORBIDDEN: [i32; 3] = [
+    TOPIC_AUTHORIZATION_FAILED,
+    GROUP_AUTHORIZATION_FAILED,
+    CLUSTER_AUTHORIZATION_FAILED,
+];
 
 /// Why an attempt did not come to its end.
 enum Trouble {

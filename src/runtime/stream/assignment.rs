@@ -5,7 +5,10 @@ use std::{rc::Rc, sync::Arc};
 use super::{BACKOFF, StreamThread, commits::Purpose, slot::Slot, stop::group_shutdown};
 use crate::{
     clock::Now,
-    cluster::{ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TaskLists, TopicPartition},
+    cluster::{
+        ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TaskLists, TopicPartition,
+        codes::FENCED_MEMBER_EPOCH,
+    },
     dsl::engine::{ProcessError, Subtopology, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -396,10 +399,9 @@ fn not_built(error: ProcessError, task: Arc<str>) -> Error {
 }
 
 pub(super) fn lost() -> crate::cluster::ClusterError {
-    crate::cluster::ClusterError {
-        class: ErrorClass::Migrated,
-        code: 110,
-        message: "the group has given the tasks to somebody else".into(),
-        partition: None,
-    }
+    crate::cluster::ClusterError::new(
+        ErrorClass::Migrated,
+        FENCED_MEMBER_EPOCH,
+        "the group has given the tasks to somebody else",
+    )
 }

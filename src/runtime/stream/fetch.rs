@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::{BACKOFF, ThreadContext, work::Work};
 use crate::{
-    cluster::{self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition},
+    cluster::{
+        self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
+        codes::UNKNOWN_TOPIC_OR_PARTITION,
+    },
     error::{Error, ErrorKind, Result},
     repeated,
     runtime::identity::has_state,
@@ -13,7 +16,6 @@ use crate::{
 
 /// How often a partition that is missing is asked for.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-const UNKNOWN_TOPIC_OR_PARTITION: i32 = 3;
 
 /// Takes what has arrived for partitions with room.
 pub(super) fn fetch(

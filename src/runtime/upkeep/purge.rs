@@ -14,11 +14,9 @@ use super::{
     Every, REQUEST_LIMIT,
 };
 use crate::{
-    cluster::{Admin, ClusterError, ErrorClass, TopicPartition},
+    cluster::{Admin, ClusterError, ErrorClass, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
     dsl::engine::Topology,
 };
-
-const OFFSET_OUT_OF_RANGE: i32 = 1;
 
 /// Committed offsets by partition.
 type Offsets = BTreeMap<TopicPartition, i64>;

@@ -8,7 +8,15 @@ const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// Crates that users get; the others may use clients to look from outside.
 const LIBRARY: [&str; 4] = ["client/", "src/", "dsl/", "state/"];
-const CORES: [&str; 4] = ["src/task", "src/commit", "src/restore", "src/membership"];
+const CORES: [&str; 7] = [
+    "client/kafka/src/producer/accumulator",
+    "client/kafka/src/producer/transaction",
+    "src/assignor",
+    "src/task",
+    "src/commit",
+    "src/restore",
+    "src/membership",
+];
 const MOST_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
@@ -44,7 +52,8 @@ fn check_file(file: &File) -> Vec<Finding> {
         if in_library(&file.path) && !file.path.starts_with(RDKAFKA) && line.contains("rdkafka_sys") {
             say(number, &format!("librdkafka's names belong into {RDKAFKA}"));
         }
-        if is_core(&file.path) {
+        // A test needs the clock to obtain an `Instant`.
+        if is_core(&file.path) && !(file.path.contains("tests") && line.contains("Instant::now")) {
             for word in NOT_IN_CORES.iter().filter(|word| line.contains(*word)) {
                 say(
                     number,

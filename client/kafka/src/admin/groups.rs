@@ -6,6 +6,7 @@ use kafka_protocol::{
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest},
     protocol::StrBytes,
 };
+use millstream_cluster::codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION};
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, OffsetToCommit,
     Result, TopicPartition,
@@ -24,9 +25,6 @@ use crate::{
 
 const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
-const UNSUPPORTED_VERSION: i32 = 35;
-const NON_EMPTY_GROUP: i16 = 68;
-const GROUP_ID_NOT_FOUND: i16 = 69;
 
 /// What a group is; None: there is no streams group of this name.
 pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
@@ -44,7 +42,7 @@ pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Re
         .into_iter()
         .next()
         .ok_or_else(|| malformed("StreamsGroupDescribe"))?;
-    match group.error_code {
+    match i32::from(group.error_code) {
         0 => Ok(Some(group)),
         GROUP_ID_NOT_FOUND => Ok(None),
         code => {
@@ -99,7 +97,7 @@ async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option
     let answer = connection.request(&request, DESCRIBE_GROUPS).await?;
     let group = answer.groups.into_iter().next();
     let group = group.ok_or_else(|| malformed("DescribeGroups"))?;
-    match group.error_code {
+    match i32::from(group.error_code) {
         // Older brokers call a group that does not exist a dead one.
         GROUP_ID_NOT_FOUND => Ok(None),
         0 if &*group.group_state == "Dead" => Ok(None),
@@ -156,7 +154,7 @@ async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
     let answer = pool.at(&address).await?.request(&request, DELETE_GROUPS).await;
     let answer = answer.inspect_err(|_| pool.forget(&address))?;
     let result = answer.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
-    match result.error_code {
+    match i32::from(result.error_code) {
         0 | GROUP_ID_NOT_FOUND => Ok(()),
         code => {
             let mut error = broker_error(Call::DeleteGroup, code, &format!("deleting group {group_id}"), None);
@@ -170,50 +168,40 @@ async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
 
 impl GroupAdmin for WireAdmin {
     fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>> {
-        let group = group.to_owned();
-        self.run(timeout, move |pool| {
-            let group = group.clone();
-            async move { describe(pool, &group).await }.boxed()
+        self.run(timeout, group.to_owned(), move |pool, group| {
+            describe(pool, group).boxed()
         })
     }
 
     fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>> {
-        let group = group.to_owned();
-        self.run(timeout, move |pool| {
-            let group = group.clone();
-            async move { members(pool, &group).await }.boxed()
+        self.run(timeout, group.to_owned(), move |pool, group| {
+            members(pool, group).boxed()
         })
     }
 
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        let group = group.to_owned();
-        self.run(timeout, move |pool| {
-            let group = group.clone();
-            async move { all_committed(pool, &group).await }.boxed()
+        self.run(timeout, group.to_owned(), move |pool, group| {
+            all_committed(pool, group).boxed()
         })
     }
 
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()> {
         let (group, offsets) = (group.to_owned(), offsets.to_vec());
-        self.run(timeout, move |pool| {
-            let (group, offsets) = (group.clone(), offsets.clone());
-            async move { commit(pool, &group, &offsets).await }.boxed()
+        self.run(timeout, (group, offsets), move |pool, (group, offsets)| {
+            commit(pool, group, offsets).boxed()
         })
     }
 
     fn set_configs(&mut self, group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
         let (group, configs) = (group.to_owned(), configs.to_vec());
-        self.run(timeout, move |pool| {
-            let (group, configs) = (group.clone(), configs.clone());
-            async move { topic_configs::set_of_group(pool, &group, &configs).await }.boxed()
+        self.run(timeout, (group, configs), move |pool, (group, configs)| {
+            topic_configs::set_of_group(pool, group, configs).boxed()
         })
     }
 
     fn delete(&mut self, group: &str, timeout: Duration) -> Result<()> {
-        let group = group.to_owned();
-        self.run(timeout, move |pool| {
-            let group = group.clone();
-            async move { delete(pool, &group).await }.boxed()
+        self.run(timeout, group.to_owned(), move |pool, group| {
+            delete(pool, group).boxed()
         })
     }
 }

@@ -14,12 +14,12 @@ use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartitio
 use tokio::sync::{Mutex, oneshot};
 
 use super::{ask, by_leader, topic_ids};
+use crate::connection::metadata::topic_name;
 use crate::{
     connection::{Shared, errors::malformed},
     pool::{
         Pool,
         errors::{Call, broker_error},
-        topic_name,
     },
     wire::WireClient,
 };

@@ -22,19 +22,20 @@ use kafka_protocol::{
     },
     protocol::{Request, StrBytes},
 };
+use millstream_cluster::codes::*;
 use millstream_cluster::{Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition};
 use tokio::sync::Mutex;
 
+use crate::connection::metadata::topic_name;
 use crate::{
     connection::{
         Shared,
-        codes::{UNKNOWN_SERVER_ERROR, warn_of_retry},
-        errors::{TIMED_OUT, malformed, retry},
+        codes::warn_of_retry,
+        errors::{malformed, retry},
     },
     pool::{
         Address, Pool,
         errors::{Call, broker_error, with_partition},
-        topic_name,
     },
 };
 
@@ -46,9 +47,6 @@ const WITH_STATES: i16 = 6;
 const LIST_OFFSETS: (i16, i16) = (2, 7);
 const DELETE_RECORDS: (i16, i16) = (1, 2);
 
-const UNKNOWN_TOPIC: i16 = 3;
-const TOPIC_EXISTS: i16 = 36;
-const LEADER_NOT_AVAILABLE: i16 = 5;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -67,10 +65,11 @@ impl WireAdmin {
     }
 
     /// Runs `operation` on the wire thread, again and again while it fails for a passing reason, until `limit`.
-    pub(crate) fn run<T: Send + 'static>(
+    pub(crate) fn run<A: Send + Sync + 'static, T: Send + 'static>(
         &self,
         limit: Duration,
-        operation: impl for<'a> Fn(&'a mut Pool) -> BoxFuture<'a, Result<T>> + Send + 'static,
+        arguments: A,
+        operation: impl for<'a> Fn(&'a mut Pool, &'a A) -> BoxFuture<'a, Result<T>> + Send + 'static,
     ) -> Result<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
         let pool = self.pool.clone();
@@ -78,9 +77,9 @@ impl WireAdmin {
         self.shared.spawn(async move {
             let mut pool = pool.lock().await;
             let answer = loop {
-                match operation(&mut pool).await {
+                match operation(&mut pool, &arguments).await {
                     Err(error) if error.class == ErrorClass::Retry && Instant::now() + PAUSE < deadline => {
-                        if error.code == i32::from(UNKNOWN_SERVER_ERROR) {
+                        if error.code == UNKNOWN_SERVER_ERROR {
                             warn_of_retry(&error.message);
                         }
                         tokio::time::sleep(PAUSE).await;
@@ -120,16 +119,13 @@ async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(Str
     let mut counts = Vec::new();
     for topic in &metadata.topics {
         let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-        match topic.error_code {
+        match i32::from(topic.error_code) {
             // The topic is being created, and its partition count is not known yet.
             LEADER_NOT_AVAILABLE if topic.partitions.is_empty() => {
-                return Err(retry(
-                    LEADER_NOT_AVAILABLE.into(),
-                    format!("topic {name} has no leaders yet"),
-                ));
+                return Err(retry(LEADER_NOT_AVAILABLE, format!("topic {name} has no leaders yet")));
             }
             0 | LEADER_NOT_AVAILABLE => counts.push((name, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))),
-            UNKNOWN_TOPIC => {}
+            UNKNOWN_TOPIC_OR_PARTITION => {}
             code => return Err(broker_error(Call::DescribeTopics, code, &format!("topic {name}"), None)),
         }
     }
@@ -203,14 +199,19 @@ pub(crate) fn by_leader(
             .partitions
             .iter()
             .find(|partition| partition.partition_index == wanted.partition);
-        let leader = match (topic.error_code, found) {
+        let leader = match (i32::from(topic.error_code), found) {
             (0 | LEADER_NOT_AVAILABLE, Some(found)) if found.leader_id.0 >= 0 => found.leader_id.0,
             (0 | LEADER_NOT_AVAILABLE, Some(_)) => {
                 let error = broker_error(Call::DescribeTopics, LEADER_NOT_AVAILABLE, "no leader", None);
                 return Err(with_partition(error, &wanted.topic, wanted.partition));
             }
             (0, None) => {
-                let error = broker_error(Call::DescribeTopics, UNKNOWN_TOPIC, "no such partition", None);
+                let error = broker_error(
+                    Call::DescribeTopics,
+                    UNKNOWN_TOPIC_OR_PARTITION,
+                    "no such partition",
+                    None,
+                );
                 return Err(with_partition(error, &wanted.topic, wanted.partition));
             }
             (code, _) => {
@@ -315,7 +316,7 @@ fn names(partitions: &[TopicPartition]) -> Vec<&str> {
 
 impl Admin for WireAdmin {
     fn cluster_id(&mut self, timeout: Duration) -> Result<Option<String>> {
-        self.run(timeout, |pool| {
+        self.run(timeout, (), |pool, ()| {
             async move {
                 let metadata = pool.metadata([]).await?;
                 Ok(metadata.cluster_id.map(|id| id.to_string()))
@@ -325,58 +326,49 @@ impl Admin for WireAdmin {
     }
 
     fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
-        let topics: Arc<[String]> = topics.into();
-        self.run(timeout, move |pool| {
-            let topics = topics.clone();
-            async move { topic_ids::all(pool, &topics).await }.boxed()
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
+            topic_ids::all(pool, topics).boxed()
         })
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {
-        let wanted: Arc<(Vec<String>, String)> = Arc::new((topics.to_vec(), name.to_owned()));
-        self.run(timeout, move |pool| {
-            let wanted = wanted.clone();
-            async move { topic_configs::one(pool, &wanted.0, &wanted.1).await }.boxed()
+        let wanted = (topics.to_vec(), name.to_owned());
+        self.run(timeout, wanted, move |pool, wanted| {
+            topic_configs::one(pool, &wanted.0, &wanted.1).boxed()
         })
     }
 
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
-        let topics: Arc<[String]> = topics.into();
-        self.run(timeout, move |pool| {
-            let topics = topics.clone();
-            async move { partition_counts(pool, &topics).await }.boxed()
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
+            partition_counts(pool, topics).boxed()
         })
     }
 
     fn set_topic_configs(&mut self, topic: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
         let (topic, configs) = (topic.to_owned(), configs.to_vec());
-        self.run(timeout, move |pool| {
-            let (topic, configs) = (topic.clone(), configs.clone());
-            async move { topic_configs::set(pool, &topic, &configs).await }.boxed()
+        self.run(timeout, (topic, configs), move |pool, (topic, configs)| {
+            topic_configs::set(pool, topic, configs).boxed()
         })
     }
 
     fn single_replicas(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
-        let topics: Arc<[String]> = topics.into();
-        self.run(timeout, move |pool| {
-            let topics = topics.clone();
-            async move { single_replicas(pool, &topics).await }.boxed()
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
+            single_replicas(pool, topics).boxed()
         })
     }
 
     /// Topics that exist already are left as they are. Returns when every topic can be seen.
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let request = Arc::new((creation(topics, timeout), names));
-        self.run(timeout, move |pool| {
-            let request = request.clone();
+        let request = (creation(topics, timeout), names);
+        self.run(timeout, request, move |pool, request| {
             async move {
                 let controller = pool.controller().await?;
                 let answer = ask(pool, &controller, &request.0, CREATE_TOPICS).await?;
                 if let Some(topic) = answer
                     .topics
                     .iter()
-                    .find(|topic| ![0, TOPIC_EXISTS].contains(&topic.error_code))
+                    .find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code.into()))
                 {
                     let what = format!("creating topic {}", &*topic.name.0);
                     return Err(broker_error(
@@ -394,7 +386,7 @@ impl Admin for WireAdmin {
                     .find(|name| !seen.iter().any(|(found, _)| found == *name))
                 {
                     Some(missing) => Err(retry(
-                        i32::from(UNKNOWN_TOPIC),
+                        UNKNOWN_TOPIC_OR_PARTITION,
                         format!("topic {missing} cannot be seen yet"),
                     )),
                     None => Ok(()),
@@ -405,7 +397,7 @@ impl Admin for WireAdmin {
     }
 
     fn topics(&mut self, timeout: Duration) -> Result<Vec<String>> {
-        self.run(timeout, |pool| {
+        self.run(timeout, (), |pool, ()| {
             async move {
                 let metadata = pool.all_metadata().await?;
                 let names = metadata.topics.iter().filter_map(|topic| topic.name.as_ref());
@@ -417,18 +409,16 @@ impl Admin for WireAdmin {
 
     /// Topics that do not exist are no error.
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
-        let topics: Arc<[String]> = topics.into();
-        self.run(timeout, move |pool| {
-            let topics = topics.clone();
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
             async move {
                 let address = pool.controller().await?;
                 let version = pool.at(&address).await?.version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
-                let request = deletion(version, &topics, timeout);
+                let request = deletion(version, topics, timeout);
                 let answer = ask(pool, &address, &request, (version, version)).await?;
                 if let Some(topic) = answer
                     .responses
                     .iter()
-                    .find(|topic| ![0, UNKNOWN_TOPIC].contains(&topic.error_code))
+                    .find(|topic| ![0, UNKNOWN_TOPIC_OR_PARTITION].contains(&topic.error_code.into()))
                 {
                     let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
                     let what = format!("deleting topic {name}");
@@ -451,12 +441,10 @@ impl Admin for WireAdmin {
         isolation: Isolation,
         timeout: Duration,
     ) -> Result<Vec<(i64, i64)>> {
-        let partitions: Arc<[TopicPartition]> = partitions.into();
-        self.run(timeout, move |pool| {
-            let partitions = partitions.clone();
+        self.run(timeout, partitions.to_vec(), move |pool, partitions| {
             async move {
-                let first = list_offsets(pool, &partitions, isolation, EARLIEST).await?;
-                let end = list_offsets(pool, &partitions, isolation, LATEST).await?;
+                let first = list_offsets(pool, partitions, isolation, EARLIEST).await?;
+                let end = list_offsets(pool, partitions, isolation, LATEST).await?;
                 let both = |partition| Some((*first.get(partition)?, *end.get(partition)?));
                 partitions
                     .iter()
@@ -473,13 +461,12 @@ impl Admin for WireAdmin {
         since_ms: i64,
         timeout: Duration,
     ) -> Result<Vec<Option<i64>>> {
-        let partitions: Arc<[TopicPartition]> = partitions.into();
+        let partitions = partitions.to_vec();
         // Negative times have a meaning of their own in the request.
         let since_ms = since_ms.max(0);
-        self.run(timeout, move |pool| {
-            let partitions = partitions.clone();
+        self.run(timeout, partitions, move |pool, partitions| {
             async move {
-                let found = list_offsets(pool, &partitions, Isolation::ReadUncommitted, since_ms).await?;
+                let found = list_offsets(pool, partitions, Isolation::ReadUncommitted, since_ms).await?;
                 let offset = |p| found.get(p).map(|offset| Some(*offset).filter(|offset| *offset >= 0));
                 partitions
                     .iter()
@@ -491,10 +478,9 @@ impl Admin for WireAdmin {
     }
 
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
-        let below: Arc<BTreeMap<TopicPartition, i64>> = Arc::new(below.iter().cloned().collect());
-        self.run(timeout, move |pool| {
-            let below = below.clone();
-            async move { delete_records(pool, &below, timeout).await }.boxed()
+        let below: BTreeMap<_, _> = below.iter().cloned().collect();
+        self.run(timeout, below, move |pool, below| {
+            delete_records(pool, below, timeout).boxed()
         })
     }
 }

@@ -2,27 +2,29 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
+use millstream_cluster::codes::{BROKER_NOT_AVAILABLE, ErrorCode, UNKNOWN_SERVER_ERROR};
 use millstream_cluster::{ClusterError, ErrorClass, repeated};
 
-/// The broker threw an exception while it handled the request, which may or may not have taken effect.
-pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// For how long an unexpected error is retried.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 
-pub(crate) fn name(code: i16) -> String {
-    match ResponseError::try_from_code(code) {
+pub(crate) fn name(code: impl Into<ErrorCode>) -> String {
+    let code = code.into();
+    match i16::try_from(code).ok().and_then(ResponseError::try_from_code) {
         Some(error) => format!("{error:?}"),
         None => "unknown error".into(),
     }
 }
 
 /// Whether the error means that the client's metadata is out of date (Java's `InvalidMetadataException`).
-pub(crate) fn is_stale_metadata(code: i16) -> bool {
+pub(crate) fn is_stale_metadata(code: impl Into<ErrorCode>) -> bool {
+    let code = code.into();
     matches!(code, 3 | 5 | 6 | 9 | 13 | 56 | 72 | 74 | 80 | 83 | 84 | 100 | 103)
 }
 
 /// Whether the protocol defines the error as retriable.
-pub(crate) fn is_retriable(code: i16) -> bool {
+pub(crate) fn is_retriable(code: impl Into<ErrorCode>) -> bool {
+    let code = code.into();
     is_stale_metadata(code)
         || matches!(
             code,
@@ -31,8 +33,9 @@ pub(crate) fn is_retriable(code: i16) -> bool {
 }
 
 /// Retriable errors, UNKNOWN_SERVER_ERROR and BROKER_NOT_AVAILABLE.
-pub(crate) fn is_transient(code: i16) -> bool {
-    is_retriable(code) || matches!(code, UNKNOWN_SERVER_ERROR | 8)
+pub(crate) fn is_transient(code: impl Into<ErrorCode>) -> bool {
+    let code = code.into();
+    is_retriable(code) || matches!(code, UNKNOWN_SERVER_ERROR | BROKER_NOT_AVAILABLE)
 }
 
 /// Logs an unexpected error that is retried, at a limited rate.

@@ -6,11 +6,9 @@ use std::sync::{
 
 use kafka_protocol::messages::MetadataResponse;
 use millstream_cluster::Result;
+use millstream_cluster::codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED};
 
 use super::{codes, errors::retry};
-
-const BROKER_NOT_AVAILABLE: i16 = 8;
-const REBOOTSTRAP_REQUIRED: i16 = 129;
 
 /// Host and port.
 pub(crate) type Address = (String, u16);
@@ -85,7 +83,7 @@ impl Directory {
     /// `Retry` if the response does not describe the cluster. The caller must ignore its topics and try another broker.
     pub(crate) fn learn(&self, response: &MetadataResponse) -> Result<()> {
         let mut known = self.known();
-        let code = match response.error_code {
+        let code = match i32::from(response.error_code) {
             // A broker that is starting knows no brokers, and reports every topic as unknown.
             0 if response.brokers.is_empty() => BROKER_NOT_AVAILABLE,
             code => code,
@@ -97,7 +95,7 @@ impl Directory {
         }
         if code != 0 {
             let message = format!("fetching cluster metadata: {} ({code})", codes::name(code));
-            return Err(retry(code.into(), message));
+            return Err(retry(code, message));
         }
         let brokers = response.brokers.iter();
         let brokers = brokers.filter_map(|broker| Some((broker.host.to_string(), broker.port.try_into().ok()?)));

@@ -3,6 +3,7 @@
 //! They are opened by tasks on one tokio worker thread of the cluster, which [`Shared`] keeps; callers need no runtime of
 //! their own. An open connection may be taken apart ([`Connection::into_parts`]) and polled by any thread.
 mod abilities;
+pub(crate) mod backoff;
 pub(crate) mod codes;
 mod counted;
 mod diagnosis;
@@ -10,6 +11,7 @@ mod directory;
 pub(crate) mod errors;
 mod frame;
 mod known;
+pub(crate) mod metadata;
 mod open;
 mod properties;
 pub(crate) mod reserved;

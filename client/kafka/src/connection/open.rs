@@ -6,6 +6,7 @@ use kafka_protocol::{
     messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader},
     protocol::{Decodable, Request, StrBytes},
 };
+use millstream_cluster::codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION};
 use millstream_cluster::{ClusterError, Result};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -14,7 +15,7 @@ use tokio::{
 
 use super::{
     Abilities, Frame, Settings, Transport, codes, diagnosis,
-    errors::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, fatal, malformed, retry},
+    errors::{fatal, malformed, retry},
     frame::{encode, framed},
     sasl,
     tls::explained,
@@ -24,7 +25,6 @@ use super::{
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// How TLS begins to say what it does not like, where the length of an answer should be.
 const TLS_ALERT: [u8; 2] = [21, 3];
-const UNSUPPORTED_VERSION: i16 = 35;
 /// ApiVersions, SaslHandshake and SaslAuthenticate: the answers that do not begin with the time a quota asks for.
 const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
@@ -138,7 +138,7 @@ impl Connection {
             })
             .await?;
         // A broker that does not know our version answers in the oldest format, which begins with the code.
-        let too_new = answer.len() >= 2 && (&answer[..2]).get_i16() == UNSUPPORTED_VERSION;
+        let too_new = answer.len() >= 2 && i32::from((&answer[..2]).get_i16()) == UNSUPPORTED_VERSION;
         let response = if too_new {
             let request = ApiVersionsRequest::default();
             let mut answer = self
@@ -205,7 +205,7 @@ impl Connection {
                 self.address,
                 R::KEY
             );
-            fatal(i32::from(UNSUPPORTED_VERSION), message)
+            fatal(UNSUPPORTED_VERSION, message)
         })
     }
 

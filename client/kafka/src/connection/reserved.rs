@@ -68,12 +68,7 @@ pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
         "properties that the library decides itself were set; remove them: {}",
         refused.join(", ")
     );
-    Err(ClusterError {
-        class: ErrorClass::Fatal,
-        code: 0,
-        message,
-        partition: None,
-    })
+    Err(ClusterError::new(ErrorClass::Fatal, 0, message))
 }
 
 /// Without what says for which clients it is.

@@ -8,6 +8,7 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use millstream_cluster as cluster;
+use millstream_cluster::codes::{NOT_SENT, TLS};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -20,7 +21,7 @@ use super::{
     Settings,
     counted::Counted,
     diagnosis,
-    errors::{NOT_SENT, TLS, fatal, retry},
+    errors::{fatal, retry},
     tls::{Tls, explained},
 };
 

@@ -5,11 +5,11 @@ use kafka_protocol::{
     messages::FetchRequest,
     protocol::{Request, StrBytes},
 };
-use millstream_cluster::{ClusterError, TopicPartition};
+use millstream_cluster::{ClusterError, TopicPartition, codes::UNKNOWN_TOPIC_OR_PARTITION};
 
 use super::{
     NativeConsumer, Question,
-    errors::{UNKNOWN_TOPIC, describe},
+    errors::describe,
     partition::{Assigned, Next, UNREACHABLE_AFTER},
     requests::{self, Asked, COMPARES_LOGS, LIST_OFFSETS},
 };
@@ -88,7 +88,7 @@ impl NativeConsumer {
                 }
                 Found::Soon => {}
                 Found::LookAgain => {
-                    assigned.retry(describe("Metadata", UNKNOWN_TOPIC), now);
+                    assigned.retry(describe("Metadata", UNKNOWN_TOPIC_OR_PARTITION), now);
                     look_again = true;
                 }
                 Found::Never(error) => {

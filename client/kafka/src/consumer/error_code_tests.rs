@@ -13,10 +13,8 @@ use super::{
     partition::{Assigned, Next},
     tests::{key, refusal},
 };
-use crate::{
-    batch::compression::Decompressor,
-    polled::metadata::{Leader, Topic},
-};
+use crate::batch::compression::Decompressor;
+use crate::connection::metadata::{Leader, Topic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {

@@ -1,12 +1,8 @@
 //! What goes wrong with a partition, and what follows: one table.
+use millstream_cluster::codes::*;
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
 
 use crate::{batch::Damage, connection::codes::name};
-
-/// UNKNOWN_TOPIC_OR_PARTITION.
-pub(super) const UNKNOWN_TOPIC: i16 = 3;
-const OUT_OF_RANGE: i16 = 1;
-const CORRUPT_MESSAGE: i32 = 2;
 
 /// What an error code of a partition asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,14 +17,15 @@ pub(super) enum Remedy {
     Wait,
 }
 
-pub(super) fn remedy(code: i16) -> Remedy {
+pub(super) fn remedy(code: impl Into<ErrorCode>) -> Remedy {
+    let code = code.into();
     match code {
-        OUT_OF_RANGE => Remedy::NoSuchOffset,
+        OFFSET_OUT_OF_RANGE => Remedy::NoSuchOffset,
         // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
         // UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A topic is unknown to a broker that has just lost or not yet got it.
-        UNKNOWN_TOPIC | 5 | 6 | 9 | 74 | 75 | 100 | 103 => Remedy::LookAgain,
-        // KAFKA_STORAGE_ERROR, OFFSET_NOT_AVAILABLE: a broker with a failed disk keeps its connections, but not its partitions.
-        56 | 78 => Remedy::LookAgain,
+        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => Remedy::LookAgain,
+        // A broker with a failed disk keeps its connections, but not its partitions.
+        KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => Remedy::LookAgain,
         // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
         29 | 31 | 17 | 35 | 42 => Remedy::GiveUp,
         _ => Remedy::Wait,
@@ -36,7 +33,8 @@ pub(super) fn remedy(code: i16) -> Remedy {
 }
 
 /// Describes an error code in a response.
-pub(super) fn describe(api: &str, code: i16) -> String {
+pub(super) fn describe(api: &str, code: impl Into<ErrorCode>) -> String {
+    let code = code.into();
     format!("{api}: {} ({code})", name(code))
 }
 
@@ -53,9 +51,10 @@ fn place(partition: &TopicPartition) -> String {
     format!("{}-{}", partition.topic, partition.partition)
 }
 
-pub(super) fn refused(partition: &TopicPartition, code: i16) -> ClusterError {
+pub(super) fn refused(partition: &TopicPartition, code: impl Into<ErrorCode>) -> ClusterError {
+    let code = code.into();
     let message = format!("reading {}: {} ({code})", place(partition), name(code));
-    error(ErrorClass::Fatal, i32::from(code), message, partition)
+    error(ErrorClass::Fatal, code, message, partition)
 }
 
 pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, end: i64) -> ClusterError {
@@ -65,7 +64,7 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
         String::new()
     };
     let message = format!("reading {}: offset {offset} does not exist{exist}", place(partition));
-    error(ErrorClass::Corrupted, i32::from(OUT_OF_RANGE), message, partition)
+    error(ErrorClass::Corrupted, OFFSET_OUT_OF_RANGE, message, partition)
 }
 
 pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {

@@ -6,13 +6,16 @@ use std::{
 
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use millstream_cluster::{
-    ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition, repeated,
+    ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition,
+    codes::UNKNOWN_TOPIC_OR_PARTITION, repeated,
 };
 
 use super::{
     answer,
-    errors::{Remedy, UNKNOWN_TOPIC, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
+    errors::{Remedy, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
 };
+use crate::connection::backoff::Backoff;
+use crate::connection::metadata::Topic;
 use crate::{
     batch::{
         Damage,
@@ -20,7 +23,6 @@ use crate::{
         fetched::{Chunk, Records, extent, record_epochs},
     },
     leader_epochs::LeaderEpochs,
-    polled::{alarm::Backoff, metadata::Topic},
 };
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -207,13 +209,17 @@ impl Assigned {
         let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
         if topic.unknown_since.is_some() || !is_listed {
             // Other errors do not say whether the partition exists.
-            let is_missing = matches!(topic.error, 0 | UNKNOWN_TOPIC);
+            let is_missing = matches!(topic.error.into(), 0 | UNKNOWN_TOPIC_OR_PARTITION);
             if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
-                return Err(refused(key, UNKNOWN_TOPIC));
+                return Err(refused(key, UNKNOWN_TOPIC_OR_PARTITION));
             }
             self.last_error = Some(describe(
                 "Metadata",
-                if is_missing { UNKNOWN_TOPIC } else { topic.error },
+                if is_missing {
+                    UNKNOWN_TOPIC_OR_PARTITION
+                } else {
+                    topic.error.into()
+                },
             ));
             return Ok(false);
         }

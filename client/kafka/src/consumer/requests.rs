@@ -4,18 +4,16 @@
 //! taken is not asked for, so nearly every request would change the session, and brokers keep only so many of them.
 use std::time::Duration;
 
-use kafka_protocol::{
-    messages::{
-        BrokerId, FetchRequest, ListOffsetsRequest, TopicName,
-        fetch_request::{FetchPartition, FetchTopic},
-        list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
-    },
-    protocol::StrBytes,
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, ListOffsetsRequest,
+    fetch_request::{FetchPartition, FetchTopic},
+    list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
 use millstream_cluster::{Isolation, TopicPartition};
 use uuid::Uuid;
 
 use super::{Settings, answer::WITH_IDS};
+use crate::connection::metadata::topic_name;
 
 /// From 13 on topics have ids.
 const FETCH: (i16, i16) = (11, 17);
@@ -33,10 +31,6 @@ pub(super) struct Asked {
     pub(super) offset: i64,
     pub(super) last_epoch: i32,
     pub(super) leader_epoch: i32,
-}
-
-fn topic_name(partition: &TopicPartition) -> TopicName {
-    TopicName(StrBytes::from_string(partition.topic.to_string()))
 }
 
 /// Partitions in their order, those of one topic next to each other put together.
@@ -75,7 +69,7 @@ pub(super) fn fetch(
         });
         let topic = FetchTopic::default()
             .with_topic_id(first.topic_id)
-            .with_topic(topic_name(&first.partition));
+            .with_topic(topic_name(&first.partition.topic));
         Some(topic.with_partitions(partitions.collect()))
     });
     FetchRequest::default()
@@ -105,7 +99,7 @@ pub(super) fn list_offsets(asked: &[Asked], isolation: Isolation) -> ListOffsets
                 .with_current_leader_epoch(asked.leader_epoch)
                 .with_timestamp(asked.offset)
         });
-        let topic = ListOffsetsTopic::default().with_name(topic_name(&first.partition));
+        let topic = ListOffsetsTopic::default().with_name(topic_name(&first.partition.topic));
         Some(topic.with_partitions(partitions.collect()))
     });
     ListOffsetsRequest::default()

@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use millstream_cluster::codes::{TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION};
 use millstream_cluster::{
     ClusterError, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, QueryEndpoint,
     RequestId, Result, Waker,
@@ -28,9 +29,6 @@ use crate::{
     },
     protocol::{heartbeat, offsets},
 };
-
-const UNSUPPORTED_VERSION: i16 = 35;
-const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 type Answers = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
 /// What a heartbeat has said since somebody looked.
@@ -152,7 +150,7 @@ async fn beat(
     if let Some(endpoints) = answer.endpoints {
         *heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(endpoints);
     }
-    match answer.error_code {
+    match i32::from(answer.error_code) {
         0 => match may_not_create(group_id, &answer.response) {
             Some(error) => Err(error),
             None => Ok(GroupResponse::Heartbeat(answer.response)),

@@ -20,9 +20,9 @@ use super::{
     control::Control,
     frames::Frames,
     links::{Link, Seen},
-    metadata::{Leader, Topic},
 };
 use crate::connection::Shared;
+use crate::connection::metadata::{Leader, Topic};
 
 pub(crate) use super::control::Coordinated;
 

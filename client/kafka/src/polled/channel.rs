@@ -14,6 +14,7 @@ use kafka_protocol::{
     messages::ResponseHeader,
     protocol::{Decodable, HeaderVersion, Request},
 };
+use millstream_cluster::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNSUPPORTED_VERSION};
 use millstream_cluster::{ClusterError, Result};
 
 use super::{
@@ -23,14 +24,13 @@ use super::{
 };
 use crate::connection::{
     Abilities, Frame, Parts,
-    errors::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, fatal, retry},
+    errors::{fatal, retry},
 };
 
 /// How long before the end of its session a connection takes no new requests; a quarter of short sessions.
 const BEFORE_THE_END: Duration = Duration::from_secs(30);
 /// After which time a frame is looked at again of which much is on its way.
 const MOMENT: Duration = Duration::from_millis(1);
-const UNSUPPORTED_VERSION: i32 = 35;
 
 /// A request without its answer.
 struct Unanswered<T> {

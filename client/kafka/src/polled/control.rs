@@ -6,18 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use kafka_protocol::{
-    messages::{MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic},
-    protocol::{Decodable, StrBytes},
-};
-use millstream_cluster::{ClusterError, ErrorClass, Result};
+use kafka_protocol::{messages::MetadataResponse, protocol::Decodable};
+use millstream_cluster::{ClusterError, ErrorClass, Result, codes::UNKNOWN_SERVER_ERROR};
 
 use super::{
-    alarm::Backoff,
     channel::Answer,
     links::{Address, Link, Seen},
-    metadata::Metadata,
 };
+use crate::connection::backoff::Backoff;
+use crate::connection::metadata::{self, Metadata};
 use crate::{
     connection::{
         Directory, Shared,
@@ -34,8 +31,7 @@ const WITH_EPOCHS: i16 = 9;
 const FIND_COORDINATOR: (i16, i16) = (3, 6);
 /// How old the picture of the cluster may become when nothing seems to have changed.
 const OLD: Duration = Duration::from_secs(300);
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What a coordinator is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +94,7 @@ impl Control {
             topics: Vec::new(),
             ask_at: Some(now),
             last_asked: None,
-            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            backoff: Backoff::BROKER,
             coordinators: Vec::new(),
             trouble: None,
             rejected: None,
@@ -120,7 +116,7 @@ impl Control {
 
     /// Something has moved. Asked soon, but not for each partition that notices.
     pub(super) fn refresh(&mut self, now: Instant) {
-        let at = self.last_asked.map_or(now, |last| now.max(last + FIRST_PAUSE));
+        let at = self.last_asked.map_or(now, |last| now.max(last + MIN_REFRESH_INTERVAL));
         if let Some(ask_at) = &mut self.ask_at {
             *ask_at = at.min(*ask_at);
         }
@@ -139,7 +135,7 @@ impl Control {
                 node: None,
                 asked: false,
                 not_before: None,
-                backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+                backoff: Backoff::BROKER,
             });
             return None;
         };
@@ -218,13 +214,7 @@ impl Control {
             return Ok(());
         };
         if metadata {
-            let topics = self.topics.iter().map(|name| {
-                let name = TopicName(StrBytes::from_string(name.to_string()));
-                MetadataRequestTopic::default().with_name(Some(name))
-            });
-            let request = MetadataRequest::default()
-                .with_topics(Some(topics.collect()))
-                .with_allow_auto_topic_creation(false);
+            let request = metadata::request(self.topics.iter().map(|name| &**name));
             self.ask_at = None;
             self.last_asked = Some(now);
             channel.request(&request, METADATA, Question::Metadata, now)?;
@@ -297,7 +287,7 @@ impl Control {
                 known.not_before = Some(now + known.backoff.failed());
                 let code = found.map_or(-1, |found| found.error_code);
                 let mut error = refused(of, key, code);
-                if code == codes::UNKNOWN_SERVER_ERROR {
+                if i32::from(code) == UNKNOWN_SERVER_ERROR {
                     self.budget.failed(&mut error, now);
                 }
                 if error.class == ErrorClass::Fatal {

@@ -3,22 +3,19 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use millstream_cluster::{ClusterError, Result};
 use tokio::sync::oneshot;
 
 use super::{
-    alarm::Backoff,
     channel::{Answer, Channel},
     frames::Frames,
 };
 pub(super) use crate::connection::Address;
+use crate::connection::backoff::Backoff;
 use crate::connection::{Connection, Parts, Shared};
-
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 enum State<T> {
     Closed { until: Option<Instant> },
@@ -48,7 +45,7 @@ impl<T> Link<T> {
         Self {
             state: State::Closed { until: None },
             ending: None,
-            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            backoff: Backoff::BROKER,
             frames,
         }
     }

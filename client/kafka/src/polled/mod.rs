@@ -9,7 +9,6 @@ pub(crate) mod control;
 mod frames;
 mod incoming;
 mod links;
-pub(crate) mod metadata;
 pub(crate) mod outgoing;
 #[cfg(test)]
 mod tests;

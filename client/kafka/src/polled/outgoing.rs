@@ -12,14 +12,13 @@ use kafka_protocol::{
     protocol::{Encodable, StrBytes},
 };
 use millstream_cluster::Result;
+use millstream_cluster::codes::MESSAGE_TOO_LARGE;
 use tokio::io::AsyncWrite;
 
 use crate::connection::{Frame, errors::fatal};
 
 /// How many pieces go to the operating system at once.
 const PIECES: usize = 32;
-/// MESSAGE_TOO_LARGE, for a request whose length has no place in its frame.
-const TOO_LARGE: i32 = 10;
 
 /// A request that is being written.
 pub(crate) struct Body {
@@ -92,7 +91,7 @@ impl Outgoing {
     pub(crate) fn push(&mut self, body: Body) -> Result<u64> {
         let Body { mut small, lent } = body;
         let total = small.len() + lent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
-        let length = i32::try_from(total - 4).map_err(|_| fatal(TOO_LARGE, "a request is too large".into()))?;
+        let length = i32::try_from(total - 4).map_err(|_| fatal(MESSAGE_TOO_LARGE, "a request is too large".into()))?;
         small[..4].copy_from_slice(&length.to_be_bytes());
         let begins = self.written + self.waiting as u64;
         self.waiting += total;

@@ -20,12 +20,10 @@ use kafka_protocol::{
     protocol::{Encodable, StrBytes},
 };
 use millstream_cluster::Waker;
+use millstream_cluster::codes::{LOST, NOT_SENT, TIMED_OUT};
 
 use super::brokers::{Brokers, Coordinated, Event, Purpose};
-use crate::connection::{
-    Settings, Shared,
-    errors::{LOST, NOT_SENT, TIMED_OUT},
-};
+use crate::connection::{Settings, Shared};
 
 /// What comes of a request that is not about the cluster itself.
 #[derive(Clone, Copy)]

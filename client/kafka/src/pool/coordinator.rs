@@ -1,6 +1,5 @@
 //! The way to a group's coordinator: found, connected to, and found again when it has moved.
-use std::time::Duration;
-
+use millstream_cluster::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR};
 use millstream_cluster::{ClusterError, ErrorClass, Result};
 use tokio::time::{Instant, sleep_until};
 
@@ -8,17 +7,15 @@ use super::{
     Address, Pool,
     errors::{Call, broker_error, coordinator_may_have_moved},
 };
+use crate::connection::backoff::Backoff;
 use crate::{
     connection::{
         Connection,
-        codes::{RetryBudget, UNKNOWN_SERVER_ERROR},
-        errors::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, malformed, retry},
+        codes::RetryBudget,
+        errors::{malformed, retry},
     },
     protocol::coordinator,
 };
-
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Looked for again whenever a broker says that it is not the coordinator, or does not answer. The request at hand is then
 /// answered with `Retry`: the caller decides whether to repeat it.
@@ -29,7 +26,7 @@ pub(crate) struct Coordinator {
     /// The generation of the directory in which `address` was found.
     generation: u64,
     budget: RetryBudget,
-    failures: u32,
+    backoff: Backoff,
     not_before: Instant,
 }
 
@@ -41,7 +38,7 @@ impl Coordinator {
             address: None,
             generation: 0,
             budget: RetryBudget::default(),
-            failures: 0,
+            backoff: Backoff::BROKER,
             not_before: Instant::now(),
         }
     }
@@ -70,7 +67,7 @@ impl Coordinator {
 
     fn limit_retries<T>(&mut self, answer: &mut Result<T>) {
         if let Err(error) = answer
-            && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR.into())
+            && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR)
         {
             self.budget.failed(error, Instant::now().into_std());
         }
@@ -81,7 +78,7 @@ impl Coordinator {
         self.limit_retries(answer);
         let code = match answer {
             Ok(_) => {
-                self.failures = 0;
+                self.backoff.succeeded();
                 self.budget.succeeded();
                 return;
             }
@@ -96,11 +93,7 @@ impl Coordinator {
         } else {
             return;
         }
-        let backoff = FIRST_BACKOFF
-            .saturating_mul(1 << self.failures.min(5))
-            .min(LONGEST_BACKOFF);
-        self.failures = self.failures.saturating_add(1);
-        self.not_before = Instant::now() + backoff;
+        self.not_before = Instant::now() + self.backoff.next_delay();
     }
 
     /// For a request that was given up on before its answer came: what is asked next goes over another connection.

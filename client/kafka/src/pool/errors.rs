@@ -1,4 +1,5 @@
 //! What an error of a broker means for the caller: one table.
+use millstream_cluster::codes::*;
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
 
 use crate::connection::{codes, errors::fatal};
@@ -30,54 +31,58 @@ pub(crate) enum Call {
     DeleteRecords,
 }
 
-pub(crate) fn classify(call: Call, code: i16) -> ErrorClass {
+pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
+    let code = code.into();
     match (call, code) {
         // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata lags behind.
         (Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics, 3) => ErrorClass::Fatal,
         // Each of these requests can be repeated, as it is after a lost connection.
         _ if codes::is_transient(code) => ErrorClass::Retry,
-        // UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH
-        (Call::Heartbeat, 25 | 110) => ErrorClass::Migrated,
-        // UNKNOWN_MEMBER_ID
-        (Call::Membership, 25) => ErrorClass::Migrated,
-        // ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS: the member joins again and keeps its tasks
-        (Call::Membership, 22 | 23 | 27) => ErrorClass::Retry,
+        (Call::Heartbeat, UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH) => ErrorClass::Migrated,
+        (Call::Membership, UNKNOWN_MEMBER_ID) => ErrorClass::Migrated,
+        // The member joins again and keeps its tasks
+        (Call::Membership, ILLEGAL_GENERATION | INCONSISTENT_GROUP_PROTOCOL | REBALANCE_IN_PROGRESS) => {
+            ErrorClass::Retry
+        }
         // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID, FENCED and STALE_MEMBER_EPOCH
         (Call::CommitOffsets | Call::FetchOffsets, 22 | 25 | 69 | 82 | 110 | 113) => ErrorClass::Migrated,
-        // REBALANCE_IN_PROGRESS
-        (Call::CommitOffsets, 27) => ErrorClass::Retry,
+        (Call::CommitOffsets, REBALANCE_IN_PROGRESS) => ErrorClass::Retry,
         _ => ErrorClass::Fatal,
     }
 }
 
 /// What an authorizer wants to have been granted: TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
-fn missing_right(call: Call, code: i16) -> Option<&'static str> {
+fn missing_right(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
-        (Call::CreateTopics, 29 | 31) => "CREATE on the topic or on the cluster",
-        (Call::AlterTopics, 29 | 31) => "ALTER_CONFIGS on the topic",
-        (Call::DeleteTopics | Call::DeleteRecords, 29) => "DELETE on the topic",
-        (Call::CommitOffsets, 29) => "READ on the topic",
-        (_, 29) => "DESCRIBE on the topic",
-        (Call::Heartbeat | Call::Membership | Call::CommitOffsets, 30) => "READ on the group",
-        (Call::DeleteGroup, 30) => "DELETE on the group",
-        (_, 30) => "DESCRIBE on the group",
+        (Call::CreateTopics, TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED) => {
+            "CREATE on the topic or on the cluster"
+        }
+        (Call::AlterTopics, TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED) => "ALTER_CONFIGS on the topic",
+        (Call::DeleteTopics | Call::DeleteRecords, TOPIC_AUTHORIZATION_FAILED) => "DELETE on the topic",
+        (Call::CommitOffsets, TOPIC_AUTHORIZATION_FAILED) => "READ on the topic",
+        (_, TOPIC_AUTHORIZATION_FAILED) => "DESCRIBE on the topic",
+        (Call::Heartbeat | Call::Membership | Call::CommitOffsets, GROUP_AUTHORIZATION_FAILED) => "READ on the group",
+        (Call::DeleteGroup, GROUP_AUTHORIZATION_FAILED) => "DELETE on the group",
+        (_, GROUP_AUTHORIZATION_FAILED) => "DESCRIBE on the group",
         _ => return None,
     })
 }
 
 /// What a person can do about it.
-fn advice(call: Call, code: i16) -> Option<&'static str> {
+fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
-        (Call::Membership, 23) => {
+        (Call::Membership, INCONSISTENT_GROUP_PROTOCOL) => {
             "the group has members of another kind: stop them, or give this application another id. Those that have left \
              without a word are forgotten after their session time-out"
         }
-        (Call::Membership, 24) => "give this application an id that is not empty",
-        (Call::Membership, 26) => {
+        (Call::Membership, INVALID_GROUP_ID) => "give this application an id that is not empty",
+        (Call::Membership, INVALID_SESSION_TIMEOUT) => {
             "the session time-out has to be between group.min.session.timeout.ms and group.max.session.timeout.ms of the brokers"
         }
-        (Call::Membership, 81) => "the group is full: raise group.max.size of the brokers, or run fewer threads",
-        (Call::Membership, 82) => {
+        (Call::Membership, GROUP_MAX_SIZE_REACHED) => {
+            "the group is full: raise group.max.size of the brokers, or run fewer threads"
+        }
+        (Call::Membership, FENCED_INSTANCE_ID) => {
             "another process has joined under the same group.instance.id: each needs one of its own"
         }
         _ => return None,
@@ -85,7 +90,8 @@ fn advice(call: Call, code: i16) -> Option<&'static str> {
 }
 
 /// An error code of a response. `what` names the topic or the group, unless `with_partition` does.
-pub(crate) fn broker_error(call: Call, code: i16, what: &str, detail: Option<&str>) -> ClusterError {
+pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, detail: Option<&str>) -> ClusterError {
+    let code = code.into();
     let class = classify(call, code);
     let name = codes::name(code);
     let detail = detail.filter(|text| !text.is_empty());
@@ -95,12 +101,7 @@ pub(crate) fn broker_error(call: Call, code: i16, what: &str, detail: Option<&st
         None => name,
     };
     let advice = advice(call, code).map(|text| format!("; {text}")).unwrap_or_default();
-    ClusterError {
-        class,
-        code: i32::from(code),
-        message: format!("{what}: {name} ({code}){detail}{advice}"),
-        partition: None,
-    }
+    ClusterError::new(class, code, format!("{what}: {name} ({code}){detail}{advice}"))
 }
 
 pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i32) -> ClusterError {

@@ -4,15 +4,13 @@ pub(crate) mod errors;
 
 use std::collections::HashMap;
 
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use millstream_cluster::Result;
+use millstream_cluster::codes::NOT_SENT;
 
 pub(crate) use crate::connection::Address;
-use crate::connection::{
-    Connection, Directory, Settings,
-    errors::{NOT_SENT, retry},
-};
+use crate::connection::metadata::{self, Metadata};
+use crate::connection::{Connection, Directory, Settings, errors::retry};
 
 /// Metadata without auto-creation (4) up to 13, which can demand a rebootstrap.
 const METADATA: (i16, i16) = (4, 13);
@@ -23,7 +21,7 @@ pub(crate) struct Pool {
     client_id: String,
     open: HashMap<Address, Connection>,
     /// Where brokers were last seen, by node id.
-    brokers: HashMap<i32, Address>,
+    brokers: Metadata,
 }
 
 impl Pool {
@@ -32,7 +30,7 @@ impl Pool {
             config,
             client_id: client_id.into(),
             open: HashMap::new(),
-            brokers: HashMap::new(),
+            brokers: Metadata::default(),
         }
     }
 
@@ -81,13 +79,13 @@ impl Pool {
     /// The address of a broker that metadata has named.
     pub(crate) fn broker(&self, node: i32) -> Result<Address> {
         let unknown = || retry(NOT_SENT, format!("broker {node} is not known (yet)"));
-        self.brokers.get(&node).cloned().ok_or_else(unknown)
+        self.brokers.node(node).cloned().ok_or_else(unknown)
     }
 
     /// The current controller. Brokers with ZooKeeper do not forward requests to it; with KRaft they name one that does.
     pub(crate) async fn controller(&mut self) -> Result<Address> {
         let controller = self.metadata([]).await?.controller_id.0;
-        match self.brokers.get(&controller) {
+        match self.brokers.node(controller) {
             Some(address) => Ok(address.clone()),
             // During an election the response is NOT_CONTROLLER, which is retried.
             None => self.any().await,
@@ -96,21 +94,15 @@ impl Pool {
 
     /// Metadata of these topics (never creating them); remembers where the brokers are.
     pub(crate) async fn metadata<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) -> Result<MetadataResponse> {
-        let topics = topics
-            .into_iter()
-            .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-        self.ask_metadata(Some(topics.collect())).await
+        self.ask_metadata(metadata::request(topics)).await
     }
 
     /// The same of every topic that may be seen.
     pub(crate) async fn all_metadata(&mut self) -> Result<MetadataResponse> {
-        self.ask_metadata(None).await
+        self.ask_metadata(metadata::request([]).with_topics(None)).await
     }
 
-    async fn ask_metadata(&mut self, topics: Option<Vec<MetadataRequestTopic>>) -> Result<MetadataResponse> {
-        let request = MetadataRequest::default()
-            .with_topics(topics)
-            .with_allow_auto_topic_creation(false);
+    async fn ask_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
         let address = self.any().await?;
         let answer = self.at(&address).await?.request(&request, METADATA).await;
         let answer = answer.inspect_err(|_| self.forget(&address))?;
@@ -119,16 +111,7 @@ impl Pool {
             self.directory().failed(address);
             return Err(error);
         }
-        self.brokers.clear();
-        for broker in &answer.brokers {
-            if let Ok(port) = u16::try_from(broker.port) {
-                self.brokers.insert(broker.node_id.0, (broker.host.to_string(), port));
-            }
-        }
+        self.brokers.learn_nodes(&answer);
         Ok(answer)
     }
-}
-
-pub(crate) fn topic_name(name: &str) -> TopicName {
-    TopicName(StrBytes::from_string(name.to_string()))
 }

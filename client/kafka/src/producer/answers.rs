@@ -1,22 +1,20 @@
 //! What the answers of brokers mean for a producer.
 use std::time::{Duration, Instant};
 
+use millstream_cluster::codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR};
 use millstream_cluster::{ErrorClass, Result, Step, failpoint::fail_point};
 
 use super::{
     NativeProducer,
     drive::Tag,
-    errors::{Call, TOO_LATE, Verdict, describe, error, verdict},
+    errors::{Call, Verdict, describe, error, verdict},
     outbox::{Flight, Reply},
     refused::{is_about_records, refused},
     requests::{self, Said},
     transaction::{Answered, Ended, Transaction},
 };
 use crate::{
-    connection::{
-        codes::{UNKNOWN_SERVER_ERROR, is_retriable, warn_of_retry},
-        errors::NOT_SENT,
-    },
+    connection::codes::{is_retriable, warn_of_retry},
     polled::{
         brokers::{Coordinated, Event, Purpose},
         channel::Answer,
@@ -72,7 +70,9 @@ impl NativeProducer {
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
         let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
         let mut each = |flight: Flight, reply: Reply, said: Option<Said>| {
-            if let Reply::Code(code @ UNKNOWN_SERVER_ERROR, _) = reply {
+            if let Reply::Code(code, _) = reply
+                && i32::from(code) == UNKNOWN_SERVER_ERROR
+            {
                 warn_of_retry(&format!(
                     "writing to topic {}: {}",
                     name(flight.topic),
@@ -137,7 +137,7 @@ impl NativeProducer {
         let message = match failure.record_bytes {
             Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
             None => {
-                let last = match failure.refused.filter(|_| failure.code == TOO_LATE) {
+                let last = match failure.refused.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
                     Some(0) => "; the connection was lost".to_owned(),
                     Some(code) => format!("; the last answer was {}", describe(code.into())),
                     None => String::new(),
@@ -167,7 +167,7 @@ impl NativeProducer {
             return;
         };
         let (answer, code) = match read {
-            Ok((UNKNOWN_SERVER_ERROR, _)) => (Answered::Lost, 0),
+            Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (Answered::Lost, 0),
             Ok((code, identity)) => match verdict(call, code) {
                 Verdict::Done => (Answered::Yes(identity), 0),
                 verdict => (Answered::No(verdict), code),

@@ -1,14 +1,8 @@
 //! What an error of a broker means for records and transactions: one table.
-use kafka_protocol::ResponseError;
+use millstream_cluster::codes::*;
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
 
 use crate::connection::codes;
-
-pub(super) const MESSAGE_TOO_LARGE: i32 = 10;
-pub(super) const OUT_OF_ORDER: i16 = 45;
-/// Not acknowledged within `delivery.timeout.ms`. (librdkafka's `_MSG_TIMED_OUT`.)
-pub(super) const TOO_LATE: i32 = -192;
-pub(super) const INVALID_TXN_STATE: i32 = 48;
 
 /// What was asked of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,33 +47,29 @@ pub(crate) enum Verdict {
     Failed(ErrorClass),
 }
 
-pub(crate) fn verdict(call: Call, code: i16) -> Verdict {
+pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
+    let code = code.into();
     use Call as C;
     use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
     use Verdict::{Again, Ambiguous, Done, Elsewhere, Failed, Split};
     match (call, code) {
-        // DUPLICATE_SEQUENCE_NUMBER: it has been there for long.
-        (_, 0) | (C::Produce, 46) => Done,
-        // 75 is UNKNOWN_LEADER_EPOCH.
-        (C::Produce, _) if codes::is_stale_metadata(code) || code == 75 => Elsewhere,
-        // MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE
-        (C::Produce, 10 | 18) => Split,
-        // COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR: for a leader, the one of the transaction, which it asks itself.
-        (C::Produce, 15 | 16) => Again,
-        // 7 is REQUEST_TIMED_OUT.
-        (_, 15 | 16) | (C::CommitOffsets, 7) => Elsewhere,
+        // It has been there for long.
+        (_, 0) | (C::Produce, DUPLICATE_SEQUENCE_NUMBER) => Done,
+        (C::Produce, _) if codes::is_stale_metadata(code) || code == UNKNOWN_LEADER_EPOCH => Elsewhere,
+        (C::Produce, MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE) => Split,
+        // For a leader, the one of the transaction, which it asks itself.
+        (C::Produce, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) => Again,
+        (_, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) | (C::CommitOffsets, REQUEST_TIMED_OUT) => Elsewhere,
         // After UNKNOWN_SERVER_ERROR the callers take the same precautions as after a lost response.
         _ if codes::is_transient(code) => Again,
-        // OPERATION_NOT_ATTEMPTED: because of another partition.
-        (C::AddPartitions, 55) => Again,
-        // INVALID_PRODUCER_EPOCH
-        (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, 47) => Ambiguous,
+        // Because of another partition.
+        (C::AddPartitions, OPERATION_NOT_ATTEMPTED) => Again,
+        (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, INVALID_PRODUCER_EPOCH) => Ambiguous,
         // INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING (the id has expired), PRODUCER_FENCED
-        (_, 47 | 49 | 90) => Failed(Migrated),
+        (_, INVALID_PRODUCER_EPOCH | INVALID_PRODUCER_ID_MAPPING | PRODUCER_FENCED) => Failed(Migrated),
         // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH
         (C::CommitOffsets, 22 | 25 | 82 | 110 | 113) => Failed(Migrated),
-        // INVALID_COMMIT_OFFSET_SIZE
-        (C::CommitOffsets, 28) => Failed(Fatal),
+        (C::CommitOffsets, INVALID_COMMIT_OFFSET_SIZE) => Failed(Fatal),
         // OFFSET_METADATA_TOO_LARGE, INVALID_TOPIC, INVALID_REQUIRED_ACKS, INVALID_GROUP_ID, TOPIC_, GROUP_ and
         // CLUSTER_AUTHORIZATION_FAILED, INVALID_TIMESTAMP, UNSUPPORTED_VERSION, INVALID_REQUEST, UNSUPPORTED_FOR_MESSAGE_FORMAT,
         // POLICY_VIOLATION, INVALID_TRANSACTION_TIMEOUT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, SECURITY_DISABLED,
@@ -101,17 +91,18 @@ pub(crate) fn is_fatal_for_topic(code: i16) -> bool {
 
 /// The name Kafka gives a code, and what to do where that helps.
 pub(super) fn describe(code: i32) -> String {
-    let name = i16::try_from(code).ok().and_then(ResponseError::try_from_code);
-    let name = name.map_or_else(|| "unknown error".to_owned(), |error| format!("{error:?}"));
+    let name = codes::name(code);
     let hint = match code {
-        TOO_LATE => {
+        DELIVERY_TIMED_OUT => {
             return "not acknowledged within delivery.timeout.ms, in a transaction at most transaction.timeout.ms"
                 .to_owned();
         }
-        29 => ": grant WRITE on the topic",
-        53 => ": grant WRITE on the transactional id",
-        50 => ": transaction.timeout.ms is larger than the brokers' transaction.max.timeout.ms",
-        19 => ": fewer replicas are in sync than min.insync.replicas asks for",
+        TOPIC_AUTHORIZATION_FAILED => ": grant WRITE on the topic",
+        TRANSACTIONAL_ID_AUTHORIZATION_FAILED => ": grant WRITE on the transactional id",
+        INVALID_TRANSACTION_TIMEOUT => {
+            ": transaction.timeout.ms is larger than the brokers' transaction.max.timeout.ms"
+        }
+        NOT_ENOUGH_REPLICAS => ": fewer replicas are in sync than min.insync.replicas asks for",
         _ => "",
     };
     format!("{name} (error {code}){hint}")

@@ -18,8 +18,9 @@ use std::{
 };
 
 use drive::Tag;
-use errors::{INVALID_TXN_STATE, MESSAGE_TOO_LARGE, describe, error};
+use errors::{describe, error};
 use hold::Hold;
+use millstream_cluster::codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE};
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
     RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
@@ -170,7 +171,7 @@ impl NativeProducer {
                 (None, trouble) if now >= start + METADATA_TIMEOUT => {
                     let why = trouble.map(|trouble| trouble.message).or(transient.map(describe));
                     let why = why.unwrap_or_else(|| "no broker has answered".into());
-                    (ErrorClass::Retry, errors::TOO_LATE, why)
+                    (ErrorClass::Retry, DELIVERY_TIMED_OUT, why)
                 }
                 _ => {
                     std::thread::sleep(Duration::from_millis(1));

@@ -1,4 +1,5 @@
 //! Records that a broker has refused for what they are, as they are known again when their input is processed once more.
+use millstream_cluster::codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE};
 use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
 
 use crate::batch::{
@@ -6,9 +7,9 @@ use crate::batch::{
     opened,
 };
 
-/// MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD: it is about the record alone, not its topic or producer.
+/// Whether the error is about the record alone, not its topic or producer.
 pub(super) fn is_about_records(code: i32) -> bool {
-    matches!(code, 10 | 32 | 87)
+    matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
 /// Those that a refused batch may owe it to: the ones the broker has named by their places, or all of them.

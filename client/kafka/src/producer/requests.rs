@@ -10,7 +10,7 @@ use kafka_protocol::{
     },
     protocol::{Decodable, StrBytes},
 };
-use millstream_cluster::{GroupIdentity, OffsetToCommit, Result};
+use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, codes::OPERATION_NOT_ATTEMPTED};
 
 use super::{
     errors::Call,
@@ -253,10 +253,9 @@ pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(
 
 /// Partitions that were not tried because of another one say so: the reason counts.
 fn worst(codes: impl Iterator<Item = i16>) -> i16 {
-    const NOT_ATTEMPTED: i16 = 55;
     codes
         .filter(|code| *code != 0)
-        .min_by_key(|code| *code == NOT_ATTEMPTED)
+        .min_by_key(|code| i32::from(*code) == OPERATION_NOT_ATTEMPTED)
         .unwrap_or(0)
 }
 

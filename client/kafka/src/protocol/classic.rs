@@ -11,6 +11,7 @@ use kafka_protocol::{
 use millstream_cluster::{
     Result,
     classic::{ClassicIdentity, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
+    codes::MEMBER_ID_REQUIRED,
 };
 
 use crate::pool::errors::{Call, broker_error};
@@ -23,7 +24,6 @@ pub(crate) const LEAVE: (i16, i16) = (3, 5);
 
 /// The kind of group that brokers understand the subscriptions of: they keep the offsets of what is subscribed to.
 const PROTOCOL_TYPE: &str = "consumer";
-const MEMBER_ID_REQUIRED: i16 = 79;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -69,7 +69,7 @@ pub(crate) fn join_request(group_id: &str, join: &JoinGroup) -> JoinGroupRequest
 }
 
 pub(crate) fn joined(group_id: &str, join: &JoinGroup, answer: JoinGroupResponse) -> Result<ClassicResponse> {
-    if answer.error_code == MEMBER_ID_REQUIRED {
+    if i32::from(answer.error_code) == MEMBER_ID_REQUIRED {
         return Ok(ClassicResponse::Named(answer.member_id.to_string()));
     }
     check(answer.error_code, || {

@@ -1,4 +1,5 @@
 //! Which error of which call means what: one table.
+use millstream_cluster::codes::*;
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
 
 use super::ffi::RawError;
@@ -51,24 +52,21 @@ const NOT_OUR_TASKS: [i32; 5] = [22, 25, 82, 110, 113];
 /// The record or its topic will not become better by trying again: MSG_SIZE_TOO_LARGE, INVALID_TOPIC,
 /// RECORD_LIST_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD, and topics or partitions that do not exist.
 const UNDELIVERABLE: [i32; 9] = [10, 17, 18, 32, 87, 3, -188, -190, -148];
-/// The record itself is the reason: MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD.
-const REFUSED_RECORD: [i32; 3] = [10, 32, 87];
 /// A partition that the topic does not have: the client knows it before it takes the record.
 const UNKNOWN_PARTITION: i32 = -190;
 /// _AUTO_OFFSET_RESET, OFFSET_OUT_OF_RANGE, _LOG_TRUNCATION.
 const NO_SUCH_OFFSET: [i32; 3] = [-140, 1, -139];
 /// _BAD_MSG: a batch whose checksum is wrong.
 pub(super) const DAMAGED: i32 = -199;
-const UNKNOWN_TOPIC: [i32; 3] = [3, -188, -190];
-const INVALID_TXN_STATE: i32 = 48;
+const NO_SUCH_TOPIC: [i32; 3] = [3, -188, -190];
 /// _STATE: we asked for what the client does not do now, which is a mistake of ours. Only sending is refused as well because a
 /// record before it was not delivered in time, of which the error event is still on its way to us.
 const WRONG_STATE: i32 = -172;
-const TIMED_OUT: [i32; 3] = [-185, 7, -192];
+const TIMEOUTS: [i32; 3] = [-185, 7, -192];
 
 /// Whether it is about the record alone, and not about its topic, the producer or the broker.
 pub(super) fn refuses_record(code: i32) -> bool {
-    REFUSED_RECORD.contains(&code)
+    matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
 pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
@@ -81,12 +79,12 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
         return ErrorClass::Migrated;
     }
     match call {
-        Call::Setup if error.retriable || TIMED_OUT.contains(&code) || code == -195 || code == -187 => {
+        Call::Setup if error.retriable || TIMEOUTS.contains(&code) || code == LOST || code == NOT_SENT => {
             ErrorClass::Retry
         }
         Call::Setup => ErrorClass::Fatal,
         Call::Fetch if NO_SUCH_OFFSET.contains(&code) => ErrorClass::Corrupted,
-        Call::Fetch if UNKNOWN_TOPIC.contains(&code) || code == DAMAGED => ErrorClass::Fatal,
+        Call::Fetch if NO_SUCH_TOPIC.contains(&code) || code == DAMAGED => ErrorClass::Fatal,
         // librdkafka goes on by itself after everything else: lost connections, leaders that move.
         Call::Fetch | Call::Client => ErrorClass::Retry,
         Call::Send if refuses_record(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,

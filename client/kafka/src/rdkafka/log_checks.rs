@@ -12,7 +12,7 @@ use std::{
 
 use millstream_cluster::{
     ClusterError, ConsumerConfig, ErrorClass, Isolation, REPORT_INTERVAL, ReadFailures, Result, TopicId,
-    TopicPartition, Waker,
+    TopicPartition, Waker, codes::UNSUPPORTED_VERSION,
 };
 use rustc_hash::FxHashMap;
 
@@ -25,7 +25,6 @@ use crate::{
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// For how long a new topic may be unknown to brokers that have not heard of it.
 const PROPAGATION: Duration = Duration::from_secs(3);
-const UNSUPPORTED_VERSION: i32 = 35;
 
 /// The state of the checks of one partition.
 #[derive(Default)]

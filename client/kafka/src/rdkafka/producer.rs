@@ -10,7 +10,7 @@ use std::{
 
 use millstream_cluster::{
     ClusterError, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord,
-    Result, Sent, Step, TopicHandle, TopicPartition, Waker, failpoint::fail_point,
+    Result, Sent, Step, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT, failpoint::fail_point,
 };
 use rustc_hash::FxHashMap;
 
@@ -23,7 +23,6 @@ use super::{
 use crate::batch::size::RecordSizer;
 
 const QUEUE_FULL: i32 = -184;
-const TIMED_OUT: i32 = -185;
 /// Delivery reports are served after so many records at the latest: they free room in the queue.
 const SERVE_EVERY: u32 = 1_000;
 /// Longest wait inside one polled step.

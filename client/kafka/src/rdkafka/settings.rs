@@ -60,12 +60,7 @@ fn unspoken(properties: &[(String, String)]) -> Option<&'static str> {
 }
 
 fn wrong(message: String) -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Fatal,
-        code: 0,
-        message,
-        partition: None,
-    }
+    ClusterError::new(ErrorClass::Fatal, 0, message)
 }
 
 /// Values may be secrets.

@@ -15,13 +15,13 @@ use kafka_protocol::{
     },
     protocol::{Encodable, StrBytes},
 };
+use millstream_cluster::codes::{LOST, NOT_SENT};
 use millstream_cluster::{
     ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, Result, Waker,
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
 };
 
 use super::{WireClient, WireConfig};
-use crate::connection::errors::{LOST, NOT_SENT};
 
 struct Nobody;
 impl Waker for Nobody {

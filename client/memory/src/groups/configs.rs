@@ -2,9 +2,10 @@
 use std::collections::BTreeMap;
 
 use millstream_cluster::Result;
+use millstream_cluster::codes::INVALID_CONFIG;
 
 use super::Groups;
-use crate::{config::MemoryClusterConfig, errors::Code};
+use crate::{config::MemoryClusterConfig, errors::failure};
 
 /// By group.
 pub(super) type GroupConfigs = BTreeMap<String, Overrides>;
@@ -20,13 +21,18 @@ impl Groups {
     pub(crate) fn configure(&mut self, group: &str, configs: &[(String, String)]) -> Result<()> {
         let mut overrides = self.configs.get(group).copied().unwrap_or_default();
         for (name, value) in configs {
-            let wrong = |_| Code::InvalidConfig.error(format!("Invalid value {value} for configuration {name}."));
+            let wrong = |_| {
+                failure(
+                    INVALID_CONFIG,
+                    format!("Invalid value {value} for configuration {name}."),
+                )
+            };
             match name.as_str() {
                 "streams.num.standby.replicas" => {
                     overrides.standby_replicas = Some(value.parse().map_err(wrong)?);
                 }
                 "streams.session.timeout.ms" => overrides.session_timeout_ms = Some(value.parse().map_err(wrong)?),
-                _ => return Err(Code::InvalidConfig.error(format!("Unknown group config name: {name}"))),
+                _ => return Err(failure(INVALID_CONFIG, format!("Unknown group config name: {name}"))),
             }
         }
         self.configs.insert(group.to_owned(), overrides);

@@ -11,12 +11,13 @@ mod validate;
 use std::{collections::BTreeMap, sync::Arc};
 
 use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
+use millstream_cluster::codes::*;
 use millstream_cluster::{
     ErrorClass, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, MemberDescription,
     OffsetToCommit, Result, TopicPartition, Waker,
 };
 
-use crate::errors::Code;
+use crate::errors::{failure, failure_on};
 
 /// One group. While nobody is in it, it may become one of another kind; its offsets stay.
 #[derive(Default)]
@@ -119,9 +120,9 @@ impl Groups {
 
     pub(crate) fn delete(&mut self, group: &str) -> Result<()> {
         match self.by_id.get(group) {
-            None => Err(Code::GroupIdNotFound.error(format!("Group {group} not found."))),
+            None => Err(failure(GROUP_ID_NOT_FOUND, format!("Group {group} not found."))),
             Some(found) if !found.membership.is_empty() => {
-                Err(Code::NonEmptyGroup.error(format!("The group {group} is not empty.")))
+                Err(failure(NON_EMPTY_GROUP, format!("The group {group} is not empty.")))
             }
             Some(_) => {
                 self.by_id.remove(group);
@@ -247,8 +248,8 @@ impl Groups {
             return group.check_commit(identity, true);
         }
         self.check_commit(identity, offsets).map_err(|error| {
-            if error.code == Code::StaleMemberEpoch as i32 {
-                Code::IllegalGeneration.error(error.message)
+            if error.code == STALE_MEMBER_EPOCH {
+                failure(ILLEGAL_GENERATION, error.message)
             } else {
                 error
             }
@@ -289,17 +290,20 @@ pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
         Some(offset) => {
             let TopicPartition { topic, partition } = &offset.partition;
             let message = format!("committing an offset: OffsetMetadataTooLarge (12) for {topic}-{partition}");
-            Err(Code::OffsetMetadataTooLarge.on(&offset.partition, message))
+            Err(failure_on(OFFSET_METADATA_TOO_LARGE, &offset.partition, message))
         }
         None => Ok(()),
     }
 }
 
 fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError {
-    Code::UnknownMemberId.error(format!(
-        "Member {} is not a member of group {}.",
-        identity.member_id, identity.group_id
-    ))
+    failure(
+        UNKNOWN_MEMBER_ID,
+        format!(
+            "Member {} is not a member of group {}.",
+            identity.member_id, identity.group_id
+        ),
+    )
 }
 
 impl crate::broker::Broker {

@@ -1,9 +1,9 @@
 //! What has a group committed, and what do open transactions hold?
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::{OffsetToCommit, Result, TopicPartition};
+use millstream_cluster::{OffsetToCommit, Result, TopicPartition, codes::UNSTABLE_OFFSET_COMMIT};
 
-use crate::errors::Code;
+use crate::errors::failure_on;
 
 #[derive(Default)]
 pub(super) struct Offsets {
@@ -57,7 +57,8 @@ impl Offsets {
             .iter()
             .find(|p| self.held.values().any(|held| held.contains_key(p)));
         if let Some(partition) = unstable.filter(|_| require_stable) {
-            return Err(Code::UnstableOffsetCommit.on(
+            return Err(failure_on(
+                UNSTABLE_OFFSET_COMMIT,
                 partition,
                 format!(
                     "{}-{}: an open transaction holds an offset",

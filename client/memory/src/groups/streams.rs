@@ -3,11 +3,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_cluster::{
     GroupIdentity, OffsetToCommit, QueryEndpoint, Result, TaskId, TaskLists, TopicPartition, TopologyDescription,
-    derivation::inputs,
+    codes::STALE_MEMBER_EPOCH, derivation::inputs,
 };
 
 use super::{member::Member, unknown_member};
-use crate::errors::Code;
+use crate::errors::failure;
 
 /// What the group knows of a topic its topology names: id and partition count. Changes when the topic is created,
 /// grown, deleted or created anew.
@@ -162,8 +162,11 @@ impl StreamsGroup {
 }
 
 fn stale(identity: &GroupIdentity, current: i32) -> millstream_cluster::ClusterError {
-    Code::StaleMemberEpoch.error(format!(
-        "Member {} of group {} speaks for epoch {}, the current one is {current}.",
-        identity.member_id, identity.group_id, identity.member_epoch
-    ))
+    failure(
+        STALE_MEMBER_EPOCH,
+        format!(
+            "Member {} of group {} speaks for epoch {}, the current one is {current}.",
+            identity.member_id, identity.group_id, identity.member_epoch
+        ),
+    )
 }

@@ -1,13 +1,14 @@
 //! Is a join well-formed? The checks a broker makes before it lets a member in.
 use std::collections::BTreeSet;
 
+use millstream_cluster::codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR};
 use millstream_cluster::{HeartbeatRequest, Result, SubtopologyDescription, TopologyDescription};
 
-use crate::{errors::Code, topics::is_legal_name};
+use crate::{errors::failure, topics::is_legal_name};
 
 /// Of a heartbeat with epoch 0.
 pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
-    let invalid = |text: &str| Err(Code::InvalidRequest.error(text));
+    let invalid = |text: &str| Err(failure(INVALID_REQUEST, text));
     if request.member_id.is_empty() {
         return invalid("MemberId can't be empty.");
     }
@@ -35,7 +36,10 @@ pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
 /// Of a heartbeat of a live member.
 pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -> Result<()> {
     if request.topology.is_some() {
-        return Err(Code::InvalidRequest.error("Topology can only be provided when (re-)joining."));
+        return Err(failure(
+            INVALID_REQUEST,
+            "Topology can only be provided when (re-)joining.",
+        ));
     }
     let known: BTreeSet<u32> = topology
         .subtopologies
@@ -47,7 +51,10 @@ pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -
         .iter()
         .flat_map(|l| l.active.iter().chain(&l.standby).chain(&l.warmup));
     match lists.into_iter().find(|t| !known.contains(&t.subtopology)) {
-        Some(task) => Err(Code::InvalidRequest.error(format!("Subtopology {} does not exist.", task.subtopology))),
+        Some(task) => Err(failure(
+            INVALID_REQUEST,
+            format!("Subtopology {} does not exist.", task.subtopology),
+        )),
         None => Ok(()),
     }
 }
@@ -62,9 +69,10 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
     for s in &topology.subtopologies {
         // A broker takes any text; task ids here are numbers, as Kafka Streams sends them.
         if s.id.parse::<u32>().is_err() || !ids.insert(s.id.as_str()) {
-            return Err(
-                Code::UnknownServerError.error(format!("subtopology id {} is not a number or is used twice", s.id))
-            );
+            return Err(failure(
+                UNKNOWN_SERVER_ERROR,
+                format!("subtopology id {} is not a number or is used twice", s.id),
+            ));
         }
         subtopology(s, &written)?;
     }
@@ -72,7 +80,7 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
 }
 
 fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<()> {
-    let invalid = |text: String| Err(Code::StreamsInvalidTopology.error(text));
+    let invalid = |text: String| Err(failure(STREAMS_INVALID_TOPOLOGY, text));
     if s.source_topics.is_empty() && s.repartition_source_topics.is_empty() {
         return invalid(format!("No source topics found for subtopology {}", s.id));
     }
@@ -105,7 +113,10 @@ fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<(
                 .all(|at| inside(at, s.repartition_source_topics.len()))
     });
     if !fits {
-        return Err(Code::UnknownServerError.error(format!("subtopology {}: co-partition index out of range", s.id)));
+        return Err(failure(
+            UNKNOWN_SERVER_ERROR,
+            format!("subtopology {}: co-partition index out of range", s.id),
+        ));
     }
     Ok(())
 }

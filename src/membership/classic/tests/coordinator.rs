@@ -59,12 +59,7 @@ pub(super) fn refusal(code: i32) -> ClusterError {
         14..=16 | ..0 => ErrorClass::Retry,
         _ => ErrorClass::Fatal,
     };
-    ClusterError {
-        class,
-        code,
-        message: format!("error {code}"),
-        partition: None,
-    }
+    ClusterError::new(class, code, format!("error {code}"))
 }
 
 impl Coordinator {

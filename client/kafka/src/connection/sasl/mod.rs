@@ -12,6 +12,7 @@ use kafka_protocol::{
     messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest},
     protocol::StrBytes,
 };
+use millstream_cluster::codes::*;
 use millstream_cluster::{Result, repeated};
 use uuid::Uuid;
 
@@ -23,12 +24,9 @@ pub(super) use tokens::Tokens;
 
 use super::{
     Connection,
-    errors::{AUTHENTICATION, NOT_SENT, fatal, retry},
+    errors::{fatal, retry},
     token::SaslToken,
 };
-
-const UNSUPPORTED_MECHANISM: i16 = 33;
-const ILLEGAL_SASL_STATE: i16 = 34;
 
 /// Credentials. No `Debug`: they are secrets.
 pub(super) enum Mechanism {
@@ -110,16 +108,16 @@ pub(super) async fn offered(connection: &mut Connection) -> Result<Option<String
             .collect::<Vec<_>>()
             .join(", ")
     };
-    Ok((answer.error_code != ILLEGAL_SASL_STATE).then(offers))
+    Ok((i32::from(answer.error_code) != ILLEGAL_SASL_STATE).then(offers))
 }
 
 async fn shake_hands(connection: &mut Connection, mechanism: &'static str) -> Result<()> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
     let answer = connection.request(&request, (1, 1)).await?;
     let address = connection.address();
-    let message = match answer.error_code {
+    let message = match i32::from(answer.error_code) {
         0 => return Ok(()),
-        UNSUPPORTED_MECHANISM => {
+        UNSUPPORTED_SASL_MECHANISM => {
             let offers: Vec<_> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
             format!(
                 "the broker at {address} does not accept SASL {mechanism}; set sasl.mechanism to what it offers: {}",

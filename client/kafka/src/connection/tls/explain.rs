@@ -2,6 +2,7 @@
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::verify::{is_authority, reason};
+use millstream_cluster::codes::TLS;
 
 const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.cipher.suites and ssl.curves.list";
 

@@ -10,6 +10,7 @@ mod verify;
 use std::{io, sync::Arc};
 
 use millstream_cluster::Result;
+use millstream_cluster::codes::TLS;
 use rustls::{ClientConfig, RootCertStore, client::Resumption, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -19,10 +20,7 @@ pub(crate) use files::Source;
 pub use provider::provider as crypto_provider;
 pub(crate) use verify::Check;
 
-use super::{
-    Properties,
-    errors::{TLS, fatal},
-};
+use super::{Properties, errors::fatal};
 
 /// What is read from properties.
 pub(super) struct Files<'a> {

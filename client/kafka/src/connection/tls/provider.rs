@@ -2,9 +2,10 @@
 use std::sync::Arc;
 
 use millstream_cluster::Result;
+use millstream_cluster::codes::TLS;
 use rustls::crypto::CryptoProvider;
 
-use crate::connection::errors::{TLS, fatal};
+use crate::connection::errors::fatal;
 
 /// Chooses it.
 ///

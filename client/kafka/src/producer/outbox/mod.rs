@@ -11,17 +11,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millstream_cluster::ProducerRecord;
+use millstream_cluster::codes::*;
 pub(super) use slot::Flight;
 use slot::{Batch, IN_FLIGHT, Slot};
 
-use super::errors::{Call, MESSAGE_TOO_LARGE, OUT_OF_ORDER, TOO_LATE, Verdict, verdict};
-use crate::{
-    batch::{
-        compression::{Codec, Compressor},
-        encode::{Builder, ProducerIdentity, RECORD_OVERHEAD, headers_length},
-        split::split,
-    },
-    connection::codes::UNKNOWN_SERVER_ERROR,
+use super::errors::{Call, Verdict, verdict};
+use crate::batch::{
+    compression::{Codec, Compressor},
+    encode::{Builder, ProducerIdentity, RECORD_OVERHEAD, headers_length},
+    split::split,
 };
 
 /// How much and how long is gathered.
@@ -375,7 +373,8 @@ impl Outbox {
 
     /// What became of one batch of a request. Gives the verdict if it is more than this partition's business.
     pub(super) fn answered(&mut self, flight: Flight, reply: Reply, now: Instant) -> Option<Verdict> {
-        self.lost |= matches!(reply, Reply::Lost | Reply::Code(UNKNOWN_SERVER_ERROR, _));
+        self.lost |= matches!(reply, Reply::Lost)
+            || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
         if flight.round != self.round {
             return None;
         }
@@ -384,7 +383,9 @@ impl Outbox {
         let (verdict, code) = match reply {
             Reply::Lost => (Verdict::Again, 0),
             // Refused because one before it was, or is still on its way over another connection.
-            Reply::Code(OUT_OF_ORDER, _) if !flight.first => (Verdict::Again, 0),
+            Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
+                (Verdict::Again, 0)
+            }
             Reply::Code(code, _) => (verdict(Call::Produce, code), code),
         };
         match (verdict, reply) {
@@ -511,7 +512,7 @@ impl Outbox {
             oldest.is_some_and(|since| now >= since + self.limits.delivery)
         });
         if let Some((topic, partition)) = late {
-            self.fail(topic, partition, TOO_LATE, None);
+            self.fail(topic, partition, DELIVERY_TIMED_OUT, None);
         }
     }
 

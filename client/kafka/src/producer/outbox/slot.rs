@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::batch::encode::{Builder, ProducerIdentity, Sealed, stamp};
+use crate::connection::backoff::exponential;
 
 /// As many batches of a producer a broker recognises when they come again.
 pub(super) const IN_FLIGHT: usize = 5;
@@ -258,9 +259,7 @@ impl Slot {
         if self.going_back && self.in_flight == 0 {
             self.going_back = false;
             self.sent = 0;
-            let pause = FIRST_PAUSE
-                .saturating_mul(1 << self.failures.min(16))
-                .min(LONGEST_PAUSE);
+            let pause = exponential(FIRST_PAUSE, LONGEST_PAUSE, self.failures);
             self.failures += 1;
             self.not_before = Some(now + pause);
         }

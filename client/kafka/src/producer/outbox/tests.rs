@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
-use millstream_cluster::{ProducerRecord, TopicHandle};
+use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
 use super::{Codec, Failure, Flight, Limits, Outbox, ProducerIdentity, Pushed, Reply};
 
@@ -344,7 +344,7 @@ fn records_that_wait_for_too_long_are_one_failure() {
     world.outbox.expire(world.now);
     let failure = world.outbox.failure().unwrap().clone();
     assert_eq!(failure.refused, Some(19), "why it took so long");
-    assert_eq!(failure.code, super::TOO_LATE);
+    assert_eq!(failure.code, DELIVERY_TIMED_OUT);
     assert_eq!(failure.records, world.pushed[failure.partition as usize].len() as u64);
     assert!(world.outbox.next_request(world.now, false, &mut |_| true).is_none());
 }

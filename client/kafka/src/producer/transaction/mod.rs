@@ -16,6 +16,7 @@ use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 
 use super::errors::{Call, Verdict};
 use crate::batch::encode::ProducerIdentity;
+use crate::connection::backoff::exponential;
 
 /// The coordinator finishes the previous transaction in a few milliseconds.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -329,9 +330,7 @@ impl Transaction {
             Answered::Lost if !self.implicit && call != Call::Initialise => self.asked_again = true,
             Answered::Lost | Answered::NotSent | Answered::No(_) => {}
         }
-        let pause = PAUSE
-            .saturating_mul(1 << (self.failures / 4).min(16))
-            .min(LONGEST_PAUSE);
+        let pause = exponential(PAUSE, LONGEST_PAUSE, self.failures / 4);
         self.failures += 1;
         *self.progress(call) = Progress::NotBefore(now + pause);
         None

@@ -1,8 +1,8 @@
 //! Who may commit offsets, and when.
-use millstream_cluster::{GroupIdentity, Result};
+use millstream_cluster::{GroupIdentity, Result, codes::ILLEGAL_GENERATION};
 
 use super::{ClassicGroup, State, rebalancing, unknown_member};
-use crate::errors::Code;
+use crate::errors::failure;
 
 impl ClassicGroup {
     /// The generation and the member id are the fence. A member may commit what another one owns.
@@ -20,7 +20,7 @@ impl ClassicGroup {
         }
         if *generation != self.generation {
             let text = format!("Generation {generation} is not the current one, {}.", self.generation);
-            return Err(Code::IllegalGeneration.error(text));
+            return Err(failure(ILLEGAL_GENERATION, text));
         }
         // The leader is about to give these partitions to somebody, who will read the offsets. A transaction holds them up.
         if self.state == State::CompletingRebalance && !in_transaction {

@@ -1,4 +1,5 @@
 //! JoinGroup: who may come in, and what that means for the others.
+use millstream_cluster::codes::*;
 use millstream_cluster::{
     Result,
     classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
@@ -8,7 +9,7 @@ use super::{
     Answer, ClassicGroup, State, fenced,
     member::{Member, Waiting},
 };
-use crate::{config::MemoryClusterConfig, errors::Code};
+use crate::{config::MemoryClusterConfig, errors::failure};
 
 /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` of a broker.
 const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
@@ -36,10 +37,13 @@ impl ClassicGroup {
                 "A session time-out of {} ms: the cluster allows {SESSION_TIMEOUTS_MS:?} ms.",
                 join.session_timeout_ms
             );
-            return Err(Code::InvalidSessionTimeout.error(text));
+            return Err(failure(INVALID_SESSION_TIMEOUT, text));
         }
         if join.protocols.is_empty() {
-            return Err(Code::InconsistentGroupProtocol.error("A member has to offer a protocol."));
+            return Err(failure(
+                INCONSISTENT_GROUP_PROTOCOL,
+                "A member has to offer a protocol.",
+            ));
         }
         Ok(())
     }
@@ -55,7 +59,7 @@ impl ClassicGroup {
         self.make_room(member_id, newcomer.config.max_group_size, now_ms)?;
         if !self.understands(join) {
             let text = "The member offers no protocol that all members of the group understand.";
-            return Err(Code::InconsistentGroupProtocol.error(text));
+            return Err(failure(INCONSISTENT_GROUP_PROTOCOL, text));
         }
         let outcome = match &join.identity.instance_id {
             Some(instance_id) if member_id.is_empty() => {
@@ -89,7 +93,7 @@ impl ClassicGroup {
             self.settle(now_ms);
         }
         let text = format!("The group has reached its maximum size of {max_size} members.");
-        Err(Code::GroupMaxSizeReached.error(text))
+        Err(failure(GROUP_MAX_SIZE_REACHED, text))
     }
 
     /// Does somebody offer a protocol that all members do?

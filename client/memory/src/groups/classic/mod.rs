@@ -12,12 +12,13 @@ mod sync;
 use std::{collections::BTreeMap, sync::Arc};
 
 use self::member::{Member, Waiting};
+use millstream_cluster::codes::*;
 use millstream_cluster::{
     ClusterError, ErrorClass, Result, Waker,
     classic::{ClassicIdentity, ClassicResponse},
 };
 
-use crate::{errors::Code, promise::Promise};
+use crate::{errors::failure, promise::Promise};
 
 /// The answer to a request of a member.
 pub(crate) type Answer = Promise<ClassicResponse>;
@@ -116,7 +117,7 @@ impl ClassicGroup {
         }
         let text = format!("Generation {generation} is not the current one, {}.", self.generation);
         // The member keeps its id and joins again.
-        Err(Code::IllegalGeneration.error(text).of_class(ErrorClass::Retry))
+        Err(failure(ILLEGAL_GENERATION, text).of_class(ErrorClass::Retry))
     }
 
     /// Takes a member out; what it waits for is answered.
@@ -132,13 +133,16 @@ impl ClassicGroup {
 }
 
 fn unknown_member(member_id: &str) -> ClusterError {
-    Code::UnknownMemberId.error(format!("The group has no member {member_id:?}."))
+    failure(UNKNOWN_MEMBER_ID, format!("The group has no member {member_id:?}."))
 }
 
 fn fenced(instance_id: &str) -> ClusterError {
-    Code::FencedInstanceId.error(format!("Another member has joined as instance {instance_id}."))
+    failure(
+        FENCED_INSTANCE_ID,
+        format!("Another member has joined as instance {instance_id}."),
+    )
 }
 
 fn rebalancing() -> ClusterError {
-    Code::RebalanceInProgress.error("The group is rebalancing: join again.")
+    failure(REBALANCE_IN_PROGRESS, "The group is rebalancing: join again.")
 }

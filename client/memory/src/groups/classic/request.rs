@@ -1,4 +1,5 @@
 //! A request of a member finds its group: the way in.
+use millstream_cluster::codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST};
 use millstream_cluster::{
     Result,
     classic::{ClassicRequest, ClassicResponse},
@@ -7,7 +8,7 @@ use millstream_cluster::{
 use super::{Answer, ClassicGroup, join::Newcomer, unknown_member};
 use crate::{
     broker::Broker,
-    errors::Code,
+    errors::failure,
     groups::{Groups, Membership},
 };
 
@@ -46,7 +47,7 @@ impl Broker {
                 let group = groups.classic_of(group_id, &identity.member_id)?;
                 group.leave(identity, now_ms).map(Some)
             }
-            _ => Err(Code::InvalidRequest.error("unsupported classic group request")),
+            _ => Err(failure(INVALID_REQUEST, "unsupported classic group request")),
         };
         if let Ok(group) = groups.classic_of(group_id, "") {
             self.to_wake.extend(group.take_wakers());
@@ -70,7 +71,10 @@ impl Groups {
         if let Some(Membership::Streams(group)) = found
             && !group.is_empty()
         {
-            return Err(Code::InconsistentGroupProtocol.error(format!("{group_id} is a streams group with members.")));
+            return Err(failure(
+                INCONSISTENT_GROUP_PROTOCOL,
+                format!("{group_id} is a streams group with members."),
+            ));
         }
         if member_id.is_empty() && !matches!(found, Some(Membership::Classic(_))) {
             let group = self.by_id.entry(group_id.to_owned()).or_default();

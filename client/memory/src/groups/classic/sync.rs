@@ -2,10 +2,11 @@
 use millstream_cluster::{
     Result,
     classic::{ClassicIdentity, ClassicResponse, SyncGroup},
+    codes::INCONSISTENT_GROUP_PROTOCOL,
 };
 
 use super::{Answer, ClassicGroup, State, member::Waiting, rebalancing, unknown_member};
-use crate::errors::Code;
+use crate::errors::failure;
 
 impl ClassicGroup {
     pub(super) fn sync(&mut self, sync: &SyncGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
@@ -14,7 +15,7 @@ impl ClassicGroup {
         self.check_generation(sync.identity.generation)?;
         if sync.protocol != self.protocol {
             let text = format!("The group speaks {:?}, not {:?}.", self.protocol, sync.protocol);
-            return Err(Code::InconsistentGroupProtocol.error(text));
+            return Err(failure(INCONSISTENT_GROUP_PROTOCOL, text));
         }
         let state = self.state;
         let member = self.member_mut(&sync.identity)?;

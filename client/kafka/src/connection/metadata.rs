@@ -1,14 +1,16 @@
 //! What the cluster looks like: where its brokers are, and who leads which partition since when.
 use std::{sync::Arc, time::Instant};
 
-use kafka_protocol::messages::{MetadataResponse, metadata_response::MetadataResponseTopic};
+use kafka_protocol::messages::{
+    MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic,
+    metadata_response::MetadataResponseTopic,
+};
+use kafka_protocol::protocol::StrBytes;
 use rustc_hash::FxHashMap;
 use uuid::Uuid;
 
-use super::links::Address;
-
-/// UNKNOWN_TOPIC_OR_PARTITION.
-const UNKNOWN_TOPIC: i16 = 3;
+use super::Address;
+use millstream_cluster::codes::UNKNOWN_TOPIC_OR_PARTITION;
 
 /// Who leads a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,14 +72,18 @@ impl Metadata {
         }
     }
 
-    /// Takes an answer over. False: it is to be asked again soon.
-    pub(crate) fn learn(&mut self, answer: &MetadataResponse, now: Instant) -> bool {
+    pub(crate) fn learn_nodes(&mut self, answer: &MetadataResponse) {
         if !answer.brokers.is_empty() {
             self.nodes.clear();
         }
         for broker in &answer.brokers {
             self.learn_node(broker.node_id.0, &broker.host, broker.port);
         }
+    }
+
+    /// Takes an answer over. False: it is to be asked again soon.
+    pub(crate) fn learn(&mut self, answer: &MetadataResponse, now: Instant) -> bool {
+        self.learn_nodes(answer);
         let mut complete = !answer.brokers.is_empty();
         for described in &answer.topics {
             let Some(name) = &described.name else { continue };
@@ -91,7 +97,7 @@ impl Metadata {
 }
 
 fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant) -> Topic {
-    let unknown = described.error_code == UNKNOWN_TOPIC;
+    let unknown = i32::from(described.error_code) == UNKNOWN_TOPIC_OR_PARTITION;
     let unknown_since = unknown.then(|| former.and_then(|former| former.unknown_since).unwrap_or(now));
     if let (Some(former), true) = (former, described.partitions.is_empty() && described.error_code != 0) {
         return Topic {
@@ -125,6 +131,18 @@ fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant
     }
 }
 
+/// A request for these topics that never creates them.
+pub(crate) fn request<'a>(topics: impl IntoIterator<Item = &'a str>) -> MetadataRequest {
+    let topic = |name| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+    MetadataRequest::default()
+        .with_topics(Some(topics.into_iter().map(topic).collect()))
+        .with_allow_auto_topic_creation(false)
+}
+
+pub(crate) fn topic_name(name: &str) -> TopicName {
+    TopicName(StrBytes::from_string(name.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
@@ -138,7 +156,7 @@ mod tests {
     };
     use uuid::Uuid;
 
-    use super::{Leader, Metadata, UNKNOWN_TOPIC};
+    use super::{Leader, Metadata};
 
     fn answer(id: u128, leaders: &[(i32, i32)], error: i16) -> MetadataResponse {
         let partitions = leaders.iter().enumerate().map(|(index, (node, epoch))| {
@@ -196,8 +214,8 @@ mod tests {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
         let mut metadata = Metadata::default();
-        assert!(!metadata.learn(&answer(0, &[], UNKNOWN_TOPIC), now));
-        assert!(!metadata.learn(&answer(0, &[], UNKNOWN_TOPIC), later));
+        assert!(!metadata.learn(&answer(0, &[], 3), now));
+        assert!(!metadata.learn(&answer(0, &[], 3), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, Some(now));
         assert!(metadata.learn(&answer(1, &[(1, 0)], 0), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, None);

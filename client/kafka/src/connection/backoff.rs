@@ -1,0 +1,72 @@
+//! Exponential backoff for every retry in the client.
+use std::{
+    hash::{BuildHasher, RandomState},
+    time::Duration,
+};
+
+/// Doubles `first` for each failure, up to `limit`.
+pub(crate) fn exponential(first: Duration, limit: Duration, failures: u32) -> Duration {
+    first.saturating_mul(1 << failures.min(16)).min(limit)
+}
+
+/// How long to wait after failures in a row: twice as long each time, and not as long as others wait.
+pub(crate) struct Backoff {
+    first: Duration,
+    limit: Duration,
+    failures: u32,
+}
+
+impl Backoff {
+    /// For connections, metadata and coordinator lookups.
+    pub(crate) const BROKER: Self = Self::new(Duration::from_millis(50), Duration::from_secs(1));
+
+    pub(crate) const fn new(first: Duration, limit: Duration) -> Self {
+        Self {
+            first,
+            limit,
+            failures: 0,
+        }
+    }
+
+    pub(crate) fn succeeded(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Counts a failure and returns the full delay.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        exponential(self.first, self.limit, self.failures - 1)
+    }
+
+    /// The same with jitter: between half of the delay and all of it.
+    pub(crate) fn failed(&mut self) -> Duration {
+        let pause = self.next_delay();
+        // Each `RandomState` has keys of its own.
+        let chance = RandomState::new().hash_one(self.failures) as u32;
+        pause / 2 + (pause / 2).mul_f64(f64::from(chance) / f64::from(u32::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Backoff;
+
+    #[test]
+    fn pauses_double_up_to_their_limit_and_begin_anew_after_a_success() {
+        let ms = Duration::from_millis;
+        let mut backoff = Backoff::new(ms(50), ms(300));
+        for full in [50, 100, 200, 300, 300] {
+            let pause = backoff.failed();
+            assert!(ms(full) / 2 <= pause && pause <= ms(full), "{pause:?} of {full} ms");
+        }
+        backoff.succeeded();
+        assert!(backoff.failed() <= ms(50));
+        let pauses: std::collections::BTreeSet<_> = (0..20).map(|_| Backoff::new(ms(50), ms(300)).failed()).collect();
+        assert!(
+            pauses.len() > 1,
+            "clients that failed together do not come back together"
+        );
+    }
+}
