@@ -26,53 +26,6 @@ mod deploying_changes {}
 #[doc = include_str!("../docs/production.md")]
 mod production {}
 
-/// The configuration reference names every setter.
-///
-/// ```
-/// let page = std::fs::read_to_string("docs/configuration.md")?;
-/// for file in ["src/config/streams.rs", "src/config/group.rs"] {
-///     let source = std::fs::read_to_string(file)?;
-///     let setters: Vec<&str> = source
-///         .lines()
-///         .filter(|line| line.contains("(mut self"))
-///         .filter_map(|line| line.trim().strip_prefix("pub fn ")?.split(['(', '<']).next())
-///         .collect();
-///     assert!(!setters.is_empty(), "{file} has no setters");
-///     for name in setters {
-///         assert!(page.contains(&format!("`{name}`")), "docs/configuration.md lacks `{name}`");
-///     }
-/// }
-/// # Ok::<(), std::io::Error>(())
-/// ```
-///
-/// Each literal default loads under both of its names, and changes nothing that `Debug` shows.
-///
-/// ```
-/// use millstream::StreamsConfig;
-///
-/// fn literal(cell: &str) -> Option<&str> {
-///     cell.trim().strip_prefix('`')?.strip_suffix('`')
-/// }
-/// let page = std::fs::read_to_string("docs/configuration.md")?;
-/// let section = page.split("\n## ").find(|s| s.starts_with("Application settings")).ok_or("no settings")?;
-/// let dir = tempfile::tempdir()?;
-/// let file = dir.path().join("app.properties");
-/// let mut checked = 0;
-/// for row in section.lines() {
-///     let cells: Vec<_> = row.split('|').map(literal).collect();
-///     let [_, own, java, Some(default), ..] = cells[..] else { continue };
-///     for name in own.into_iter().chain(java) {
-///         std::fs::write(&file, format!("{name}={default}"))?;
-///         let config = StreamsConfig::new("app").read_file(&file)?;
-///         assert!(config.notes().is_empty(), "{:?}", config.notes());
-///         assert_eq!(format!("{config:?}"), format!("{:?}", StreamsConfig::new("app")), "{name}");
-///         checked += 1;
-///     }
-/// }
-/// assert!(checked > 40, "only {checked} names were found");
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
 /// The error reference has a row for every kind.
 ///
 /// ```

@@ -3,11 +3,18 @@ use super::{StreamsConfig, outside::SETTINGS};
 
 /// A property that Millstream sets itself, or that its design leaves nothing to set for.
 pub(crate) struct Reserved {
-    pub(crate) name: &'static str,
+    /// Separated by spaces.
+    pub(crate) names: &'static str,
     /// What to use, or `nothing: ` and why.
     pub(crate) instead: &'static str,
     /// Whether a file may say this: it is what is done anyway, or no result depends on it.
     pub(crate) fits: Fits,
+}
+
+impl Reserved {
+    pub(crate) fn names(&self) -> std::str::Split<'static, char> {
+        self.names.split(' ')
+    }
 }
 
 type Fits = fn(&StreamsConfig, &str) -> bool;
@@ -15,8 +22,8 @@ type Fits = fn(&StreamsConfig, &str) -> bool;
 const ANYTHING: Fits = |_, _| true;
 const NOTHING: Fits = |_, _| false;
 
-const fn row(name: &'static str, instead: &'static str, fits: Fits) -> Reserved {
-    Reserved { name, instead, fits }
+const fn row(names: &'static str, instead: &'static str, fits: Fits) -> Reserved {
+    Reserved { names, instead, fits }
 }
 
 /// Whether it is this class of Kafka Streams, or this word.
@@ -25,147 +32,58 @@ fn is(value: &str, default: &str) -> bool {
     class.eq_ignore_ascii_case(default)
 }
 
-const SOURCE_SERDE: &str = "the serde of the source";
-const SINK_SERDE: &str = "the serde of the sink";
-const SERDES: &str = "the serde of each source, store and sink";
-const WINDOW_SERDE: &str = "the serde of the window, which knows its inner serde and its size";
-const ASSIGNMENT: &str = "nothing: tasks are shared out by the group, which looks at state, load and client tags";
-const COUNTERS: &str = "KafkaStreams::metrics(), which always counts everything";
-const ACKS: &str = "nothing: records count as written when all replicas in sync have them";
-
 /// Without what is in [`SETTINGS`].
+#[rustfmt::skip]
 pub(crate) const RESERVED: &[Reserved] = &[
     row("group.id", "the application id, which is the group id", ANYTHING),
-    row(
-        "group.instance.id",
-        "nothing: it is derived from the state directory",
-        ANYTHING,
-    ),
-    row(
-        "heartbeat.interval.ms",
-        "the group setting streams.heartbeat.interval.ms on the broker",
-        ANYTHING,
-    ),
-    row(
-        "transactional.id",
-        "processing_guarantee(..); the id is derived from the application",
-        ANYTHING,
-    ),
-    row(
-        "enable.idempotence",
-        "nothing: producers are always idempotent",
-        ANYTHING,
-    ),
-    row("acks", ACKS, ANYTHING),
-    row("request.required.acks", ACKS, ANYTHING),
-    row("isolation.level", "processing_guarantee(..)", |config, value| {
-        config.exactly_once() || is(value, "read_uncommitted")
-    }),
-    row("enable.auto.commit", "commit_interval(..)", ANYTHING),
-    row("auto.commit.interval.ms", "commit_interval(..)", ANYTHING),
-    row("enable.auto.offset.store", "commit_interval(..)", ANYTHING),
-    row("auto.offset.reset", "the reset policy of the source", |_, value| {
-        is(value, "earliest")
-    }),
+    row("group.instance.id", "nothing: it is derived from the state directory", ANYTHING),
+    row("heartbeat.interval.ms", "the group setting streams.heartbeat.interval.ms on the broker", ANYTHING),
+    row("transactional.id", "processing_guarantee(..); the id is derived from the application", ANYTHING),
+    row("enable.idempotence", "nothing: producers are always idempotent", ANYTHING),
+    row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
+        ANYTHING),
+    row("isolation.level", "processing_guarantee(..)",
+        |config, value| config.exactly_once() || is(value, "read_uncommitted")),
+    row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANYTHING),
+    row("auto.offset.reset", "the reset policy of the source", |_, value| is(value, "earliest")),
     row("enable.partition.eof", "nothing: restoring relies on it", ANYTHING),
-    row(
-        "partitioner",
-        "a partitioner in Produced; the default is that of the Java client",
-        NOTHING,
-    ),
+    row("partitioner", "a partitioner in Produced; the default is that of the Java client", NOTHING),
     row("partition.assignment.strategy", "group_protocol(..)", ANYTHING),
-    row(
-        "socket.timeout.ms",
-        "transaction_timeout(..); a lower value could end a later transaction",
-        ANYTHING,
-    ),
-    row("key.deserializer", SOURCE_SERDE, ANYTHING),
-    row("value.deserializer", SOURCE_SERDE, ANYTHING),
-    row("key.serializer", SINK_SERDE, ANYTHING),
-    row("value.serializer", SINK_SERDE, ANYTHING),
-    row("default.key.serde", SERDES, ANYTHING),
-    row("default.value.serde", SERDES, ANYTHING),
-    row("default.list.key.serde.type", SERDES, ANYTHING),
-    row("default.list.value.serde.type", SERDES, ANYTHING),
-    row("default.list.key.serde.inner", SERDES, ANYTHING),
-    row("default.list.value.serde.inner", SERDES, ANYTHING),
-    row("default.windowed.key.serde.inner", WINDOW_SERDE, ANYTHING),
-    row("default.windowed.value.serde.inner", WINDOW_SERDE, ANYTHING),
-    row("windowed.inner.class.serde", WINDOW_SERDE, ANYTHING),
-    row("window.size.ms", WINDOW_SERDE, ANYTHING),
-    row(
-        "default.timestamp.extractor",
-        "a timestamp extractor in Consumed",
-        |_, value| is(value, "FailOnInvalidTimestamp"),
-    ),
-    row("topology.optimization", "TopologyConfig::optimizations", |_, value| {
-        is(value, "none")
-    }),
-    row(
-        "ensure.explicit.internal.resource.naming",
-        "TopologyConfig::require_explicit_names",
-        ANYTHING,
-    ),
-    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| {
-        is(value, "rocksDB")
-    }),
-    row(
-        "dsl.store.suppliers.class",
-        "TopologyConfig::default_backend",
-        |_, value| is(value, "RocksDBDslStoreSuppliers"),
-    ),
-    row("dsl.store.format", "TopologyConfig::store_format", |_, value| {
-        is(value, "default")
-    }),
+    row("socket.timeout.ms", "transaction_timeout(..); a lower value could end a later transaction", ANYTHING),
+    row("key.deserializer value.deserializer", "the serde of the source", ANYTHING),
+    row("key.serializer value.serializer", "the serde of the sink", ANYTHING),
+    row("default.key.serde default.value.serde default.list.key.serde.type default.list.value.serde.type \
+        default.list.key.serde.inner default.list.value.serde.inner", "the serde of each source, store and sink",
+        ANYTHING),
+    row("default.windowed.key.serde.inner default.windowed.value.serde.inner windowed.inner.class.serde \
+        window.size.ms", "the serde of the window, which knows its inner serde and its size", ANYTHING),
+    row("default.timestamp.extractor", "a timestamp extractor in Consumed",
+        |_, value| is(value, "FailOnInvalidTimestamp")),
+    row("topology.optimization", "TopologyConfig::optimizations", |_, value| is(value, "none")),
+    row("ensure.explicit.internal.resource.naming", "TopologyConfig::require_explicit_names", ANYTHING),
+    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is(value, "rocksDB")),
+    row("dsl.store.suppliers.class", "TopologyConfig::default_backend",
+        |_, value| is(value, "RocksDBDslStoreSuppliers")),
+    row("dsl.store.format", "TopologyConfig::store_format", |_, value| is(value, "default")),
     row("upgrade.from", "TopologyConfig::upgrade_from", NOTHING),
-    row(
-        "processor.wrapper.class",
-        "a processor supplier that wraps the others",
-        |_, value| is(value, "NoOpProcessorWrapper"),
-    ),
-    row(
-        "default.client.supplier",
-        "nothing: classes of Java cannot be loaded",
-        |_, value| is(value, "DefaultKafkaClientSupplier"),
-    ),
-    row(
-        "config.providers",
-        "environment variables; references in values are not looked up",
-        NOTHING,
-    ),
-    row(
-        "windowstore.changelog.additional.retention.ms",
-        "topic_config(\"retention.ms\", ..) of the store",
-        |_, value| value == "86400000",
-    ),
+    row("processor.wrapper.class", "a processor supplier that wraps the others",
+        |_, value| is(value, "NoOpProcessorWrapper")),
+    row("default.client.supplier", "nothing: classes of Java cannot be loaded",
+        |_, value| is(value, "DefaultKafkaClientSupplier")),
+    row("config.providers", "environment variables; references in values are not looked up", NOTHING),
+    row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",
+        |_, value| value == "86400000"),
     row("rocksdb.config.setter", "state_memory_bytes(..)", ANYTHING),
-    row(
-        "enable.transactional.statestores",
-        "nothing: state on disk is always that of a commit",
-        ANYTHING,
-    ),
+    row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANYTHING),
     row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANYTHING),
-    row(
-        "allow.os.group.write.access",
-        "the permissions of the folder that state_dir(..) names",
-        ANYTHING,
-    ),
-    row(
-        "task.timeout.ms",
-        "KafkaStreams::standstill(), which tells of tasks that do not get on",
-        ANYTHING,
-    ),
-    row("task.assignor.class", ASSIGNMENT, ANYTHING),
-    row("rack.aware.assignment.strategy", ASSIGNMENT, ANYTHING),
-    row("rack.aware.assignment.traffic_cost", ASSIGNMENT, ANYTHING),
-    row("rack.aware.assignment.non_overlap_cost", ASSIGNMENT, ANYTHING),
-    row("log.summary.interval.ms", COUNTERS, ANYTHING),
-    row("built.in.metrics.version", COUNTERS, ANYTHING),
-    row(
-        "topology.description.push.enabled",
-        "nothing: the group has the topology anyway",
-        ANYTHING,
-    ),
+    row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANYTHING),
+    row("task.timeout.ms", "KafkaStreams::standstill(), which tells of tasks that do not get on", ANYTHING),
+    row("task.assignor.class rack.aware.assignment.strategy rack.aware.assignment.traffic_cost \
+        rack.aware.assignment.non_overlap_cost",
+        "nothing: tasks are shared out by the group, which looks at state, load and client tags", ANYTHING),
+    row("log.summary.interval.ms built.in.metrics.version", "KafkaStreams::metrics(), which always counts everything",
+        ANYTHING),
+    row("topology.description.push.enabled", "nothing: the group has the topology anyway", ANYTHING),
 ];
 
 /// What Kafka Streams puts in front of a client's property: the most special one is last.
@@ -187,7 +105,9 @@ pub(crate) fn instead_of(key: &str) -> Option<&'static str> {
     }
     let setting = SETTINGS.iter().find(|setting| setting.names.contains(&bare));
     setting.map(|setting| setting.method).or_else(|| {
-        let reserved = RESERVED.iter().find(|reserved| reserved.name == bare);
+        let reserved = RESERVED
+            .iter()
+            .find(|reserved| reserved.names().any(|name| name == bare));
         reserved.map(|reserved| reserved.instead)
     })
 }
@@ -214,7 +134,7 @@ mod tests {
     fn a_name_has_one_answer() {
         let mut seen = BTreeSet::new();
         let settings = SETTINGS.iter().flat_map(|setting| setting.names).copied();
-        for name in settings.chain(RESERVED.iter().map(|reserved| reserved.name)) {
+        for name in settings.chain(RESERVED.iter().flat_map(Reserved::names)) {
             assert!(seen.insert(name), "{name}");
         }
     }

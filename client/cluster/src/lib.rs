@@ -2,7 +2,6 @@
 //!
 //! Every client is polled and blocks only where it says so. A client with threads of its own calls a [`Waker`] when it has a result.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "contract, documented as the implementations land")]
 pub mod classic;
 #[doc(hidden)]
 pub mod codes;
@@ -34,9 +33,12 @@ pub use read_failures::{REPORT_INTERVAL, ReadFailures};
 pub use record_size::RecordSize;
 pub use refused::{RecordPrint, RefusedRecord};
 
+/// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicPartition {
+    /// The topic.
     pub topic: Arc<str>,
+    /// The partition number.
     pub partition: i32,
 }
 
@@ -58,6 +60,7 @@ impl TopicId {
 
 /// Wakes the thread that waits for a consumer, a group answer or a command.
 pub trait Waker: Send + Sync {
+    /// Wakes the thread. A wake-up before it waits is not lost.
     fn wake(&self);
 }
 
@@ -81,13 +84,17 @@ pub enum ErrorClass {
     /// exist. Nothing has been queued, and the producer and its transaction go on without it. Only of `Producer::send`.
     Refused,
 }
+/// A failed request or client operation.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ClusterError {
+    /// The caller's next step.
     pub class: ErrorClass,
     /// Kafka's error code, or librdkafka's negative one.
     pub code: i32,
+    /// A description without payloads or secrets.
     pub message: String,
+    /// The affected partition, if there is one.
     pub partition: Option<TopicPartition>,
 }
 
@@ -121,27 +128,39 @@ impl ClusterError {
     }
 }
 
+/// The result of a client operation.
 pub type Result<T> = std::result::Result<T, ClusterError>;
 
+/// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
+    /// Reads all records up to the high watermark.
     ReadUncommitted,
+    /// Reads up to the last stable offset and skips aborted transactions.
     ReadCommitted,
 }
+/// The settings of one consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
+    /// The `client.id` sent to brokers.
     pub client_id: String,
+    /// The visibility of transactional records.
     pub isolation: Isolation,
 }
+/// The settings of one producer.
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
+    /// The `client.id` sent to brokers.
     pub client_id: String,
+    /// `None` for an idempotent producer without transactions.
     pub transactional_id: Option<String>,
+    /// The time after which the broker aborts an open transaction.
     pub transaction_timeout: Duration,
 }
 
 /// A cluster: makes clients. Cloned handles go to every thread.
 pub trait Cluster: Send + Sync {
+    /// Creates a consumer without assigned partitions.
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>>;
     /// A consumer of an application, for clients that have to name a group and need a right on it. It is no member of the group.
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
@@ -150,6 +169,7 @@ pub trait Cluster: Send + Sync {
     }
     /// Transactional producers still need `init_transactions`.
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>>;
+    /// Creates a client for a group's heartbeats and offsets.
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>>;
     /// A member of a classic group. By default there are none.
     fn classic_member(
@@ -164,6 +184,7 @@ pub trait Cluster: Send + Sync {
             format!("this cluster has no classic groups, and {group_id} was to be one"),
         ))
     }
+    /// Creates a client for topic administration.
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>>;
     /// None, the default: groups cannot be looked at or changed from outside.
     fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
@@ -198,17 +219,23 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
 
 /// An owned batch of fetched records of one partition, in offset order; lends them. Drop frees it.
 pub trait RecordBatch {
+    /// Returns the number of records.
     fn len(&self) -> usize;
+    /// Returns whether there are no records.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
+    /// Lends the record at `index`, which must be below `len()`.
     fn get(&self, index: usize) -> RawRecord<'_>;
 }
+/// The result of [`Consumer::fetch`].
 pub enum Fetched {
+    /// The next records of the partition.
     Records(Box<dyn RecordBatch>),
     /// Position has reached the end the consumer may see (LSO or high watermark), `position` = next offset. Nothing that has
     /// arrived is left: whoever hears this may sleep until woken.
     End {
+        /// The next offset to read.
         position: i64,
     },
     /// Nothing yet.
@@ -217,8 +244,11 @@ pub enum Fetched {
 /// Where to begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartOffset {
+    /// This offset.
     At(i64),
+    /// The log start offset.
     Earliest,
+    /// The end of the log.
     Latest,
 }
 
@@ -279,16 +309,24 @@ pub trait Consumer: Send {
 /// A topic of one producer, resolved once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TopicHandle(pub u32);
+/// A serialized record to send.
 pub struct ProducerRecord<'a> {
+    /// The topic.
     pub topic: TopicHandle,
+    /// The partition number.
     pub partition: i32,
+    /// The key; `None` is null.
     pub key: Option<&'a [u8]>,
+    /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
     /// None: the time of sending.
     pub timestamp: Option<i64>,
+    /// The record headers.
     pub headers: Option<&'a millstream_record::Headers>,
 }
+/// The result of [`Producer::send`].
 pub enum Sent {
+    /// The record is buffered, but not yet acknowledged.
     Queued,
     /** Buffers are full: `serve` and try again. */
     Full,
@@ -297,15 +335,21 @@ pub enum Sent {
 /// Offsets that become part of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetToCommit {
+    /// The input partition.
     pub partition: TopicPartition,
+    /// The next offset to read.
     pub offset: i64,
+    /// Text that the broker stores with the offset.
     pub metadata: String,
 }
 /// Identity under which offsets are committed. Taken when the commit is built, never cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupIdentity {
+    /// The group, which is the application ID.
     pub group_id: String,
+    /// The member's ID in the group.
     pub member_id: String,
+    /// The member epoch, or the generation of a classic group.
     pub member_epoch: i32,
 }
 impl GroupIdentity {
@@ -321,7 +365,9 @@ impl GroupIdentity {
 
 /// State of a step that may take time.
 pub enum Step<T> {
+    /// The step has completed.
     Done(T),
+    /// Poll again.
     Pending,
 }
 
@@ -330,6 +376,7 @@ pub enum Step<T> {
 /// After an error whose class is neither `Retry` nor `Refused` the producer is finished: drop it and make a new one with the
 /// same id.
 pub trait Producer: Send {
+    /// Resolves a topic name to a handle for this producer.
     fn topic(&mut self, name: &str) -> Result<TopicHandle>;
     /// Partition count of a topic; missing topic: `Fatal` naming it. May block on metadata for a bounded time, cached afterwards.
     fn partition_count(&mut self, topic: TopicHandle) -> Result<i32>;
@@ -354,6 +401,7 @@ pub trait Producer: Send {
     fn serve(&mut self) -> Result<()>;
     /// Fences older incarnations and settles their transactions. Polled until done.
     fn poll_init_transactions(&mut self) -> Result<Step<()>>;
+    /// Starts a transaction. The previous one must have ended.
     fn begin_transaction(&mut self) -> Result<()>;
     /// Everything sent has been acknowledged.
     fn poll_flush(&mut self) -> Result<Step<()>>;
@@ -364,6 +412,7 @@ pub trait Producer: Send {
     fn is_settled(&self) -> bool {
         true
     }
+    /// Aborts the open transaction. Polled until done.
     fn poll_abort(&mut self) -> Result<Step<()>>;
     /// Highest acknowledged offset of each partition written since the last call, for changelog positions.
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64));
@@ -371,13 +420,18 @@ pub trait Producer: Send {
 
 // ---- group membership (KIP-1071), offsets
 
+/// A task: one partition of a sub-topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TaskId {
+    /// The number of the sub-topology.
     pub subtopology: u32,
+    /// The partition number.
     pub partition: i32,
 }
+/// The topics of a topology, as the group coordinator sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopologyDescription {
+    /// One entry per sub-topology.
     pub subtopologies: Vec<SubtopologyDescription>,
 }
 impl TopologyDescription {
@@ -396,11 +450,17 @@ impl TopologyDescription {
 /// Lists are sorted by name; copartition groups index into `source_topics` / `repartition_source_topics`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubtopologyDescription {
+    /// The number of the sub-topology, as text.
     pub id: String,
+    /// The input topics.
     pub source_topics: Vec<String>,
+    /// The changelogs of its stores.
     pub state_changelog_topics: Vec<TopicInfo>,
+    /// The repartition topics that it writes.
     pub repartition_sink_topics: Vec<String>,
+    /// The repartition topics that it reads.
     pub repartition_source_topics: Vec<TopicInfo>,
+    /// The sets of topics that it joins.
     pub copartition_groups: Vec<CopartitionGroup>,
 }
 impl SubtopologyDescription {
@@ -410,75 +470,114 @@ impl SubtopologyDescription {
             .iter()
             .chain(&self.repartition_source_topics)
     }
+    /// Returns the [internal topics](Self::internal_topics) for modification.
     pub fn internal_topics_mut(&mut self) -> impl Iterator<Item = &mut TopicInfo> {
         let changelogs = self.state_changelog_topics.iter_mut();
         changelogs.chain(&mut self.repartition_source_topics)
     }
 }
+/// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicInfo {
+    /// The full topic name.
     pub name: String,
+    /// The partition count; 0 leaves it to the broker.
     pub partitions: i32,
+    /// The replica count; 0 means the broker's default.
     pub replication_factor: i16,
+    /// Topic settings, such as `cleanup.policy`.
     pub configs: Vec<(String, String)>,
 }
+/// Topics that must have the same partition count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopartitionGroup {
+    /// Indexes into [`SubtopologyDescription::source_topics`].
     pub source_topics: Vec<i16>,
+    /// Indexes into [`SubtopologyDescription::repartition_source_topics`].
     pub repartition_source_topics: Vec<i16>,
 }
+/// A member's tasks by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskLists {
+    /// Tasks that process records.
     pub active: Vec<TaskId>,
+    /// Standby replicas.
     pub standby: Vec<TaskId>,
+    /// Replicas that catch up before a task moves.
     pub warmup: Vec<TaskId>,
 }
 
 /// Fields as in StreamsGroupHeartbeat; `None` = unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatRequest {
+    /// The member's ID in the group.
     pub member_id: String,
+    /// The current epoch; 0 joins the group and -1 leaves it.
     pub member_epoch: i32,
+    /// The version of the group's query endpoints.
     pub endpoint_epoch: i32,
+    /// The time that the member may take to revoke tasks.
     pub rebalance_timeout_ms: i32,
+    /// The topology, sent when joining.
     pub topology: Option<Arc<TopologyDescription>>,
+    /// The tasks that the member holds.
     pub owned: Option<TaskLists>,
+    /// The ID that all members of an instance share.
     pub process_id: Option<String>,
+    /// The host and port for interactive queries.
     pub user_endpoint: Option<(String, u16)>,
+    /// The instance's tags, such as its zone.
     pub client_tags: Option<Vec<(String, String)>>,
+    /// Requests that all instances stop.
     pub shutdown_application: bool,
 }
+/// A StreamsGroupHeartbeat response.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatResponse {
+    /// The member's current epoch.
     pub member_epoch: i32,
+    /// The time until the next heartbeat is due.
     pub heartbeat_interval_ms: i32,
     /// (status code, detail)
     pub status: Vec<(i8, String)>,
+    /// The new assignment; `None` if it is unchanged.
     pub assigned: Option<TaskLists>,
+    /// The version of the group's query endpoints.
     pub endpoint_epoch: i32,
 }
+/// A request to the group coordinator.
 #[derive(Clone, Debug)]
 pub enum GroupRequest {
+    /// A StreamsGroupHeartbeat.
     Heartbeat(HeartbeatRequest),
     /// Outside of transactions.
     CommitOffsets {
+        /// The member and epoch that the coordinator checks.
         identity: GroupIdentity,
+        /// The offsets to commit.
         offsets: Vec<OffsetToCommit>,
     },
     /// `identity` None: unfenced. `require_stable`: `Retry` while a transaction holds an offset of these partitions.
     FetchOffsets {
+        /// The member and epoch that the coordinator checks.
         identity: Option<GroupIdentity>,
+        /// The partitions to look up.
         partitions: Vec<TopicPartition>,
+        /// Whether pending transactional offsets are an error.
         require_stable: bool,
     },
     /// What the group believes of one of its members. Changes nothing. Kafka: StreamsGroupDescribe.
     DescribeMember {
+        /// The member's ID in the group.
         member_id: String,
     },
 }
+/// The response to a [`GroupRequest`].
 #[derive(Clone, Debug)]
 pub enum GroupResponse {
+    /// A StreamsGroupHeartbeat.
     Heartbeat(HeartbeatResponse),
+    /// All offsets were committed.
     CommitOffsets,
     /// Offset and metadata of each partition that has one.
     FetchOffsets(Vec<OffsetToCommit>),
@@ -488,10 +587,12 @@ pub enum GroupResponse {
 /// A member as its group sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberDescription {
+    /// The member's current epoch.
     pub member_epoch: i32,
     /// What it was given or may keep; tasks it is still to give back are not in it.
     pub assigned: TaskLists,
 }
+/// Matches a response to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestId(pub u64);
 
@@ -499,7 +600,9 @@ pub struct RequestId(pub u64);
 /// Finding the coordinator, reconnecting and version negotiation happen inside.
 /// A broker without streams groups: `Fatal` that says which version is needed.
 pub trait GroupClient: Send {
+    /// Queues a request without blocking.
     fn send(&mut self, request: GroupRequest) -> RequestId;
+    /// Returns the next completed request, if any.
     fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)>;
     /// All instances that answer queries, if an answer since the last call has said which they are.
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
@@ -546,7 +649,9 @@ pub trait Admin: Send {
             .flat_map(of)
             .collect())
     }
+    /// Creates topics.
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()>;
+    /// Deletes topics with all their records.
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()>;
     /// First offset and end (LSO under ReadCommitted, else high watermark).
     fn offsets(

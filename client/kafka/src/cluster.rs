@@ -1,6 +1,7 @@
 //! Real Kafka: a client for records and transactions; groups, offsets and topics over our own `wire` client.
 use std::sync::Arc;
 
+use crate::connection::table::{Effect, effect};
 #[cfg(feature = "rdkafka")]
 use crate::rdkafka::Librdkafka;
 use millstream_cluster::{
@@ -27,13 +28,6 @@ pub enum Client {
     Rdkafka,
 }
 
-/// What only librdkafka does.
-const NEEDS_LIBRDKAFKA: [&str; 4] = [
-    "sasl.oauthbearer.",
-    "ssl.engine.",
-    "ssl.providers",
-    "ssl.ca.certificate.stores",
-];
 /// Both clients enforce these. They select librdkafka where it can, so that existing applications keep their client.
 const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
@@ -71,11 +65,23 @@ fn for_librdkafka(properties: &Properties) -> Result<Properties> {
 }
 
 fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
-    let is_one = |(name, _): &&(String, String)| {
-        let bare = reserved::bare_name(name);
-        NEEDS_LIBRDKAFKA.iter().any(|only| bare.starts_with(only))
+    let mut names = properties.iter().map(|(name, _)| name.as_str());
+    names.find(|name| effect(reserved::bare_name(name)) == Some(Effect::NeedsLibrdkafka))
+}
+
+fn warn_if_ignored(client: Client, name: &str) {
+    let bare = reserved::bare_name(name);
+    let why = match (effect(bare), client) {
+        (Some(Effect::JavaOnly), _) => "only the Java client uses it",
+        (Some(Effect::Librdkafka), Client::Native) => "only Client::Rdkafka uses it",
+        (Some(Effect::Native(prefixes, ..)), Client::Native)
+            if bare != name && !prefixes.iter().any(|prefix| name.starts_with(prefix)) =>
+        {
+            "set it without the prefix"
+        }
+        _ => return,
     };
-    properties.iter().find(is_one).map(|(name, _)| name.as_str())
+    tracing::warn!("the client property {name} has no effect: {why}");
 }
 
 /// The client that was chosen, with its settings: those of the other one need not make sense.
@@ -141,6 +147,7 @@ impl KafkaCluster {
         reserved::refuse(properties)?;
         let client = client.unwrap_or_else(|| Client::of(properties));
         check(client, properties)?;
+        properties.iter().for_each(|(name, _)| warn_if_ignored(client, name));
         let properties = Properties::read(properties)?;
         let native = properties.without(|name| client == Client::Rdkafka && is_prefixed_credential(name));
         let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;

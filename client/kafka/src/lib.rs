@@ -29,6 +29,7 @@ pub use wire::{WireClient, WireConfig};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::connection::{
-        Verdict, closest_of, crypto_provider, is_security, judge, names, open_connections, same,
+        Verdict, closest_of, crypto_provider, is_security, judge, open_connections, same,
+        table::{ClientProperty, Effect, PROPERTIES, names},
     };
 }

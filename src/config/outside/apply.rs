@@ -1,6 +1,6 @@
 //! What becomes of the names and values that were found outside: settings, notes, and one error for all that is wrong.
 use super::{
-    names::{Meaning, meaning, rank, suggests_security},
+    names::{Meaning, meaning, rank},
     values::Given,
 };
 use crate::{
@@ -63,7 +63,7 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
     }
     notes.sort_by_key(|(line, _)| *line);
     for (_, note) in notes {
-        tracing::info!("{note}");
+        tracing::warn!("{note}");
         config.notes.push(note);
     }
     Ok(config)
@@ -112,16 +112,8 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         Meaning::Elsewhere(instead, false) => Ok(Some(without_effect(instead))),
         Meaning::Unknown(Some(meant)) => Err(format!("is not known; did you mean {}?", (source.spelling)(&meant))),
         Meaning::Unknown(None) if source.ours_alone => Err("is not known".into()),
-        Meaning::Unknown(None) => {
-            // Not an error: the file or the environment may serve other libraries too.
-            if suggests_security(&entry.name) {
-                tracing::warn!(
-                    "{}: unknown security setting; it does not apply to Kafka connections",
-                    entry.place
-                );
-            }
-            Ok(Some("is not known and has no effect".into()))
-        }
+        // Not an error: the file or the environment may serve other libraries too.
+        Meaning::Unknown(None) => Ok(Some("is not known and has no effect".into())),
     }
 }
 

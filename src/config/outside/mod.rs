@@ -5,6 +5,8 @@ mod file;
 mod java;
 mod names;
 mod settings;
+#[cfg(test)]
+mod table_tests;
 #[cfg(feature = "toml")]
 mod tables;
 #[cfg(test)]
@@ -84,7 +86,7 @@ impl StreamsConfig {
     }
 
     /// What was read from outside and has no effect, each with its place and why: settings that only Java needs, and names that are not
-    /// known. They are logged once, too, at level info.
+    /// known. They are logged once, too, at level warn.
     pub fn notes(&self) -> &[String] {
         &self.notes
     }

@@ -51,7 +51,10 @@ pub(super) fn meaning(name: &str) -> Meaning {
         // There is one cluster. Whatever else is said for one client has no effect in Kafka Streams either.
         return Meaning::Elsewhere(setting.method, same(known, "bootstrap.servers"));
     }
-    if let Some(reserved) = RESERVED.iter().find(|reserved| same(reserved.name, bare)) {
+    if let Some(reserved) = RESERVED
+        .iter()
+        .find(|reserved| reserved.names().any(|name| same(name, bare)))
+    {
         return Meaning::Reserved(reserved);
     }
     if let Some(known) = connection::names().find(|known| same(known, bare)) {
@@ -66,11 +69,6 @@ pub(super) fn meaning(name: &str) -> Meaning {
         return Meaning::Elsewhere("topic_config(..) of the store, or defaults of the brokers", false);
     }
     Meaning::Unknown(closest(prefix, bare))
-}
-
-/// Whether a name that is not known looks like a security setting.
-pub(super) fn suggests_security(name: &str) -> bool {
-    is_security(&split(name).1.to_ascii_lowercase().replace(['_', '-'], "."))
 }
 
 /// How special a name is: what is set for one client counts more than what is set for all, wherever it stands.
@@ -103,7 +101,7 @@ fn behind<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
 
 fn closest(prefix: &str, bare: &str) -> Option<String> {
     let ours = SETTINGS.iter().flat_map(|setting| setting.names).copied();
-    let reserved = RESERVED.iter().map(|reserved| reserved.name);
+    let reserved = RESERVED.iter().flat_map(Reserved::names);
     let known = closest_of(bare, ours.chain(reserved).chain(connection::names()))?;
     Some(format!("{prefix}{known}"))
 }
@@ -116,7 +114,7 @@ mod tests {
         match meaning(name) {
             Meaning::Setting(setting, known) => format!("{} by {known}", setting.method),
             Meaning::Tag(tag) => format!("tag {tag}"),
-            Meaning::Reserved(reserved) => format!("reserved {}", reserved.name),
+            Meaning::Reserved(reserved) => format!("reserved {}", reserved.names),
             Meaning::Client(prefix, known) => format!("client {prefix}{known}"),
             Meaning::Elsewhere(_, wrong) => format!("elsewhere {wrong}"),
             Meaning::Unknown(meant) => format!("unknown {}", meant.unwrap_or_default()),

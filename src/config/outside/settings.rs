@@ -1,4 +1,4 @@
-//! Which settings can come from outside, under which names, and what does a value do?
+//! Every application setting and its effect. The tables in `docs/configuration.md` are generated from this one.
 use std::sync::Arc;
 
 use super::values::{DURATION, Given, NUMBER, SIZE, YES_OR_NO};
@@ -18,360 +18,156 @@ pub(crate) struct Setting {
     pub(super) expected: &'static str,
     /// None: the value is not what was expected.
     pub(super) take: fn(&mut StreamsConfig, &Given<'_>) -> Option<()>,
+    /// Section, default and description in the manual.
+    #[cfg(test)]
+    pub(super) manual: [&'static str; 3],
 }
 
-type Take = fn(&mut StreamsConfig, &Given<'_>) -> Option<()>;
-
-const fn setting(names: &'static [&'static str], method: &'static str, expected: &'static str, take: Take) -> Setting {
-    Setting {
-        names,
-        method,
-        expected,
-        take,
-    }
-}
-
-/// `field = value`, if the value can be read.
-macro_rules! set {
-    ($($field:ident).+ = Some($read:ident)) => {
-        |config, given| {
-            config.$($field).+ = Some(given.$read()?);
-            Some(())
-        }
-    };
-    ($($field:ident).+ = $read:ident) => {
-        |config, given| {
-            config.$($field).+ = given.$read()?;
-            Some(())
-        }
+macro_rules! settings {
+    (|$config:ident, $given:ident| $($section:literal {$(
+        $(#[doc = $text:literal])+
+        $name:ident [$($alias:literal),*] $(in $method:literal)? = $default:literal, $expected:expr => $take:expr;
+    )+})+) => {
+        pub(crate) const SETTINGS: &[Setting] = &[$($(Setting {
+            names: &[stringify!($name), $($alias),*],
+            method: [$($method,)? concat!(stringify!($name), "(..)")][0],
+            expected: $expected,
+            take: |$config, $given| {
+                $take;
+                Some(())
+            },
+            #[cfg(test)]
+            manual: [$section, $default, concat!($($text),+)],
+        },)+)+];
     };
 }
 
 pub(super) const HTTP_TOKEN: &str = "http_token";
 const HANDLER: &str = "fail or continue, or the class of Kafka Streams that does so; for others use handlers(..)";
 
-pub(crate) const SETTINGS: &[Setting] = &[
-    setting(
-        &["application_id", "application.id"],
-        "KafkaStreams::builder(application_id)",
-        "a name",
-        |config, given| {
-            config.application_id = given.text.into();
-            Some(())
-        },
-    ),
-    setting(
-        &["bootstrap_servers", "bootstrap.servers", "metadata.broker.list"],
-        "bootstrap_servers(..)",
-        "host:port,host:port",
-        |config, given| {
-            config.bootstrap_servers = given.list().join(",");
-            Some(())
-        },
-    ),
-    setting(
-        &["client_id", "client.id"],
-        "client_id(..)",
-        "a name",
-        |config, given| {
-            config.client_id = (!given.text.is_empty()).then(|| given.text.into());
-            Some(())
-        },
-    ),
-    setting(
-        &["processing_guarantee", "processing.guarantee"],
-        "processing_guarantee(..)",
-        "at_least_once or exactly_once_v2",
-        |config, given| {
-            config.guarantee = given.one_of(&[
-                ("at_least_once", ProcessingGuarantee::AtLeastOnce),
-                ("exactly_once", ProcessingGuarantee::ExactlyOnce),
-                ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
-                ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce),
-            ])?;
-            Some(())
-        },
-    ),
-    setting(
-        &["commit_interval", "commit.interval.ms"],
-        "commit_interval(..)",
-        DURATION,
-        set!(commit_interval = Some(duration)),
-    ),
-    setting(
-        &["stream_threads", "num.stream.threads"],
-        "stream_threads(..)",
-        NUMBER,
-        set!(stream_threads = number),
-    ),
-    setting(
-        &["state_dir", "state.dir"],
-        "state_dir(..)",
-        "a folder",
-        |config, given| {
-            config.state_dir = given.text.into();
-            Some(())
-        },
-    ),
-    setting(
-        &["state_cleanup_delay", "state.cleanup.delay.ms"],
-        "state_cleanup_delay(..)",
-        DURATION,
-        set!(state_cleanup_delay = duration),
-    ),
-    setting(
-        &["state_memory_bytes"],
-        "state_memory_bytes(..)",
-        SIZE,
-        set!(state_memory_bytes = bytes),
-    ),
-    setting(
-        &[
-            "record_cache_bytes",
-            "statestore.cache.max.bytes",
-            "cache.max.bytes.buffering",
-        ],
-        "record_cache_bytes(..)",
-        SIZE,
-        set!(record_cache_bytes = bytes),
-    ),
-    setting(
-        &["uncommitted_bytes", "statestore.uncommitted.max.bytes"],
-        "uncommitted_bytes(..)",
-        SIZE,
-        set!(uncommitted_bytes = bytes),
-    ),
-    setting(
-        &["buffered_records_per_partition", "buffered.records.per.partition"],
-        "buffered_records_per_partition(..)",
-        NUMBER,
-        set!(buffered_records = number),
-    ),
-    setting(
-        &["max_task_idle", "max.task.idle.ms"],
-        "max_task_idle(..)",
-        "a duration like 100ms or 5 s, or -1 to wait never; under max.task.idle.ms also a plain number of milliseconds",
-        |config, given| {
-            let never = given.text == "-1";
-            config.max_task_idle = if never { None } else { Some(given.duration()?) };
-            Some(())
-        },
-    ),
-    setting(
-        &["transaction_timeout", "transaction.timeout.ms"],
-        "transaction_timeout(..)",
-        DURATION,
-        set!(transaction_timeout = duration),
-    ),
-    setting(
-        &["rebalance_timeout", "max.poll.interval.ms"],
-        "rebalance_timeout(..)",
-        DURATION,
-        set!(rebalance_timeout = duration),
-    ),
-    setting(
-        &["startup_timeout"],
-        "startup_timeout(..)",
-        DURATION,
-        set!(startup_timeout = duration),
-    ),
-    setting(
-        &["missing_topic_timeout"],
-        "missing_topic_timeout(..)",
-        DURATION,
-        set!(missing_topic_timeout = duration),
-    ),
-    setting(
-        &["restore_batch_records", "restore.consumer.max.poll.records"],
-        "restore_batch_records(..)",
-        NUMBER,
-        set!(restore_batch_records = number),
-    ),
-    setting(
-        &["poll_interval", "poll.ms"],
-        "poll_interval(..)",
-        DURATION,
-        set!(poll_interval = duration),
-    ),
-    setting(
-        &["repartition_purge_interval", "repartition.purge.interval.ms"],
-        "repartition_purge_interval(..)",
-        DURATION,
-        set!(repartition_purge_interval = duration),
-    ),
-    setting(
-        &["metadata_max_age", "metadata.max.age.ms"],
-        "metadata_max_age(..)",
-        DURATION,
-        set!(metadata_max_age = duration),
-    ),
-    setting(
-        &["replication_factor", "replication.factor"],
-        "replication_factor(..)",
-        "a whole number, or -1 for what the brokers give a topic",
-        |config, given| {
-            config.replication_factor = Some(given.number()?).filter(|replicas: &i16| *replicas != -1);
-            Some(())
-        },
-    ),
-    setting(
-        &["topology_changes"],
-        "topology_changes(..)",
-        "never, when_nothing_is_lost or always",
-        |config, given| {
-            config.topology_changes = given.one_of(&[
-                ("never", TopologyChanges::Never),
-                ("when_nothing_is_lost", TopologyChanges::WhenNothingIsLost),
-                ("always", TopologyChanges::Always),
-            ])?;
-            Some(())
-        },
-    ),
-    setting(
-        &["group_protocol", "group.protocol"],
-        "group_protocol(..)",
-        "streams or classic",
-        |config, given| {
-            config.group.protocol =
-                given.one_of(&[("streams", GroupProtocol::Streams), ("classic", GroupProtocol::Classic)])?;
-            Some(())
-        },
-    ),
-    setting(
-        &["join_kafka_streams"],
-        "join_kafka_streams(..)",
-        YES_OR_NO,
-        set!(group.with_kafka_streams = yes_or_no),
-    ),
-    setting(
-        &["standby_replicas", "num.standby.replicas"],
-        "standby_replicas(..)",
-        NUMBER,
-        set!(group.standby_replicas = Some(number)),
-    ),
-    setting(
-        &["session_timeout", "session.timeout.ms"],
-        "session_timeout(..)",
-        DURATION,
-        set!(group.session_timeout = Some(duration)),
-    ),
-    setting(
-        &["warmup_replicas", "max.warmup.replicas"],
-        "warmup_replicas(..)",
-        NUMBER,
-        set!(group.warmup_replicas = number),
-    ),
-    setting(
-        &["acceptable_recovery_lag", "acceptable.recovery.lag"],
-        "acceptable_recovery_lag(..)",
-        NUMBER,
-        set!(group.acceptable_recovery_lag = number),
-    ),
-    setting(
-        &["probing_interval", "probing.rebalance.interval.ms"],
-        "probing_interval(..)",
-        DURATION,
-        set!(group.probing_interval = duration),
-    ),
-    setting(
-        &["spread_standbys_over", "rack.aware.assignment.tags"],
-        "spread_standbys_over(..)",
-        "names of client tags, separated by commas",
-        |config, given| {
-            config.group.standby_tags = given.list();
-            Some(())
-        },
-    ),
-    setting(
-        &["application_server", "application.server"],
-        "application_server(..)",
-        "host:port",
-        |config, given| {
-            config.application_server = match given.text.rsplit_once(':') {
-                Some((host, port)) => Some((host.into(), port.parse().ok()?)),
-                None if given.text.is_empty() => None,
-                None => return None,
-            };
-            Some(())
-        },
-    ),
-    setting(&[HTTP_TOKEN], "http_token(..)", "a token", |config, given| {
-        config.http_token = Some(given.text.into());
-        Some(())
-    }),
-    setting(&["client"], "client(..)", "native or rdkafka", |config, given| {
-        config.client = Some(given.one_of(&[("native", Client::Native), ("rdkafka", Client::Rdkafka)])?);
-        Some(())
-    }),
-    setting(
-        &[
-            "deserialization_handler",
-            "deserialization.exception.handler",
-            "default.deserialization.exception.handler",
-        ],
-        "handlers(..)",
-        HANDLER,
-        |config, given| {
-            handlers(config).deserialization = if goes_on(given)? {
-                Arc::new(LogAndContinue)
-            } else {
-                Arc::new(LogAndFail)
-            };
-            Some(())
-        },
-    ),
-    setting(
-        &["processing_handler", "processing.exception.handler"],
-        "handlers(..)",
-        HANDLER,
-        |config, given| {
-            handlers(config).processing = if goes_on(given)? {
-                Arc::new(LogAndContinue)
-            } else {
-                Arc::new(LogAndFail)
-            };
-            Some(())
-        },
-    ),
-    setting(
-        &[
-            "production_handler",
-            "production.exception.handler",
-            "default.production.exception.handler",
-        ],
-        "handlers(..)",
-        HANDLER,
-        |config, given| {
-            handlers(config).production = if goes_on(given)? {
-                Arc::new(LogAndContinue)
-            } else {
-                Arc::new(LogAndFail)
-            };
-            Some(())
-        },
-    ),
-    setting(
-        &[
-            "processing_handler_of_global_tables",
-            "processing.exception.handler.global.enabled",
-        ],
-        "handlers(..)",
-        YES_OR_NO,
-        |config, given| {
-            handlers(config).processing_of_global_tables = given.yes_or_no()?;
-            Some(())
-        },
-    ),
-    setting(
-        &["dead_letter_topic", "errors.dead.letter.queue.topic.name"],
-        "handlers(..)",
-        "the name of a topic",
-        |config, given| {
-            handlers(config).dead_letter_topic = (!given.text.is_empty()).then(|| given.text.into());
-            Some(())
-        },
-    ),
-];
+// name [aliases] in method = default, expected value => effect of the value `v` on the configuration `c`
+settings! { |c, v|
+    "Main settings" {
+        /// Names the group, internal topics, transactional IDs and state subdirectory.
+        application_id ["application.id"] in "KafkaStreams::builder(application_id)" = "required", "a name"
+            => c.application_id = v.text.into();
+        /// Brokers, as `host:port,host:port`.
+        bootstrap_servers ["bootstrap.servers", "metadata.broker.list"] = "required by `start`", "host:port,host:port"
+            => c.bootstrap_servers = v.list().join(",");
+        /// Or `exactly_once_v2`; see [guarantees](guarantees.md).
+        processing_guarantee ["processing.guarantee"] = "`at_least_once`", "at_least_once or exactly_once_v2"
+            => c.guarantee = v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
+            ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
+            ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?;
+        /// Or `classic`; see [group protocols](operations.md#group-protocols).
+        group_protocol ["group.protocol"] = "`streams`", "streams or classic"
+            => c.group.protocol = v.one_of(&[("streams", GroupProtocol::Streams),
+            ("classic", GroupProtocol::Classic)])?;
+        /// Directory for local state.
+        state_dir ["state.dir"] = "under the system's temporary directory", "a folder" => c.state_dir = v.text.into();
+        /// Processing threads, up to 1,024.
+        stream_threads ["num.stream.threads"] = "`1`", NUMBER => c.stream_threads = v.number()?;
+        /// Replicas of new internal topics; -1 in a file means the broker default.
+        replication_factor ["replication.factor"] = "`-1`", "a whole number, or -1 for what the brokers give a topic"
+            => c.replication_factor = Some(v.number()?).filter(|n: &i16| *n != -1);
+    }
+    "Processing and memory" {
+        /// Under exactly-once the default is 100 ms, and it must be below `transaction_timeout`.
+        commit_interval ["commit.interval.ms"] = "`30s`", DURATION => c.commit_interval = Some(v.duration()?);
+        /// The broker aborts a transaction that stays open longer. Under both guarantees it also [bounds cache
+        /// flushes](operations.md#slow-functions).
+        transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;
+        /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
+        max_task_idle ["max.task.idle.ms"] = "`0ms`",
+            "a duration like 100ms or 5 s, or -1 to wait never; under max.task.idle.ms also a plain number of milliseconds"
+            => c.max_task_idle = if v.text == "-1" { None } else { Some(v.duration()?) };
+        /// [Record cache](concepts.md#record-cache) size; 0 disables it.
+        record_cache_bytes ["statestore.cache.max.bytes", "cache.max.bytes.buffering"] = "`10MiB`", SIZE
+            => c.record_cache_bytes = v.bytes()?;
+        /// Memory for all persistent stores of the process.
+        state_memory_bytes [] = "`64MiB`", SIZE => c.state_memory_bytes = v.bytes()?;
+        /// Uncommitted store writes per thread. Reaching it forces a commit.
+        uncommitted_bytes ["statestore.uncommitted.max.bytes"] = "`16MiB`", SIZE => c.uncommitted_bytes = v.bytes()?;
+        /// Records that a task buffers per partition.
+        buffered_records_per_partition ["buffered.records.per.partition"] = "`1000`", NUMBER
+            => c.buffered_records = v.number()?;
+        /// Changelog records applied per batch during restoration.
+        restore_batch_records ["restore.consumer.max.poll.records"] = "`1000`", NUMBER
+            => c.restore_batch_records = v.number()?;
+        /// Longest sleep of an idle thread.
+        poll_interval ["poll.ms"] = "`100ms`", DURATION => c.poll_interval = v.duration()?;
+        /// How long the state of a task that has moved stays on disk.
+        state_cleanup_delay ["state.cleanup.delay.ms"] = "`10min`", DURATION => c.state_cleanup_delay = v.duration()?;
+        /// How often processed records are deleted from repartition topics.
+        repartition_purge_interval ["repartition.purge.interval.ms"] = "`30s`", DURATION
+            => c.repartition_purge_interval = v.duration()?;
+    }
+    "Group membership" {
+        /// Standby replicas per stateful task.
+        standby_replicas ["num.standby.replicas"] = "0, or the group's setting", NUMBER
+            => c.group.standby_replicas = Some(v.number()?);
+        /// Time without a heartbeat before an instance loses its tasks.
+        session_timeout ["session.timeout.ms"] = "45 s, or the group's setting", DURATION
+            => c.group.session_timeout = Some(v.duration()?);
+        /// Time allowed to hand over tasks.
+        rebalance_timeout ["max.poll.interval.ms"] = "`300s`", DURATION => c.rebalance_timeout = v.duration()?;
+        /// Or `never`, `always`; see [deploying changes](deploying-changes.md).
+        topology_changes [] = "`when_nothing_is_lost`", "never, when_nothing_is_lost or always"
+            => c.topology_changes = v.one_of(&[("never", TopologyChanges::Never),
+            ("when_nothing_is_lost", TopologyChanges::WhenNothingIsLost), ("always", TopologyChanges::Always)])?;
+        /// Classic groups: concurrent warm-up replicas.
+        warmup_replicas ["max.warmup.replicas"] = "`2`", NUMBER => c.group.warmup_replicas = v.number()?;
+        /// Classic groups: changelog lag at which a replica counts as caught up.
+        acceptable_recovery_lag ["acceptable.recovery.lag"] = "`10000`", NUMBER
+            => c.group.acceptable_recovery_lag = v.number()?;
+        /// Classic groups: how often warm-up replicas are checked.
+        probing_interval ["probing.rebalance.interval.ms"] = "`1min`", DURATION
+            => c.group.probing_interval = v.duration()?;
+        /// Classic groups: tags whose values should differ between replicas.
+        spread_standbys_over ["rack.aware.assignment.tags"] = "none", "names of client tags, separated by commas"
+            => c.group.standby_tags = v.list();
+        /// Classic groups: allows [sharing the group with Java
+        /// instances](from-kafka-streams.md#migrate-a-running-application).
+        join_kafka_streams [] = "`false`", YES_OR_NO => c.group.with_kafka_streams = v.yes_or_no()?;
+    }
+    "Connections" {
+        /// `native` or `rdkafka`: the client that reads and writes records.
+        client [] = "native", "native or rdkafka"
+            => c.client = Some(v.one_of(&[("native", Client::Native), ("rdkafka", Client::Rdkafka)])?);
+        /// Prefix of the client IDs.
+        client_id ["client.id"] = "application ID and process ID", "a name" => c.client_id = v.unless_empty();
+        /// Time for `start` to reach the brokers and join the group.
+        startup_timeout [] = "`25s`", DURATION => c.startup_timeout = v.duration()?;
+        /// Wait for a missing source topic.
+        missing_topic_timeout [] = "`10s`", DURATION => c.missing_topic_timeout = v.duration()?;
+        /// How long new partitions and matching topics can go unnoticed.
+        metadata_max_age ["metadata.max.age.ms"] = "`30s`", DURATION => c.metadata_max_age = v.duration()?;
+        /// This instance's `host:port` for [remote queries](queries.md#remote-queries).
+        application_server ["application.server"] = "none", "host:port"
+            => c.application_server = if v.text.is_empty() { None } else { Some(v.address()?) };
+        /// Bearer token of the [HTTP service](security.md#http-service).
+        http_token [] = "none", "a token" => c.http_token = Some(v.text.into());
+    }
+    "Error handling" {
+        /// `continue` skips input that cannot be deserialized.
+        deserialization_handler ["deserialization.exception.handler", "default.deserialization.exception.handler"]
+            in "handlers(..)" = "`fail`", HANDLER
+            => handlers(c).deserialization = if goes_on(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+        /// `continue` skips a record on which an operator fails.
+        processing_handler ["processing.exception.handler"] in "handlers(..)" = "`fail`", HANDLER
+            => handlers(c).processing = if goes_on(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+        /// `continue` skips output that cannot be written.
+        production_handler ["production.exception.handler", "default.production.exception.handler"] in "handlers(..)"
+            = "`fail`", HANDLER
+            => handlers(c).production = if goes_on(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+        /// Applies the processing handler to global tables too.
+        processing_handler_of_global_tables ["processing.exception.handler.global.enabled"] in "handlers(..)"
+            = "`false`", YES_OR_NO => handlers(c).processing_of_global_tables = v.yes_or_no()?;
+        /// Topic that receives failed records.
+        dead_letter_topic ["errors.dead.letter.queue.topic.name"] in "handlers(..)" = "none", "the name of a topic"
+            => handlers(c).dead_letter_topic = v.unless_empty();
+    }
+}
 
 fn handlers(config: &mut StreamsConfig) -> &mut Handlers {
     Arc::make_mut(&mut config.handlers)

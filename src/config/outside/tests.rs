@@ -17,12 +17,12 @@ fn with_file(name: &str, content: impl AsRef<[u8]>) -> (tempfile::TempDir, PathB
     (folder, path)
 }
 
-fn from(name: &str, content: impl AsRef<[u8]>) -> crate::Result<StreamsConfig> {
+pub(super) fn from(name: &str, content: impl AsRef<[u8]>) -> crate::Result<StreamsConfig> {
     let (_folder, path) = with_file(name, content);
     StreamsConfig::from_file(path)
 }
 
-fn from_variables(prefix: &str, variables: &[(&str, &str)]) -> crate::Result<StreamsConfig> {
+pub(super) fn from_variables(prefix: &str, variables: &[(&str, &str)]) -> crate::Result<StreamsConfig> {
     let variables = variables
         .iter()
         .map(|&(name, value)| (OsString::from(name), OsString::from(value)));
@@ -30,7 +30,7 @@ fn from_variables(prefix: &str, variables: &[(&str, &str)]) -> crate::Result<Str
 }
 
 /// All that can be set from outside.
-fn shown(c: &StreamsConfig) -> String {
+pub(super) fn shown(c: &StreamsConfig) -> String {
     let handlers = (c.handlers.processing_of_global_tables, &c.handlers.dead_letter_topic);
     format!(
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",

@@ -67,6 +67,15 @@ impl Given<'_> {
         parts.map(str::to_owned).collect()
     }
 
+    pub(super) fn unless_empty<T: for<'t> From<&'t str>>(&self) -> Option<T> {
+        (!self.text.is_empty()).then(|| self.text.into())
+    }
+
+    pub(super) fn address(&self) -> Option<(String, u16)> {
+        let (host, port) = self.text.rsplit_once(':')?;
+        Some((host.into(), port.parse().ok()?))
+    }
+
     fn with_unit(&self) -> Option<(u64, &str)> {
         let end = self.text.find(|c: char| !c.is_ascii_digit() && c != '_');
         let (number, unit) = self.text.split_at(end.unwrap_or(self.text.len()));

@@ -16,7 +16,7 @@ pub(crate) type Address = (String, u16);
 pub(crate) struct Directory {
     bootstrap: Vec<Address>,
     /// False with `metadata.recovery.strategy=none`.
-    rebootstraps: bool,
+    pub(super) rebootstraps: bool,
     known: Mutex<Known>,
     generation: AtomicU64,
 }

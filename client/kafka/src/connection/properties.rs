@@ -5,86 +5,10 @@ use millstream_cluster::Result;
 
 use super::{
     errors::fatal,
-    known::{self, closest, is_known},
+    known::closest,
     sasl::Login,
-    tls::policy,
+    table::{Effect, TOKENS, effect, find},
 };
-
-/// Same value, other name.
-const RENAMED: [(&str, &str); 10] = [
-    ("ssl.truststore.location", "ssl.ca.location"),
-    ("ssl.truststore.certificates", "ssl.ca.pem"),
-    ("ssl.keystore.certificate.chain", "ssl.certificate.pem"),
-    ("ssl.keystore.key", "ssl.key.pem"),
-    ("receive.buffer.bytes", "socket.receive.buffer.bytes"),
-    ("send.buffer.bytes", "socket.send.buffer.bytes"),
-    ("fetch.max.wait.ms", "fetch.wait.max.ms"),
-    ("max.request.size", "message.max.bytes"),
-    ("compression.gzip.level", "compression.level"),
-    ("compression.zstd.level", "compression.level"),
-];
-
-/// Java needs to be told; here it follows from the files, or from what both sides speak. Or there is nothing to tune.
-const NEEDLESS: [&str; 32] = [
-    "ssl.truststore.type",
-    "ssl.truststore.password",
-    "ssl.keystore.type",
-    "ssl.keystore.password",
-    "ssl.provider",
-    "ssl.keymanager.algorithm",
-    "ssl.trustmanager.algorithm",
-    "ssl.secure.random.implementation",
-    "security.providers",
-    "socket.connection.setup.timeout.max.ms",
-    "metric.reporters",
-    "auto.include.jmx.reporter",
-    "metrics.recording.level",
-    "metrics.num.samples",
-    "metrics.sample.window.ms",
-    "metadata.max.idle.ms",
-    "compression.lz4.level",
-    "exclude.internal.topics",
-    "partitioner.adaptive.partitioning.enable",
-    "partitioner.availability.timeout.ms",
-    "sasl.kerberos.ticket.renew.jitter",
-    "sasl.kerberos.ticket.renew.window.factor",
-    "sasl.login.connect.timeout.ms",
-    "sasl.login.read.timeout.ms",
-    "sasl.login.refresh.buffer.seconds",
-    "sasl.login.refresh.min.period.seconds",
-    "sasl.login.refresh.window.factor",
-    "sasl.login.refresh.window.jitter",
-    "sasl.login.retry.backoff.max.ms",
-    "sasl.login.retry.backoff.ms",
-    "sasl.oauthbearer.clock.skew.seconds",
-    "sasl.oauthbearer.header.urlencode",
-];
-
-const TOKENS: &str = "sasl.mechanism=OAUTHBEARER with `StreamsConfig::sasl_tokens`, whose function provides the tokens";
-const CODE: &str = "nothing: classes of Java cannot be loaded";
-const INSTEAD: [(&str, &str); 12] = [
-    ("sasl.login.callback.handler.class", TOKENS),
-    ("sasl.client.callback.handler.class", TOKENS),
-    ("sasl.login.class", TOKENS),
-    ("interceptor.classes", CODE),
-    ("ssl.engine.factory.class", CODE),
-    ("partitioner.class", "a partitioner in Produced"),
-    ("max.poll.records", "buffered_records_per_partition(..)"),
-    ("max.block.ms", "nothing: sending never blocks"),
-    ("default.api.timeout.ms", "startup_timeout(..)"),
-    (
-        "replication.factor",
-        "a default of the brokers: default.replication.factor",
-    ),
-    ("poll.ms", "poll_interval(..)"),
-    (
-        "num.standby.replicas",
-        "the group setting streams.num.standby.replicas on the broker",
-    ),
-];
-
-/// Those of [`INSTEAD`] that no result depends on.
-const TUNING: [&str; 3] = ["max.poll.records", "max.block.ms", "default.api.timeout.ms"];
 
 /// What becomes of a property that is handed to the clients.
 pub enum Verdict {
@@ -101,38 +25,18 @@ pub fn judge(name: &str, value: &str) -> Verdict {
     match translated(name, value) {
         Ok(pairs) if pairs.is_empty() => Verdict::Needless("nothing: these clients do it by themselves".into()),
         Ok(_) => Verdict::Taken,
-        Err(_) if TUNING.contains(&name) => {
-            let instead = INSTEAD.iter().find(|(tuning, _)| *tuning == name);
-            Verdict::Needless(instead.map(|(_, instead)| (*instead).into()).unwrap_or_default())
-        }
-        Err(why) => Verdict::Refused(why),
+        Err(why) => match effect(name) {
+            Some(Effect::Tuning(instead)) => Verdict::Needless(instead.into()),
+            _ => Verdict::Refused(why),
+        },
     }
-}
-
-/// All names that mean something to the clients, or to those of Java.
-pub fn names() -> impl Iterator<Item = &'static str> {
-    let renamed = RENAMED.iter().map(|(java, _)| *java);
-    let instead = INSTEAD.iter().map(|(java, _)| *java);
-    let translated = ["buffer.memory", "sasl.jaas.config"];
-    known::names()
-        .chain(renamed)
-        .chain(NEEDLESS)
-        .chain(instead)
-        .chain(translated)
-        .chain(policy::VERSIONS)
 }
 
 /// A property as people may have written it: its name here, and Java's if that is another.
 pub(crate) fn names_of(name: &str) -> String {
-    let java: Vec<&str> = RENAMED
-        .iter()
-        .filter(|(_, own)| *own == name)
-        .map(|(java, _)| *java)
-        .collect();
-    if java.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{name} ({})", java.join(", "))
+    match find(name).map_or("", |row| row.aliases) {
+        "" => name.to_owned(),
+        java => format!("{name} ({})", java.replace(' ', ", ")),
     }
 }
 
@@ -204,9 +108,10 @@ type Pairs = Vec<(String, String)>;
 
 fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
     let as_it_is = |name: &str, value: &str| Ok(vec![(name.to_owned(), value.to_owned())]);
-    if let Some((_, own)) = RENAMED.iter().find(|(java, _)| *java == name) {
-        return as_it_is(own, value);
-    }
+    let row = find(name).ok_or_else(|| match closest(name) {
+        Some(meant) => format!("is not known; did you mean {meant}?"),
+        None => "is not known; see librdkafka's list of properties".into(),
+    })?;
     match name {
         // One file with both, as Java's PEM stores are.
         "ssl.keystore.location" => Ok(["ssl.certificate.location", "ssl.key.location"]
@@ -225,16 +130,12 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
         "sasl.mechanisms" => as_it_is("sasl.mechanism", value),
         // Unlike other providers of Java, these restrict the algorithms.
         "ssl.provider" | "security.providers" if value.to_ascii_lowercase().contains("fips") => as_it_is(name, value),
-        _ if policy::VERSIONS.contains(&name) => as_it_is(name, value),
-        _ if NEEDLESS.contains(&name) => Ok(Vec::new()),
-        _ if is_known(name) => as_it_is(name, value),
-        _ => Err(match INSTEAD.iter().find(|(java, _)| *java == name) {
-            Some((_, instead)) => format!("use {instead}"),
-            None => match closest(name) {
-                Some(meant) => format!("is not known; did you mean {meant}?"),
-                None => "is not known; see librdkafka's list of properties".into(),
-            },
-        }),
+        _ if !row.aliases.is_empty() => as_it_is(row.names, value),
+        _ => match row.effect {
+            Effect::JavaOnly => Ok(Vec::new()),
+            Effect::Tuning(instead) | Effect::Unsupported(instead) => Err(format!("use {instead}")),
+            _ => as_it_is(name, value),
+        },
     }
 }
 

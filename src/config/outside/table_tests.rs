@@ -1,0 +1,113 @@
+//! Walks the tables of settings and client properties, and generates the configuration reference from them.
+use std::{fs, sync::Arc};
+
+use super::{
+    SETTINGS,
+    tests::{from, from_variables, shown},
+};
+use crate::{
+    Client, StreamsConfig,
+    cluster::connection::{Effect, PROPERTIES},
+    config::reserved::{RESERVED, Reserved},
+};
+
+fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn the_configuration_reference_is_current() {
+    const MARK: &str = "<!-- generated -->\n";
+    let mut settings = String::new();
+    for section in SETTINGS.chunk_by(|a, b| a.manual[0] == b.manual[0]) {
+        settings += &format!("### {}\n\n", section[0].manual[0]);
+        settings += "| Setting | Kafka Streams name | Default | Meaning |\n|---|---|---|---|\n";
+        for setting in section {
+            let [_, default, text] = setting.manual;
+            let aliases = quoted(setting.names[1..].iter().copied());
+            settings += &format!("| `{}` | {aliases} | {default} |{text} |\n", setting.names[0]);
+        }
+        settings += "\n";
+    }
+    let mut properties = String::from("| Property | Optional prefix | Default | Meaning |\n|---|---|---|---|\n");
+    for row in PROPERTIES {
+        if let Effect::Native(prefixes, default, text) = row.effect {
+            let prefixes = quoted(prefixes.iter().copied());
+            properties += &format!("| {} | {prefixes} | {default} | {text} |\n", quoted(row.names()));
+        }
+    }
+    let page = fs::read_to_string("docs/configuration.md").unwrap();
+    let parts: Vec<&str> = page.split(MARK).collect();
+    let current = [parts[0], &settings, parts[2], &properties, parts[4]].join(MARK);
+    match std::env::var_os("UPDATE_DOCS") {
+        Some(_) => fs::write("docs/configuration.md", current).unwrap(),
+        None => assert!(page == current, "the page is stale: run this test with UPDATE_DOCS=1"),
+    }
+}
+
+#[test]
+fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment() {
+    let state = |config: StreamsConfig| format!("{} {:?}", shown(&config), config.http_token);
+    let unset = Some(state(StreamsConfig::new("app")));
+    for setting in SETTINGS {
+        for name in setting.names {
+            let read = |value: &str| {
+                let file = from("a.properties", format!("application.id=app\n{name}={value}"));
+                let variable = format!("A_{}", name.replace('.', "_").to_uppercase());
+                let read = file.ok().map(state);
+                assert_eq!(read, from_variables("A_", &[(&variable, value)]).ok().map(state));
+                read
+            };
+            let default = setting.manual[1];
+            assert!(
+                !default.starts_with('`') || read(default.trim_matches('`')) == unset,
+                "{name}"
+            );
+            if name.ends_with("handler") {
+                // Handlers cannot be compared, but they must have been replaced.
+                let before = StreamsConfig::new("app");
+                let mut after = before.clone();
+                (setting.take)(&mut after, &super::values::Given { name, text: "continue" }).unwrap();
+                assert!(!Arc::ptr_eq(&before.handlers, &after.handlers), "{name}");
+                continue;
+            }
+            let mut values = "7 7s 7MiB true h:1 exactly_once classic never native"
+                .split(' ')
+                .map(read);
+            assert!(values.any(|read| read.is_some() && read != unset), "{name}");
+        }
+    }
+}
+
+#[test]
+fn every_other_name_is_rejected_or_logged_as_a_warning() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+    // With a single subscriber, tracing would cache that a concurrent test is not interested.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _guard = tracing::subscriber::set_default(subscriber.with_writer(log.reopen().unwrap()).finish());
+    let logged = || fs::read_to_string(&log).unwrap();
+    let ignored = PROPERTIES
+        .iter()
+        .filter(|row| !matches!(row.effect, Effect::Native(..) | Effect::Security));
+    let names = ignored
+        .flat_map(|row| row.names())
+        .chain(RESERVED.iter().flat_map(Reserved::names));
+    for name in names.chain(["consumer.linger.ms", "producer.connections.max.idle.ms", "no.such.name"]) {
+        let is_setting = SETTINGS.iter().any(|setting| setting.names.contains(&name));
+        for in_file in [false, !is_setting] {
+            let before = logged().len();
+            let config = match in_file {
+                true => from("a.properties", format!("application.id=app\n{name}=canary")),
+                false => Ok(StreamsConfig::new("app").property(name, "canary")),
+            };
+            let config = config.map(|config| config.bootstrap_servers("127.0.0.1:1").client(Client::Native));
+            let cluster = config.and_then(|config| config.validate().and_then(|()| config.cluster()));
+            assert!(
+                cluster.is_err() || logged().len() > before,
+                "{name} is ignored silently"
+            );
+        }
+    }
+    assert!(!logged().contains("canary"));
+}
