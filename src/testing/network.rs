@@ -9,7 +9,7 @@ use crate::{
         ClusterError, ErrorClass,
         memory::{
             RequestKind,
-            transport::{Connection, Fate, Message, Network, Trouble},
+            transport::{Connection, Delivery, Message, Network, NetworkError},
         },
     },
     mutants::{Mutant, planted},
@@ -36,8 +36,8 @@ impl InstanceNetwork {
         if world.is_cut_off(self.instance) {
             world.happens("request of a cut-off instance");
             return match world.random.chance(500) {
-                true => vec![(now + 1_000, Leg::Lose(Trouble::NotSent))],
-                false => vec![(now + REQUEST_TIMEOUT_US, Leg::Lose(Trouble::TimedOut))],
+                true => vec![(now + 1_000, Leg::Lose(NetworkError::NotSent))],
+                false => vec![(now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut))],
             };
         }
         let (out, back) = (world.latency_us(), world.latency_us());
@@ -78,8 +78,8 @@ fn trouble(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec
     let now = world.now_us;
     let broken = world.random.chance(500);
     let end = |at: u64| match broken {
-        true => (at, Leg::Lose(Trouble::Broken)),
-        false => (now + REQUEST_TIMEOUT_US, Leg::Lose(Trouble::TimedOut)),
+        true => (at, Leg::Lose(NetworkError::Broken)),
+        false => (now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut)),
     };
     match world.random.below(3) {
         0 => {
@@ -161,7 +161,7 @@ impl Network for InstanceNetwork {
         });
     }
 
-    fn fate(&self, kind: RequestKind) -> Fate {
+    fn fate(&self, kind: RequestKind) -> Delivery {
         let mut world = lock(&self.world);
         if kind == RequestKind::Admin {
             world.blocked_us += world.latency_us();
@@ -169,16 +169,16 @@ impl Network for InstanceNetwork {
         let unreachable = world.is_cut_off(self.instance) || world.is_away(kind);
         let per_mille = world.weather.trouble_per_mille;
         if !unreachable && !world.random.chance(per_mille) {
-            return Fate::Answered;
+            return Delivery::Answered;
         }
         if kind == RequestKind::Admin {
             world.happens("administration without answer");
             world.blocked_us += REQUEST_TIMEOUT_US;
         }
         if !unreachable && world.random.chance(500) {
-            Fate::AnswerLost
+            Delivery::AnswerLost
         } else {
-            Fate::RequestLost
+            Delivery::RequestLost
         }
     }
 

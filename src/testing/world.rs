@@ -13,7 +13,7 @@ use super::{
 };
 use crate::cluster::memory::{
     RequestKind,
-    transport::{Connection, Message, Trouble},
+    transport::{Connection, Message, NetworkError},
 };
 
 /// How often each kind of event has happened: a fault that never strikes proves nothing.
@@ -25,7 +25,7 @@ pub(super) enum Leg {
     Arrive,
     Refuse(i32),
     Answer,
-    Lose(Trouble),
+    Lose(NetworkError),
 }
 
 /// A message with what is still ahead of it, the next leg last.

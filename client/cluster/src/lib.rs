@@ -19,7 +19,6 @@ mod refused;
 #[doc(hidden)]
 pub mod repeated;
 
-use crate::codes::UNSUPPORTED_VERSION;
 use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
 
 pub use classic::ClassicMember;
@@ -32,6 +31,8 @@ pub use read_failures::UnreadablePartition;
 pub use read_failures::{REPORT_INTERVAL, ReadFailures};
 pub use record_size::RecordSize;
 pub use refused::{RecordPrint, RefusedRecord};
+
+use crate::codes::UNSUPPORTED_VERSION;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -1,17 +1,21 @@
 //! Real Kafka: a client for records and transactions; groups, offsets and topics over our own `wire` client.
 use std::sync::Arc;
 
-use crate::connection::table::{Effect, effect};
-#[cfg(feature = "rdkafka")]
-use crate::rdkafka::Librdkafka;
 use millstream_cluster::{
     Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
     Waker,
 };
 
+#[cfg(feature = "rdkafka")]
+use crate::rdkafka::Librdkafka;
 use crate::{
     connection::{
-        Properties, Settings, Shared, errors::fatal, is_prefixed_credential, reserved, tls_policy, token::SaslTokens,
+        Properties, Settings, Shared,
+        errors::fatal,
+        is_prefixed_credential, reserved,
+        table::{Effect, effect},
+        tls_policy,
+        token::SaslTokens,
     },
     consumer::{self, NativeConsumer},
     producer::{self, NativeProducer},

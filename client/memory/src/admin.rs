@@ -24,12 +24,12 @@ impl MemoryAdmin {
 
 /// One request that is none of a client's daily work.
 pub(crate) fn ask<T>(cluster: &MemoryCluster, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
-    cluster.dispatch(Ask(work))
+    cluster.dispatch(AdminRequest(work))
 }
 
-struct Ask<F>(F);
+struct AdminRequest<F>(F);
 
-impl<T, F: FnOnce(&mut Broker) -> Result<T>> Request for Ask<F> {
+impl<T, F: FnOnce(&mut Broker) -> Result<T>> Request for AdminRequest<F> {
     type Answer = T;
     const KIND: RequestKind = RequestKind::Admin;
 

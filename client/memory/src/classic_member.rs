@@ -17,12 +17,12 @@ pub(crate) struct MemoryClassicMember {
     link: Link,
     client_id: Arc<str>,
     group_id: Arc<str>,
-    under_way: Option<UnderWay>,
+    under_way: Option<PendingRequest>,
     /// A broker does not look at the next request of a connection before it has answered the last one.
     behind: VecDeque<ClassicRequest>,
 }
 
-struct UnderWay {
+struct PendingRequest {
     /// On its way. None: the cluster has it, and it waits for other members.
     call: Option<Call<Option<ClassicResponse>>>,
     answer: Promise<ClassicResponse>,
@@ -47,14 +47,14 @@ impl MemoryClassicMember {
             return;
         };
         let answer = Promise::new(self.link.waker.clone());
-        let call = self.link.call(Speak {
+        let call = self.link.call(MemberRequest {
             client_id: self.client_id.clone(),
             group_id: self.group_id.clone(),
             request: request.into(),
             answer: answer.clone(),
         });
         let call = Some(call);
-        self.under_way = Some(UnderWay { call, answer });
+        self.under_way = Some(PendingRequest { call, answer });
         if self.link.cluster.network().is_none() {
             self.link.waker.wake();
             self.link.cluster.keep_time();
@@ -62,7 +62,7 @@ impl MemoryClassicMember {
     }
 }
 
-impl UnderWay {
+impl PendingRequest {
     fn poll(&mut self, link: &mut Link) -> Option<Result<ClassicResponse>> {
         loop {
             if let Some(call) = &mut self.call {
@@ -108,14 +108,14 @@ impl ClassicMember for MemoryClassicMember {
 
 /// None: the answer comes later.
 #[derive(Clone)]
-struct Speak {
+struct MemberRequest {
     client_id: Arc<str>,
     group_id: Arc<str>,
     request: Arc<ClassicRequest>,
     answer: Promise<ClassicResponse>,
 }
 
-impl Request for Speak {
+impl Request for MemberRequest {
     type Answer = Option<ClassicResponse>;
     const KIND: RequestKind = RequestKind::Heartbeat;
 

@@ -1,9 +1,9 @@
 //! The reading client: positions of assigned partitions, fetched when asked.
 use std::sync::Arc;
 
-use millstream_cluster::codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED};
 use millstream_cluster::{
     Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicId, TopicPartition, Waker,
+    codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED},
 };
 use rustc_hash::FxHashMap;
 

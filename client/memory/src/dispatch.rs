@@ -1,10 +1,10 @@
 //! How does a client reach the cluster? Every request of every client passes [`MemoryCluster::dispatch`].
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use millstream_cluster::codes::{INVALID_GROUP_ID, INVALID_REQUEST};
 use millstream_cluster::{
     Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, OffsetToCommit,
     Producer, ProducerConfig, Result, TopicInfo, TopicPartition, Waker,
+    codes::{INVALID_GROUP_ID, INVALID_REQUEST},
 };
 
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     group_admin::MemoryGroupAdmin,
     group_client::MemoryGroupClient,
     producer::MemoryProducer,
-    transport::{Fate, Network, Trouble},
+    transport::{Delivery, Network, NetworkError},
 };
 
 /// A cluster in this process. Clones are handles to the same cluster.
@@ -117,10 +117,12 @@ impl MemoryCluster {
     /// The way of a client that waits for the answer. Requests that may be under way for a while are made with
     /// [`Link::call`](crate::transport::Link::call).
     pub(crate) fn dispatch<R: Request>(&self, request: R) -> Result<R::Answer> {
-        match self.network.as_ref().map_or(Fate::Answered, |n| n.fate(R::KIND)) {
-            Fate::Answered => self.apply(request),
-            Fate::RequestLost => Err(Trouble::TimedOut.error(ErrorClass::Retry)),
-            Fate::AnswerLost => self.apply(request).and(Err(Trouble::TimedOut.error(ErrorClass::Retry))),
+        match self.network.as_ref().map_or(Delivery::Answered, |n| n.fate(R::KIND)) {
+            Delivery::Answered => self.apply(request),
+            Delivery::RequestLost => Err(NetworkError::TimedOut.error(ErrorClass::Retry)),
+            Delivery::AnswerLost => self
+                .apply(request)
+                .and(Err(NetworkError::TimedOut.error(ErrorClass::Retry))),
         }
     }
 

@@ -1,6 +1,5 @@
 //! Which of Kafka's errors does the cluster answer with, and what must the caller do about each?
-use millstream_cluster::codes::*;
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 /// Builds an error, classified by what the caller must do next.
 pub(crate) fn failure(code: ErrorCode, message: impl Into<String>) -> ClusterError {

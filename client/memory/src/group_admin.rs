@@ -1,9 +1,9 @@
 //! Groups looked at and changed from outside.
 use std::time::Duration;
 
-use millstream_cluster::codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP};
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupMembers, OffsetToCommit, Result,
+    codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP},
 };
 
 use crate::{admin::ask, dispatch::MemoryCluster};

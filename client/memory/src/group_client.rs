@@ -21,7 +21,7 @@ pub(crate) struct MemoryGroupClient {
 }
 
 enum Waiting {
-    Heartbeat(Call<Beaten>),
+    Heartbeat(Call<HeartbeatResult>),
     CommitOffsets(Call<()>),
     FetchOffsets(Call<Vec<OffsetToCommit>>),
     DescribeMember(Call<Option<MemberDescription>>),
@@ -115,7 +115,7 @@ impl GroupClient for MemoryGroupClient {
 }
 
 /// A heartbeat's answer, with who answers queries if the member does not know that yet.
-type Beaten = (HeartbeatResponse, Option<Vec<QueryEndpoint>>);
+type HeartbeatResult = (HeartbeatResponse, Option<Vec<QueryEndpoint>>);
 
 #[derive(Clone)]
 struct Heartbeat {
@@ -124,10 +124,10 @@ struct Heartbeat {
 }
 
 impl Request for Heartbeat {
-    type Answer = Beaten;
+    type Answer = HeartbeatResult;
     const KIND: RequestKind = RequestKind::Heartbeat;
 
-    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Beaten> {
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<HeartbeatResult> {
         let response = broker.heartbeat(&self.group_id, &self.request, now_ms)?;
         let has_news = response.endpoint_epoch != self.request.endpoint_epoch;
         let endpoints = has_news.then(|| broker.endpoints(&self.group_id));

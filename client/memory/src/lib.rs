@@ -10,7 +10,6 @@
 //! Left out: authorization, quotas, consumer groups (KIP-848), static members and warm-up tasks of streams groups.
 #![forbid(unsafe_code)]
 mod admin;
-mod alarm;
 mod batch;
 mod broker;
 mod classic_member;
@@ -30,6 +29,7 @@ mod promise;
 mod sequence;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod topics;
 mod transactions;
 #[doc(hidden)]

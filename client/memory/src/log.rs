@@ -4,8 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_cluster::codes::*;
-use millstream_cluster::{Isolation, RecordBatch, Result};
+use millstream_cluster::{Isolation, RecordBatch, Result, codes::*};
 
 use crate::{
     batch::{Batch, FetchedBatch},

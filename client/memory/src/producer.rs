@@ -1,10 +1,9 @@
 //! The writing client: records gathered per partition, sent as one shared batch; transactions around them.
 use std::sync::Arc;
 
-use millstream_cluster::codes::*;
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordPrint,
-    RecordSize, RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+    RecordSize, RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker, codes::*,
 };
 
 use crate::{
@@ -14,7 +13,7 @@ use crate::{
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
     sequence::{Stamp, advance},
     transactions::ProducerIdentity,
-    transport::{Call, Link, Reply, Trouble},
+    transport::{Call, Link, NetworkError, Reply},
 };
 
 /// A partition's records go out when they reach this size, or at the next `serve` or flush.
@@ -525,7 +524,7 @@ enum Answered<A> {
     Yes(A),
     NotYet,
     /// To be asked again: `None` after a refusal, or why there is no answer.
-    Lost(Option<Trouble>),
+    Lost(Option<NetworkError>),
 }
 
 /// What has become of a call; refusals that pass by themselves are among the lost ones.

@@ -1,8 +1,10 @@
 //! The requests a producer sends, each as it is applied to the cluster.
 use std::sync::Arc;
 
-use millstream_cluster::codes::{INVALID_RECORD, MESSAGE_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION};
-use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
+use millstream_cluster::{
+    GroupIdentity, OffsetToCommit, Result, TopicPartition,
+    codes::{INVALID_RECORD, MESSAGE_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION},
+};
 
 use crate::{
     batch::Batch,

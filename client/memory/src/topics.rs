@@ -4,8 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_cluster::codes::*;
-use millstream_cluster::{Result, TopicId, TopicInfo, TopicPartition};
+use millstream_cluster::{Result, TopicId, TopicInfo, TopicPartition, codes::*};
 
 use crate::{
     errors::{failure, unknown_partition},

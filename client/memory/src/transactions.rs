@@ -1,8 +1,7 @@
 //! Which transactional ids exist, who owns them, and what is in their open transactions?
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::codes::*;
-use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition};
+use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition, codes::*};
 
 use crate::{broker::Broker, errors::failure, groups::check_metadata};
 

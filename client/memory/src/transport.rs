@@ -11,7 +11,7 @@ pub trait Network: Send + Sync {
     /// A request leaves. Messages of one connection arrive in the order in which they were sent.
     fn send(&self, connection: Connection, message: Box<dyn Message>);
     /// The fate of a request whose caller waits for the answer.
-    fn fate(&self, kind: RequestKind) -> Fate;
+    fn fate(&self, kind: RequestKind) -> Delivery;
     /// Whether producers repeat by themselves what ends a transaction when there is no answer, as librdkafka does.
     fn clients_ask_again(&self, kind: RequestKind) -> bool;
     /// How many of at most `max_records` records one fetch brings.
@@ -30,7 +30,7 @@ pub struct Connection {
 
 /// What becomes of a request that is made at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     Answered,
     /// It never arrived.
     RequestLost,
@@ -40,7 +40,7 @@ pub enum Fate {
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum NetworkError {
     /// No connection could be made: the request was never sent. librdkafka: `_ALL_BROKERS_DOWN`.
     NotSent,
     /// The connection broke: the request may have been carried out. librdkafka: `_TRANSPORT`.
@@ -49,7 +49,7 @@ pub enum Trouble {
     TimedOut,
 }
 
-impl Trouble {
+impl NetworkError {
     pub(crate) fn error(self, class: ErrorClass) -> ClusterError {
         let (code, what) = match self {
             Self::NotSent => (-187, "no connection to the cluster"),
@@ -72,19 +72,19 @@ pub trait Message: Send {
     /// The answer reaches the client, if he still waits.
     fn answer(&mut self);
     /// The client stops waiting; the request may arrive nevertheless.
-    fn lose(&mut self, trouble: Trouble);
+    fn lose(&mut self, trouble: NetworkError);
 }
 
 /// What a client hears of a request.
 pub(crate) enum Reply<A> {
     Answer(Result<A>),
-    Lost(Trouble),
+    Lost(NetworkError),
 }
 
 /// A request under way.
 pub(crate) enum Call<A> {
     Ready(Option<Reply<A>>),
-    Travelling { slot: Slot<A>, connection: u32 },
+    InFlight { slot: Slot<A>, connection: u32 },
 }
 
 type Slot<A> = Arc<Mutex<Option<Reply<A>>>>;
@@ -94,12 +94,12 @@ impl<A> Call<A> {
     pub(crate) fn poll(&mut self) -> Option<Reply<A>> {
         match self {
             Self::Ready(reply) => reply.take(),
-            Self::Travelling { slot, .. } => slot.lock().unwrap_or_else(PoisonError::into_inner).take(),
+            Self::InFlight { slot, .. } => slot.lock().unwrap_or_else(PoisonError::into_inner).take(),
         }
     }
 }
 
-struct Travelling<R: Request> {
+struct InFlight<R: Request> {
     cluster: MemoryCluster,
     request: R,
     slot: Slot<R::Answer>,
@@ -107,7 +107,7 @@ struct Travelling<R: Request> {
     waker: Arc<dyn Waker>,
 }
 
-impl<R: Request> Travelling<R> {
+impl<R: Request> InFlight<R> {
     fn settle(&mut self, reply: Reply<R::Answer>) {
         self.slot
             .lock()
@@ -117,7 +117,7 @@ impl<R: Request> Travelling<R> {
     }
 }
 
-impl<R> Message for Travelling<R>
+impl<R> Message for InFlight<R>
 where
     R: Request + Clone + Send,
     R::Answer: Send,
@@ -147,7 +147,7 @@ where
         }
     }
 
-    fn lose(&mut self, trouble: Trouble) {
+    fn lose(&mut self, trouble: NetworkError) {
         self.settle(Reply::Lost(trouble));
     }
 }
@@ -178,7 +178,7 @@ impl Link {
             return Call::Ready(Some(Reply::Answer(self.cluster.apply(request))));
         };
         let slot = Slot::default();
-        let message = Travelling {
+        let message = InFlight {
             cluster: self.cluster.clone(),
             request,
             slot: slot.clone(),
@@ -186,7 +186,7 @@ impl Link {
             waker: self.waker.clone(),
         };
         network.send(self.connection, Box::new(message));
-        Call::Travelling {
+        Call::InFlight {
             slot,
             connection: self.connection.number,
         }
@@ -200,7 +200,7 @@ impl Link {
     /// A call got no answer: the next one goes over a new connection, as real clients do. What is still under way on the
     /// old one may arrive later than what follows.
     pub(crate) fn lost<A>(&mut self, call: &Call<A>) {
-        if let Call::Travelling { connection, .. } = call
+        if let Call::InFlight { connection, .. } = call
             && *connection == self.connection.number
         {
             self.reconnect();

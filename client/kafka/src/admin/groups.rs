@@ -6,10 +6,10 @@ use kafka_protocol::{
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest},
     protocol::StrBytes,
 };
-use millstream_cluster::codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION};
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, OffsetToCommit,
     Result, TopicPartition,
+    codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION},
 };
 
 use super::{WireAdmin, topic_configs};
@@ -28,7 +28,7 @@ const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
 
 /// What a group is; None: there is no streams group of this name.
 pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
-    if connection.abilities.version(describe::KEY, (0, 0)).is_none() {
+    if connection.api_versions.version(describe::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not know StreamsGroupDescribe"));
     }
     let mut answer = connection

@@ -14,9 +14,8 @@ use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartitio
 use tokio::sync::{Mutex, oneshot};
 
 use super::{ask, by_leader, topic_ids};
-use crate::connection::metadata::topic_name;
 use crate::{
-    connection::{Shared, errors::malformed},
+    connection::{Shared, errors::malformed, metadata::topic_name},
     pool::{
         Pool,
         errors::{Call, broker_error},

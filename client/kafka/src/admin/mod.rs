@@ -22,16 +22,15 @@ use kafka_protocol::{
     },
     protocol::{Request, StrBytes},
 };
-use millstream_cluster::codes::*;
-use millstream_cluster::{Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition};
+use millstream_cluster::{Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition, codes::*};
 use tokio::sync::Mutex;
 
-use crate::connection::metadata::topic_name;
 use crate::{
     connection::{
         Shared,
         codes::warn_of_retry,
         errors::{malformed, retry},
+        metadata::topic_name,
     },
     pool::{
         Address, Pool,

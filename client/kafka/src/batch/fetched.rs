@@ -6,7 +6,7 @@ use millstream_cluster::RecordBatch;
 use millstream_record::{RawHeaders, RawRecord};
 
 use super::{
-    Damage,
+    Corruption,
     compression::{Codec, Decompressor, Unreadable},
     decode::{NULL, RecordHeaders, SHORTEST_RECORD, Slot, record},
     header::{CHECKED_FROM, HEADER_BYTES, Header},
@@ -163,7 +163,7 @@ impl Chunk {
     ///
     /// # Errors
     /// Each further call meets the same damage: what lies behind it cannot be reached.
-    pub(crate) fn take(&mut self, max: usize, decompressor: &mut Decompressor) -> Result<Option<Records>, Damage> {
+    pub(crate) fn take(&mut self, max: usize, decompressor: &mut Decompressor) -> Result<Option<Records>, Corruption> {
         let max = max.max(1);
         let mut records: Option<Records> = None;
         loop {
@@ -202,7 +202,7 @@ impl Chunk {
     }
 
     /// Opens the next batch that has something for the reader.
-    fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<Open>, Damage> {
+    fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<Open>, Corruption> {
         while let Some(header) = Header::read(self.batches.get(self.at..).unwrap_or_default())? {
             self.transactions.reached(&header);
             let ignored = self.transactions.ignores(&header);
@@ -220,8 +220,8 @@ impl Chunk {
         Ok(None)
     }
 
-    fn open(&self, header: Header, decompressor: &mut Decompressor) -> Result<Open, Damage> {
-        let damage = |reason| Damage {
+    fn open(&self, header: Header, decompressor: &mut Decompressor) -> Result<Open, Corruption> {
+        let damage = |reason| Corruption {
             offset: header.base_offset,
             reason,
             is_final: false,
@@ -286,9 +286,9 @@ impl Records {
     }
 
     /// Takes records until there are `max`. After an error the batch stands in front of what cannot be read.
-    fn fill(&mut self, open: &mut Open, from: i64, max: usize) -> Result<(), Damage> {
+    fn fill(&mut self, open: &mut Open, from: i64, max: usize) -> Result<(), Corruption> {
         let header = open.header;
-        let damage = |reason| Damage {
+        let damage = |reason| Corruption {
             offset: header.base_offset,
             reason,
             is_final: true,

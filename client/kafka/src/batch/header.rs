@@ -1,5 +1,5 @@
 //! What stands in front of the records of a batch.
-use super::{Damage, compression::Codec};
+use super::{Corruption, compression::Codec};
 
 /// Bytes of a header.
 pub(crate) const HEADER_BYTES: usize = 61;
@@ -34,12 +34,12 @@ fn take<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
 
 impl Header {
     /// The header at the beginning of `bytes`. None: the batch is not whole, as brokers cut the last one at a limit.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Damage> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Corruption> {
         let (Some(offset), Some(length)) = (take(bytes, 0), take(bytes, 8)) else {
             return Ok(None);
         };
         let base_offset = i64::from_be_bytes(offset);
-        let damage = |reason, is_final| Damage {
+        let damage = |reason, is_final| Corruption {
             offset: base_offset,
             reason,
             is_final,

@@ -29,7 +29,7 @@ pub(crate) fn opened(batch: &[u8], limit: usize) -> Option<(Header, Vec<u8>)> {
 /// A batch that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the batch at offset {offset} cannot be read: {reason}")]
-pub(crate) struct Damage {
+pub(crate) struct Corruption {
     /// Its first offset, as far as that can be told.
     pub(crate) offset: i64,
     pub(crate) reason: &'static str,

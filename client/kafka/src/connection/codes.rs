@@ -2,8 +2,11 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use millstream_cluster::codes::{BROKER_NOT_AVAILABLE, ErrorCode, UNKNOWN_SERVER_ERROR};
-use millstream_cluster::{ClusterError, ErrorClass, repeated};
+use millstream_cluster::{
+    ClusterError, ErrorClass,
+    codes::{BROKER_NOT_AVAILABLE, ErrorCode, UNKNOWN_SERVER_ERROR},
+    repeated,
+};
 
 /// For how long an unexpected error is retried.
 const RETRY_FOR: Duration = Duration::from_secs(60);

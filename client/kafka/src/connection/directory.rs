@@ -5,8 +5,10 @@ use std::sync::{
 };
 
 use kafka_protocol::messages::MetadataResponse;
-use millstream_cluster::Result;
-use millstream_cluster::codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED};
+use millstream_cluster::{
+    Result,
+    codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED},
+};
 
 use super::{codes, errors::retry};
 

@@ -1,16 +1,18 @@
 //! What the cluster looks like: where its brokers are, and who leads which partition since when.
 use std::{sync::Arc, time::Instant};
 
-use kafka_protocol::messages::{
-    MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic,
-    metadata_response::MetadataResponseTopic,
+use kafka_protocol::{
+    messages::{
+        MetadataRequest, MetadataResponse, TopicName, metadata_request::MetadataRequestTopic,
+        metadata_response::MetadataResponseTopic,
+    },
+    protocol::StrBytes,
 };
-use kafka_protocol::protocol::StrBytes;
+use millstream_cluster::codes::UNKNOWN_TOPIC_OR_PARTITION;
 use rustc_hash::FxHashMap;
 use uuid::Uuid;
 
 use super::Address;
-use millstream_cluster::codes::UNKNOWN_TOPIC_OR_PARTITION;
 
 /// Who leads a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //!
 //! They are opened by tasks on one tokio worker thread of the cluster, which [`Shared`] keeps; callers need no runtime of
 //! their own. An open connection may be taken apart ([`Connection::into_parts`]) and polled by any thread.
-mod abilities;
+mod api_versions;
 pub(crate) mod backoff;
 pub(crate) mod codes;
 mod counted;
@@ -10,7 +10,6 @@ mod diagnosis;
 mod directory;
 pub(crate) mod errors;
 mod frame;
-mod known;
 pub(crate) mod metadata;
 mod open;
 mod properties;
@@ -18,6 +17,7 @@ pub(crate) mod reserved;
 mod sasl;
 mod security;
 mod settings;
+mod spelling;
 pub(crate) mod table;
 mod tls;
 pub(crate) mod token;
@@ -25,24 +25,23 @@ mod transport;
 
 use std::{sync::Arc, time::Duration};
 
-pub(crate) use abilities::Abilities;
+pub(crate) use api_versions::ApiVersions;
 pub use counted::open_connections;
 pub(crate) use directory::{Address, Directory};
 pub(crate) use frame::Frame;
 #[cfg(test)]
 pub(crate) use frame::framed;
-pub use known::{closest_of, same};
+use millstream_cluster::Result;
 pub(crate) use open::{Connection, Parts};
 pub(crate) use properties::{Properties, names_of};
 pub use properties::{Verdict, judge};
 pub(crate) use security::is_prefixed_credential;
 pub use security::is_security;
 pub use settings::Settings;
+pub use spelling::{closest_of, same};
 pub use tls::crypto_provider;
 pub(crate) use tls::policy as tls_policy;
 pub(crate) use transport::Transport;
-
-use millstream_cluster::Result;
 
 /// The thread behind the connections of one cluster, and how they are made; it ends with its last owner.
 pub(crate) struct Shared {

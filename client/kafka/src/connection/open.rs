@@ -6,15 +6,17 @@ use kafka_protocol::{
     messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader},
     protocol::{Decodable, Request, StrBytes},
 };
-use millstream_cluster::codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION};
-use millstream_cluster::{ClusterError, Result};
+use millstream_cluster::{
+    ClusterError, Result,
+    codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::{sleep_until, timeout},
 };
 
 use super::{
-    Abilities, Frame, Settings, Transport, codes, diagnosis,
+    ApiVersions, Frame, Settings, Transport, codes, diagnosis,
     errors::{fatal, malformed, retry},
     frame::{encode, framed},
     sasl,
@@ -50,13 +52,13 @@ pub(crate) struct Connection {
     silent_until: Option<Instant>,
     fresh_until: Option<Instant>,
     session_end: Option<Instant>,
-    pub(crate) abilities: Abilities,
+    pub(crate) api_versions: ApiVersions,
 }
 
 /// What is left of a connection for who frames its requests itself.
 pub(crate) struct Parts {
     pub(crate) transport: Transport,
-    pub(crate) abilities: Abilities,
+    pub(crate) api_versions: ApiVersions,
     /// As `host:port`, for errors.
     pub(crate) address: String,
     pub(crate) client_id: StrBytes,
@@ -108,7 +110,7 @@ impl Connection {
             silent_until: None,
             fresh_until: None,
             session_end: None,
-            abilities: Abilities::default(),
+            api_versions: ApiVersions::default(),
         }
     }
 
@@ -164,7 +166,7 @@ impl Connection {
                 format!("{} refused to tell its versions", self.address),
             ));
         }
-        self.abilities = Abilities::of(response);
+        self.api_versions = ApiVersions::of(response);
         Ok(())
     }
 
@@ -189,7 +191,7 @@ impl Connection {
     pub(crate) fn into_parts(self) -> Parts {
         Parts {
             transport: self.transport,
-            abilities: self.abilities,
+            api_versions: self.api_versions,
             address: self.address,
             client_id: self.client_id,
             request_timeout: self.settings.request_timeout,
@@ -199,7 +201,7 @@ impl Connection {
 
     /// The highest version of `ours` that the broker speaks, for requests that look different in different versions.
     pub(crate) fn version<R: Request>(&self, ours: (i16, i16)) -> Result<i16> {
-        self.abilities.version(R::KEY, ours).ok_or_else(|| {
+        self.api_versions.version(R::KEY, ours).ok_or_else(|| {
             let message = format!(
                 "the broker at {} is too old or too new: no common version of API {}",
                 self.address,

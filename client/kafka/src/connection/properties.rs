@@ -5,8 +5,8 @@ use millstream_cluster::Result;
 
 use super::{
     errors::fatal,
-    known::closest,
     sasl::Login,
+    spelling::closest,
     table::{Effect, TOKENS, effect, find},
 };
 

@@ -1,6 +1,7 @@
 //! Properties that nobody but the library may set, whatever client is used.
-use super::table::{Effect, effect};
 use millstream_cluster::{ClusterError, ErrorClass, Result};
+
+use super::table::{Effect, effect};
 
 /// Refuses reserved names, all of them in one message.
 pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {

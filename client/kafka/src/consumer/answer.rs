@@ -19,7 +19,7 @@ const DIVERGING_EPOCH: u32 = 0;
 
 /// An answer as a whole.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) throttle_ms: i32,
     pub(super) error: i16,
     pub(super) topics: Vec<Topic>,
@@ -47,7 +47,7 @@ pub(super) struct Partition {
     pub(super) diverges_at: Option<i64>,
 }
 
-impl Answer {
+impl Response {
     pub(super) fn read(from: &mut Bytes, version: i16) -> Decoded<Self> {
         let (throttle_ms, error) = (get_i32(from)?, get_i16(from)?);
         let _session = get_i32(from)?;

@@ -6,11 +6,11 @@ use millstream_cluster::{Result, TopicPartition};
 use rustc_hash::FxHashMap;
 
 use super::{
-    NativeConsumer, Question,
-    answer::Answer,
+    NativeConsumer, RequestTag,
+    answer::Response,
     errors::describe,
     partition::{Assigned, Next},
-    requests::Asked,
+    requests::FetchPosition,
 };
 use crate::{
     connection::errors::{malformed, retry},
@@ -18,25 +18,25 @@ use crate::{
 };
 
 impl NativeConsumer {
-    pub(super) fn answered(&mut self, event: Event<Question>, now: Instant) {
+    pub(super) fn answered(&mut self, event: Event<RequestTag>, now: Instant) {
         let Event { node, purpose, answer } = event;
         let (version, body) = (answer.version, answer.body);
         let outcome = match &answer.tag {
-            Question::Records(asked) => body.and_then(|mut body| {
-                let answer = Answer::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
+            RequestTag::Records(asked) => body.and_then(|mut body| {
+                let answer = Response::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
                 if let Ok(throttle @ 1..) = u64::try_from(answer.throttle_ms) {
                     self.brokers
-                        .be_silent(node, purpose, now + Duration::from_millis(throttle));
+                        .throttle(node, purpose, now + Duration::from_millis(throttle));
                 }
                 self.take_records(asked, answer, now)
             }),
-            Question::Ends(asked) => body.and_then(|mut body| {
+            RequestTag::Ends(asked) => body.and_then(|mut body| {
                 let answer = ListOffsetsResponse::decode(&mut body, version).map_err(|_| malformed("ListOffsets"))?;
                 self.take_ends(asked, &answer, now);
                 Ok(())
             }),
         };
-        let (Question::Records(asked) | Question::Ends(asked)) = answer.tag;
+        let (RequestTag::Records(asked) | RequestTag::Ends(asked)) = answer.tag;
         // What the answer did not speak of is asked for again.
         for asked in &asked {
             if let Some(assigned) = current(&mut self.partitions, asked).filter(|assigned| assigned.is_asked) {
@@ -53,7 +53,7 @@ impl NativeConsumer {
         }
     }
 
-    fn take_records(&mut self, asked: &[Asked], answer: Answer, now: Instant) -> Result<()> {
+    fn take_records(&mut self, asked: &[FetchPosition], answer: Response, now: Instant) -> Result<()> {
         if answer.error != 0 {
             let message = describe("Fetch", answer.error);
             return Err(retry(i32::from(answer.error), message));
@@ -61,7 +61,7 @@ impl NativeConsumer {
         let (mut look_again, mut next) = (false, 0);
         for topic in answer.topics {
             for partition in topic.partitions {
-                let is_of = |asked: &Asked| {
+                let is_of = |asked: &FetchPosition| {
                     let is_topic = match &topic.name {
                         Some(name) => **name == *asked.partition.topic,
                         None => topic.id == asked.topic_id,
@@ -92,10 +92,10 @@ impl NativeConsumer {
         Ok(())
     }
 
-    fn take_ends(&mut self, asked: &[Asked], answer: &ListOffsetsResponse, now: Instant) {
+    fn take_ends(&mut self, asked: &[FetchPosition], answer: &ListOffsetsResponse, now: Instant) {
         for topic in &answer.topics {
             for partition in &topic.partitions {
-                let of = |asked: &&Asked| {
+                let of = |asked: &&FetchPosition| {
                     *topic.name.0 == *asked.partition.topic && partition.partition_index == asked.partition.partition
                 };
                 let Some(asked) = asked.iter().find(of) else { continue };
@@ -112,7 +112,10 @@ impl NativeConsumer {
 }
 
 /// The partition a question was about, unless it has been given up or moved since.
-fn current<'a>(partitions: &'a mut FxHashMap<TopicPartition, Assigned>, asked: &Asked) -> Option<&'a mut Assigned> {
+fn current<'a>(
+    partitions: &'a mut FxHashMap<TopicPartition, Assigned>,
+    asked: &FetchPosition,
+) -> Option<&'a mut Assigned> {
     partitions
         .get_mut(&asked.partition)
         .filter(|assigned| assigned.number == asked.number)

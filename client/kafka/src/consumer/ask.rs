@@ -8,10 +8,10 @@ use kafka_protocol::{
 use millstream_cluster::{ClusterError, TopicPartition, codes::UNKNOWN_TOPIC_OR_PARTITION};
 
 use super::{
-    NativeConsumer, Question,
+    NativeConsumer, RequestTag,
     errors::describe,
     partition::{Assigned, Next, UNREACHABLE_AFTER},
-    requests::{self, Asked, COMPARES_LOGS, LIST_OFFSETS},
+    requests::{self, COMPARES_LOGS, FetchPosition, LIST_OFFSETS},
 };
 use crate::polled::brokers::{Brokers, Purpose};
 
@@ -34,7 +34,7 @@ impl NativeConsumer {
             let Some(&(node, finds_ends, ..)) = group.first() else {
                 continue;
             };
-            let asked: Vec<Asked> = group.iter().map(|(.., asked)| asked.clone()).collect();
+            let asked: Vec<FetchPosition> = group.iter().map(|(.., asked)| asked.clone()).collect();
             any |= if finds_ends {
                 self.ask_for_ends(node, asked, now)
             } else {
@@ -63,7 +63,7 @@ impl NativeConsumer {
     }
 
     /// Broker, whether an end is to be found first, how much it has had, and the partition.
-    fn wanted(&mut self, now: Instant) -> Vec<(i32, bool, u64, Asked)> {
+    fn wanted(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
         let mut wanted = Vec::new();
         let room = self.room();
         let mut look_again = false;
@@ -105,7 +105,7 @@ impl NativeConsumer {
         wanted
     }
 
-    fn ask_for_records(&mut self, node: i32, asked: Vec<Asked>, now: Instant) -> bool {
+    fn ask_for_records(&mut self, node: i32, asked: Vec<FetchPosition>, now: Instant) -> bool {
         let partitions = || asked.iter().filter_map(|asked| self.partitions.get(&asked.partition));
         let (any_new, all_at_end) = (
             partitions().any(Assigned::is_new),
@@ -128,12 +128,12 @@ impl NativeConsumer {
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {
             return false;
         };
-        if channel.abilities().version(FetchRequest::KEY, versions) < Some(COMPARES_LOGS) {
+        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(COMPARES_LOGS) {
             requests::leave_out_epochs(&mut request);
         }
         let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
-        if let Err(error) = channel.request(&request, versions, Question::Records(asked), now) {
-            self.brokers.trouble(error);
+        if let Err(error) = channel.request(&request, versions, RequestTag::Records(asked), now) {
+            self.brokers.report_error(error);
             return false;
         }
         self.lanes.insert((node, lane), now);
@@ -177,15 +177,15 @@ impl NativeConsumer {
         patience.min(longest)
     }
 
-    fn ask_for_ends(&mut self, node: i32, asked: Vec<Asked>, now: Instant) -> bool {
+    fn ask_for_ends(&mut self, node: i32, asked: Vec<FetchPosition>, now: Instant) -> bool {
         let Some(channel) = self.brokers.channel(node, Purpose::Ask, now) else {
             return false;
         };
         let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
         // All in one request ask for the same kind of end, or each for its own: the timestamp is that of the partition.
         let request = requests::list_offsets(&asked, self.isolation);
-        if let Err(error) = channel.request(&request, LIST_OFFSETS, Question::Ends(asked), now) {
-            self.brokers.trouble(error);
+        if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::Ends(asked), now) {
+            self.brokers.report_error(error);
             return false;
         }
         self.are_asked(&keys);
@@ -204,7 +204,7 @@ impl NativeConsumer {
 
 /// Who is to be asked for a partition.
 enum Found {
-    Leader(i32, Asked),
+    Leader(i32, FetchPosition),
     /// Metadata is on its way.
     Soon,
     /// It does not speak of the partition.
@@ -212,7 +212,7 @@ enum Found {
     Never(ClusterError),
 }
 
-fn find(brokers: &Brokers<Question>, key: &TopicPartition, assigned: &mut Assigned, now: Instant) -> Found {
+fn find(brokers: &Brokers<RequestTag>, key: &TopicPartition, assigned: &mut Assigned, now: Instant) -> Found {
     let Some(topic) = brokers.topic(&key.topic) else {
         return Found::Soon;
     };
@@ -228,7 +228,7 @@ fn find(brokers: &Brokers<Question>, key: &TopicPartition, assigned: &mut Assign
         return Found::Soon;
     };
     let (Next::At(offset) | Next::Find(offset)) = assigned.next;
-    let asked = Asked {
+    let asked = FetchPosition {
         partition: key.clone(),
         topic_id: topic.id,
         number: assigned.number,

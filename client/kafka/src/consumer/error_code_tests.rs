@@ -13,8 +13,10 @@ use super::{
     partition::{Assigned, Next},
     tests::{key, refusal},
 };
-use crate::batch::compression::Decompressor;
-use crate::connection::metadata::{Leader, Topic};
+use crate::{
+    batch::compression::Decompressor,
+    connection::metadata::{Leader, Topic},
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {

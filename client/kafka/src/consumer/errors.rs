@@ -1,12 +1,11 @@
 //! What goes wrong with a partition, and what follows: one table.
-use millstream_cluster::codes::*;
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
-use crate::{batch::Damage, connection::codes::name};
+use crate::{batch::Corruption, connection::codes::name};
 
 /// What an error code of a partition asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum ErrorAction {
     /// Somebody else leads the partition: look who, and ask there.
     LookAgain,
     /// There is no such offset: the caller decides.
@@ -17,18 +16,18 @@ pub(super) enum Remedy {
     Wait,
 }
 
-pub(super) fn remedy(code: impl Into<ErrorCode>) -> Remedy {
+pub(super) fn remedy(code: impl Into<ErrorCode>) -> ErrorAction {
     let code = code.into();
     match code {
-        OFFSET_OUT_OF_RANGE => Remedy::NoSuchOffset,
+        OFFSET_OUT_OF_RANGE => ErrorAction::NoSuchOffset,
         // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
         // UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A topic is unknown to a broker that has just lost or not yet got it.
-        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => Remedy::LookAgain,
+        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => ErrorAction::LookAgain,
         // A broker with a failed disk keeps its connections, but not its partitions.
-        KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => Remedy::LookAgain,
+        KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::LookAgain,
         // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
-        29 | 31 | 17 | 35 | 42 => Remedy::GiveUp,
-        _ => Remedy::Wait,
+        29 | 31 | 17 | 35 | 42 => ErrorAction::GiveUp,
+        _ => ErrorAction::Wait,
     }
 }
 
@@ -83,7 +82,7 @@ pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError
     error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)
 }
 
-pub(super) fn damaged(partition: &TopicPartition, damage: &Damage) -> ClusterError {
+pub(super) fn damaged(partition: &TopicPartition, damage: &Corruption) -> ClusterError {
     let message = format!(
         "reading {}: {damage}. Nothing behind it was read; a healthy replica may have it, or it has to be passed over by \
          committing a later offset",
@@ -94,15 +93,15 @@ pub(super) fn damaged(partition: &TopicPartition, damage: &Damage) -> ClusterErr
 
 #[cfg(test)]
 mod tests {
-    use super::{Remedy, remedy};
+    use super::{ErrorAction, remedy};
 
     #[test]
     fn each_code_has_its_remedy() {
-        let table: [(&[i16], Remedy); 4] = [
-            (&[1], Remedy::NoSuchOffset),
-            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], Remedy::LookAgain),
-            (&[17, 29, 31, 35, 42], Remedy::GiveUp),
-            (&[-1, 2, 7, 13], Remedy::Wait),
+        let table: [(&[i16], ErrorAction); 4] = [
+            (&[1], ErrorAction::NoSuchOffset),
+            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], ErrorAction::LookAgain),
+            (&[17, 29, 31, 35, 42], ErrorAction::GiveUp),
+            (&[-1, 2, 7, 13], ErrorAction::Wait),
         ];
         for (codes, expected) in table {
             for code in codes {

@@ -28,21 +28,21 @@ use rustc_hash::FxHashMap;
 pub(crate) use self::settings::Settings;
 use self::{
     partition::{Assigned, Next},
-    requests::Asked,
+    requests::FetchPosition,
 };
 use crate::{batch::compression::Decompressor, connection::Shared, polled::brokers::Brokers, wire::WireClient};
 
 const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// What was asked, to know the answer by.
-enum Question {
-    Records(Vec<Asked>),
-    Ends(Vec<Asked>),
+enum RequestTag {
+    Records(Vec<FetchPosition>),
+    Ends(Vec<FetchPosition>),
 }
 
 /// A consumer of assigned partitions.
 pub(crate) struct NativeConsumer {
-    brokers: Brokers<Question>,
+    brokers: Brokers<RequestTag>,
     isolation: Isolation,
     settings: Settings,
     partitions: FxHashMap<TopicPartition, Assigned>,
@@ -176,7 +176,7 @@ impl Consumer for NativeConsumer {
                 assigned.report(partition, &self.failures, now);
             }
         }
-        let Some(error) = self.brokers.take_trouble() else {
+        let Some(error) = self.brokers.take_error() else {
             return Ok(());
         };
         let waiting = self

@@ -12,16 +12,15 @@ use millstream_cluster::{
 
 use super::{
     answer,
-    errors::{Remedy, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
+    errors::{ErrorAction, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
 };
-use crate::connection::backoff::Backoff;
-use crate::connection::metadata::Topic;
 use crate::{
     batch::{
-        Damage,
+        Corruption,
         compression::Decompressor,
         fetched::{Chunk, Records, extent, record_epochs},
     },
+    connection::{backoff::Backoff, metadata::Topic},
     leader_epochs::LeaderEpochs,
 };
 
@@ -203,7 +202,7 @@ impl Assigned {
 
     /// Checks the metadata of its topic. Returns whether the partition is in it.
     pub(super) fn described(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
-        if remedy(topic.error) == Remedy::GiveUp {
+        if remedy(topic.error) == ErrorAction::GiveUp {
             return Err(refused(key, topic.error));
         }
         let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
@@ -245,7 +244,7 @@ impl Assigned {
             0 => self.retry("ListOffsets: the broker returned no offset".into(), now),
             code => {
                 self.retry(describe("ListOffsets", code), now);
-                if remedy(code) == Remedy::GiveUp {
+                if remedy(code) == ErrorAction::GiveUp {
                     self.fail(refused(key, code));
                     return false;
                 }
@@ -346,24 +345,24 @@ impl Assigned {
         self.retry(error.clone(), now);
         match remedy(answer.error) {
             // A follower may be behind, or know less of the beginning.
-            Remedy::NoSuchOffset if from_replica => false,
+            ErrorAction::NoSuchOffset if from_replica => false,
             // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
-            Remedy::NoSuchOffset if self.last_epoch >= 0 => {
+            ErrorAction::NoSuchOffset if self.last_epoch >= 0 => {
                 if is_repeated {
                     self.last_epoch = -1;
                 }
                 true
             }
-            Remedy::NoSuchOffset => {
+            ErrorAction::NoSuchOffset => {
                 self.fail(out_of_range(key, offset, answer.log_start, answer.high_watermark));
                 false
             }
-            Remedy::GiveUp => {
+            ErrorAction::GiveUp => {
                 self.fail(refused(key, answer.error));
                 false
             }
-            Remedy::LookAgain => true,
-            Remedy::Wait => {
+            ErrorAction::LookAgain => true,
+            ErrorAction::Wait => {
                 let (topic, partition) = (&*key.topic, key.partition);
                 if let Some(left_out) = repeated::left_out(&format!("{topic} {error}")) {
                     tracing::warn!(topic, partition, error, left_out, "could not fetch; retrying");
@@ -409,7 +408,7 @@ impl Assigned {
     }
 
     /// Goes back to where the caller stands. The damage is told when it stays.
-    fn damaged(&mut self, key: &TopicPartition, damage: &Damage) -> Result<Fetched> {
+    fn damaged(&mut self, key: &TopicPartition, damage: &Corruption) -> Result<Fetched> {
         self.chunks.clear();
         self.end = None;
         self.is_damaged = false;

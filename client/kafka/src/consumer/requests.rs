@@ -23,7 +23,7 @@ pub(super) const LIST_OFFSETS: (i16, i16) = (4, 9);
 
 /// A partition of a request, to be found again when the answer comes.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct FetchPosition {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: Uuid,
     pub(super) number: u64,
@@ -34,13 +34,13 @@ pub(super) struct Asked {
 }
 
 /// Partitions in their order, those of one topic next to each other put together.
-fn by_topic(asked: &[Asked]) -> impl Iterator<Item = &[Asked]> {
+fn by_topic(asked: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition]> {
     asked.chunk_by(|a, b| a.partition.topic == b.partition.topic)
 }
 
 /// Returns the versions of Fetch that can name these topics. Brokers offer Fetch by ID even while their
 /// `inter.broker.protocol.version` is too old for topics to have one.
-pub(super) fn fetch_versions(asked: &[Asked]) -> (i16, i16) {
+pub(super) fn fetch_versions(asked: &[FetchPosition]) -> (i16, i16) {
     if asked.iter().any(|asked| asked.topic_id.is_nil()) {
         (FETCH.0, WITH_IDS - 1)
     } else {
@@ -49,7 +49,7 @@ pub(super) fn fetch_versions(asked: &[Asked]) -> (i16, i16) {
 }
 
 pub(super) fn fetch(
-    asked: &[Asked],
+    asked: &[FetchPosition],
     isolation: Isolation,
     settings: &Settings,
     partition_bytes: usize,
@@ -90,7 +90,7 @@ pub(super) fn leave_out_epochs(request: &mut FetchRequest) {
     partitions.for_each(|partition| partition.last_fetched_epoch = -1);
 }
 
-pub(super) fn list_offsets(asked: &[Asked], isolation: Isolation) -> ListOffsetsRequest {
+pub(super) fn list_offsets(asked: &[FetchPosition], isolation: Isolation) -> ListOffsetsRequest {
     let topics = by_topic(asked).filter_map(|partitions| {
         let first = partitions.first()?;
         let partitions = partitions.iter().map(|asked| {

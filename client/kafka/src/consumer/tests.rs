@@ -13,7 +13,7 @@ use millstream_cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicId, 
 use uuid::Uuid;
 
 use super::{
-    answer::{Answer, Partition},
+    answer::{Partition, Response},
     error_code_tests::topic,
     partition::{Assigned, Next},
 };
@@ -228,7 +228,7 @@ fn an_answer_is_read_in_each_version() {
         response.encode(&mut bytes, version).unwrap();
         let mut bytes = bytes.freeze();
         let whole = bytes.clone();
-        let answer = Answer::read(&mut bytes, version).unwrap();
+        let answer = Response::read(&mut bytes, version).unwrap();
         assert_eq!(
             (bytes.len(), answer.throttle_ms, answer.topics.len()),
             (0, 5, 1),
@@ -251,7 +251,7 @@ fn an_answer_is_read_in_each_version() {
         );
         for cut in 0..whole.len() {
             assert!(
-                Answer::read(&mut whole.slice(..cut), version).is_err(),
+                Response::read(&mut whole.slice(..cut), version).is_err(),
                 "version {version} cut at {cut}"
             );
         }
@@ -262,7 +262,7 @@ fn an_answer_is_read_in_each_version() {
 fn the_decoder_of_fetch_answers_survives_everything() {
     decode_everything("fetch-answer", |bytes| {
         for version in [11, 12, 17] {
-            let Ok(answer) = Answer::read(&mut Bytes::copy_from_slice(bytes), version) else {
+            let Ok(answer) = Response::read(&mut Bytes::copy_from_slice(bytes), version) else {
                 continue;
             };
             let partitions: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();

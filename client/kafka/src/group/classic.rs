@@ -26,12 +26,12 @@ const GRACE: Duration = Duration::from_secs(5);
 const NAMING: Duration = Duration::from_secs(1);
 
 /// Answers, each with the number of its request.
-type Answers = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
+type Responses = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
 
 /// The caller's end.
 pub(crate) struct WireMember {
     requests: mpsc::UnboundedSender<(u64, ClassicRequest)>,
-    answers: Answers,
+    answers: Responses,
     /// Of the request that was sent last. Answers to others are not wanted any more.
     number: u64,
     // Keeps the thread that serves the task.
@@ -41,7 +41,7 @@ pub(crate) struct WireMember {
 impl WireMember {
     pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
         let (requests, inbox) = mpsc::unbounded_channel();
-        let answers = Answers::default();
+        let answers = Responses::default();
         let member = Member {
             coordinator: Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id),
             patience: GRACE,
@@ -57,7 +57,7 @@ impl WireMember {
     }
 }
 
-fn deliver(answers: &Answers, number: u64, answer: Result<ClassicResponse>) {
+fn deliver(answers: &Responses, number: u64, answer: Result<ClassicResponse>) {
     let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
     answers.push_back((number, answer));
 }
@@ -85,7 +85,7 @@ impl ClassicMember for WireMember {
 async fn serve(
     mut member: Member,
     mut inbox: mpsc::UnboundedReceiver<(u64, ClassicRequest)>,
-    answers: Answers,
+    answers: Responses,
     waker: Arc<dyn Waker>,
 ) {
     let mut next = inbox.recv().await;

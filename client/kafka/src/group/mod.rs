@@ -9,10 +9,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use millstream_cluster::codes::{TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION};
 use millstream_cluster::{
     ClusterError, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, QueryEndpoint,
     RequestId, Result, Waker,
+    codes::{TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
 };
 use tokio::sync::mpsc;
 
@@ -30,14 +30,14 @@ use crate::{
     protocol::{heartbeat, offsets},
 };
 
-type Answers = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
+type Responses = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
 /// What a heartbeat has said since somebody looked.
 type Endpoints = Arc<Mutex<Option<Vec<QueryEndpoint>>>>;
 
 /// The caller's end.
 pub(crate) struct WireGroup {
     requests: mpsc::UnboundedSender<(RequestId, GroupRequest)>,
-    answers: Answers,
+    answers: Responses,
     endpoints: Endpoints,
     next_id: u64,
     // Keeps the thread that serves the task.
@@ -47,15 +47,15 @@ pub(crate) struct WireGroup {
 impl WireGroup {
     pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
         let (requests, mut inbox) = mpsc::unbounded_channel();
-        let answers = Answers::default();
-        let outbox = answers.clone();
+        let answers = Responses::default();
+        let accumulator = answers.clone();
         let endpoints = Endpoints::default();
         let heard = endpoints.clone();
         let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
         shared.spawn(async move {
             while let Some((id, request)) = inbox.recv().await {
                 let answer = answer(&mut coordinator, request, &heard).await;
-                outbox
+                accumulator
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .push_back((id, answer));
@@ -134,10 +134,10 @@ async fn beat(
     request: &HeartbeatRequest,
     heard: &Endpoints,
 ) -> Result<GroupResponse> {
-    if connection.abilities.version(heartbeat::KEY, (0, 0)).is_none() {
+    if connection.api_versions.version(heartbeat::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not know StreamsGroupHeartbeat"));
     }
-    if !connection.abilities.has_feature("streams.version", 1) {
+    if !connection.api_versions.has_feature("streams.version", 1) {
         return Err(no_streams_groups("feature streams.version is off"));
     }
     let mut answer = connection

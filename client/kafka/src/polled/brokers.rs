@@ -3,10 +3,12 @@
 //! Nothing happens by itself. [`Brokers::poll`] moves everything on, the client's waker tells when it is worth a call, also
 //! when only time has passed.
 use std::{
-    sync::Arc,
-    sync::atomic::{
-        AtomicBool,
-        Ordering::{AcqRel, Acquire, Release},
+    sync::{
+        Arc,
+        atomic::{
+            AtomicBool,
+            Ordering::{AcqRel, Acquire, Release},
+        },
     },
     task::{Context, Wake, Waker},
     time::Instant,
@@ -14,17 +16,18 @@ use std::{
 
 use millstream_cluster::ClusterError;
 
+pub(crate) use super::control::CoordinatorType;
 use super::{
-    alarm::Alarm,
-    channel::{Answer, Channel},
+    channel::{Channel, Response},
     control::Control,
     frames::Frames,
-    links::{Link, Seen},
+    links::{Link, LinkEvent},
+    timer::Timer,
 };
-use crate::connection::Shared;
-use crate::connection::metadata::{Leader, Topic};
-
-pub(crate) use super::control::Coordinated;
+use crate::connection::{
+    Shared,
+    metadata::{Leader, Topic},
+};
 
 /// A broker works on one request of a connection at a time: what may wait for long has a connection of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,21 +46,21 @@ pub(crate) enum Purpose {
 pub(crate) struct Event<T> {
     pub(crate) node: i32,
     pub(crate) purpose: Purpose,
-    pub(crate) answer: Answer<T>,
+    pub(crate) answer: Response<T>,
 }
 
 /// Wakes the thread, and remembers why it was woken: that something has happened here.
-struct Bell {
+struct Notifier {
     thread: Arc<dyn millstream_cluster::Waker>,
-    has_rung: AtomicBool,
+    notified: AtomicBool,
 }
 
-impl Wake for Bell {
+impl Wake for Notifier {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
     fn wake_by_ref(self: &Arc<Self>) {
-        self.has_rung.store(true, Release);
+        self.notified.store(true, Release);
         self.thread.wake();
     }
 }
@@ -66,9 +69,9 @@ impl Wake for Bell {
 pub(crate) struct Brokers<T> {
     shared: Arc<Shared>,
     client_id: String,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     waker: Waker,
-    alarm: Alarm,
+    timer: Timer,
     control: Control,
     links: Vec<(i32, Purpose, Link<T>)>,
     frames: Arc<Frames>,
@@ -77,14 +80,14 @@ pub(crate) struct Brokers<T> {
 impl<T> Brokers<T> {
     /// Connects when something is asked.
     pub(crate) fn new(shared: Arc<Shared>, client_id: &str, waker: Arc<dyn millstream_cluster::Waker>) -> Self {
-        let bell = Arc::new(Bell {
+        let notifier = Arc::new(Notifier {
             thread: waker,
-            has_rung: AtomicBool::new(true),
+            notified: AtomicBool::new(true),
         });
-        let waker = Waker::from(bell.clone());
+        let waker = Waker::from(notifier.clone());
         Self {
-            bell,
-            alarm: Alarm::new(shared.clone(), waker.clone()),
+            notifier,
+            timer: Timer::new(shared.clone(), waker.clone()),
             control: Control::new(shared.settings.directory.clone(), Instant::now()),
             shared,
             client_id: client_id.into(),
@@ -94,9 +97,9 @@ impl<T> Brokers<T> {
         }
     }
 
-    /// Another alarm for the same thread.
-    pub(crate) fn alarm(&self) -> Alarm {
-        Alarm::new(self.shared.clone(), self.waker.clone())
+    /// Another timer for the same thread.
+    pub(crate) fn timer(&self) -> Timer {
+        Timer::new(self.shared.clone(), self.waker.clone())
     }
 
     /// From here on [`Self::topic`] knows about it, soon. Asking does not create it.
@@ -130,7 +133,7 @@ impl<T> Brokers<T> {
     }
 
     /// The broker that coordinates a group or a transactional id; None: being looked up.
-    pub(crate) fn coordinator(&mut self, of: Coordinated, key: &str) -> Option<i32> {
+    pub(crate) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
         self.control.coordinator(of, key)
     }
 
@@ -140,7 +143,7 @@ impl<T> Brokers<T> {
     }
 
     /// It has moved, or is not ready: looked up again after a pause.
-    pub(crate) fn forget_coordinator(&mut self, of: Coordinated, key: &str, now: Instant) {
+    pub(crate) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
         self.control.forget_coordinator(of, key, now);
     }
 
@@ -162,20 +165,20 @@ impl<T> Brokers<T> {
     }
 
     /// The broker is asked nothing more over this connection before then: a quota is used up.
-    pub(crate) fn be_silent(&mut self, node: i32, purpose: Purpose, until: Instant) {
+    pub(crate) fn throttle(&mut self, node: i32, purpose: Purpose, until: Instant) {
         if let Some((_, _, link)) = self.links.iter_mut().find(|(n, p, _)| (*n, *p) == (node, purpose)) {
-            link.be_silent(until);
+            link.throttle(until);
         }
     }
 
     /// Wakes the client at a time.
     pub(crate) fn wake_at(&mut self, at: Instant, now: Instant) {
-        self.alarm.set(at, now);
+        self.timer.set(at, now);
     }
 
     /// Whether something has happened since [`Self::poll`] gave none. What the client itself has queued does not count.
     pub(crate) fn has_news(&self) -> bool {
-        self.bell.has_rung.load(Acquire)
+        self.notifier.notified.load(Acquire)
     }
 
     /// Moves everything on. Call until it gives none: only then the waker is set.
@@ -188,7 +191,7 @@ impl<T> Brokers<T> {
 
     fn poll_links(&mut self, now: Instant) -> Option<Event<T>> {
         // Before anything is looked at: what happens from here on rings again.
-        self.bell.has_rung.swap(false, AcqRel);
+        self.notifier.notified.swap(false, AcqRel);
         if self.control.rebootstrap(now) {
             self.links.iter_mut().for_each(|(_, _, link)| link.close());
         }
@@ -196,17 +199,17 @@ impl<T> Brokers<T> {
         for (node, purpose, link) in &mut self.links {
             match link.poll(now, &mut context) {
                 None => {}
-                Some(Seen::Answer(answer)) => {
+                Some(LinkEvent::Response(answer)) => {
                     return Some(Event {
                         node: *node,
                         purpose: *purpose,
                         answer,
                     });
                 }
-                Some(Seen::Failed(error)) => {
+                Some(LinkEvent::Failed(error)) => {
                     // It may have another address by now.
                     self.control.lost(*node, now);
-                    self.control.trouble = Some(error);
+                    self.control.last_error = Some(error);
                 }
             }
         }
@@ -214,7 +217,7 @@ impl<T> Brokers<T> {
         let links = self.links.iter().filter_map(|(_, _, link)| link.wake_at());
         let times = links.chain(self.control.wake_at(now));
         if let Some(at) = times.filter(|at| *at > now).min() {
-            self.alarm.set(at, now);
+            self.timer.set(at, now);
         }
         None
     }
@@ -225,12 +228,12 @@ impl<T> Brokers<T> {
     }
 
     /// What needs a person, or that no broker can be reached. Single connections are made again by themselves.
-    pub(crate) fn take_trouble(&mut self) -> Option<ClusterError> {
-        self.control.take_trouble()
+    pub(crate) fn take_error(&mut self) -> Option<ClusterError> {
+        self.control.take_error()
     }
 
-    /// Told by [`Self::take_trouble`].
-    pub(crate) fn trouble(&mut self, error: ClusterError) {
-        self.control.trouble = Some(error);
+    /// Told by [`Self::take_error`].
+    pub(crate) fn report_error(&mut self, error: ClusterError) {
+        self.control.last_error = Some(error);
     }
 }

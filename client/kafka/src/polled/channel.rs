@@ -14,8 +14,10 @@ use kafka_protocol::{
     messages::ResponseHeader,
     protocol::{Decodable, HeaderVersion, Request},
 };
-use millstream_cluster::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNSUPPORTED_VERSION};
-use millstream_cluster::{ClusterError, Result};
+use millstream_cluster::{
+    ClusterError, Result,
+    codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNSUPPORTED_VERSION},
+};
 
 use super::{
     frames::Frames,
@@ -23,7 +25,7 @@ use super::{
     outgoing::{Body, Outgoing},
 };
 use crate::connection::{
-    Abilities, Frame, Parts,
+    ApiVersions, Frame, Parts,
     errors::{fatal, retry},
 };
 
@@ -33,7 +35,7 @@ const BEFORE_THE_END: Duration = Duration::from_secs(30);
 const MOMENT: Duration = Duration::from_millis(1);
 
 /// A request without its answer.
-struct Unanswered<T> {
+struct InFlight<T> {
     tag: T,
     correlation: i32,
     frame: Frame,
@@ -44,7 +46,7 @@ struct Unanswered<T> {
 }
 
 /// What came of a request. Each has exactly one.
-pub(crate) struct Answer<T> {
+pub(crate) struct Response<T> {
     /// As given with the request.
     pub(crate) tag: T,
     /// In which the request was written, and the answer is.
@@ -60,7 +62,7 @@ pub(crate) struct Channel<T> {
     correlation: i32,
     outgoing: Outgoing,
     incoming: Incoming,
-    unanswered: VecDeque<Unanswered<T>>,
+    unanswered: VecDeque<InFlight<T>>,
     /// When another connection should take over.
     ends: Option<Instant>,
     /// A broker has asked for silence until then (quotas).
@@ -89,8 +91,8 @@ impl<T> Channel<T> {
         }
     }
 
-    pub(crate) fn abilities(&self) -> &Abilities {
-        &self.parts.abilities
+    pub(crate) fn api_versions(&self) -> &ApiVersions {
+        &self.parts.api_versions
     }
 
     /// Requests without an answer.
@@ -115,7 +117,7 @@ impl<T> Channel<T> {
     }
 
     /// The broker is asked nothing before then.
-    pub(crate) fn be_silent_until(&mut self, until: Instant) {
+    pub(crate) fn throttle_until(&mut self, until: Instant) {
         self.silent_until = self.silent_until.max(Some(until));
         self.timeouts_from = self.timeouts_from.max(until);
     }
@@ -133,7 +135,7 @@ impl<T> Channel<T> {
 
     /// How a request is framed in the highest version of `ours` that the broker speaks.
     pub(crate) fn frame<R: Request>(&self, ours: (i16, i16)) -> Result<Frame> {
-        let version = self.parts.abilities.version(R::KEY, ours).ok_or_else(|| {
+        let version = self.parts.api_versions.version(R::KEY, ours).ok_or_else(|| {
             let message = format!(
                 "the broker at {} is too old or too new: no common version of API {}",
                 self.parts.address,
@@ -161,7 +163,7 @@ impl<T> Channel<T> {
         let mut body = Body::begin(frame, self.correlation, &self.parts.client_id)?;
         write(&mut body)?;
         let queued = Instant::now();
-        self.unanswered.push_back(Unanswered {
+        self.unanswered.push_back(InFlight {
             tag,
             correlation: self.correlation,
             frame,
@@ -173,7 +175,7 @@ impl<T> Channel<T> {
     }
 
     /// Writes what is queued, and gives the next answer that is there. Call until it gives none.
-    pub(crate) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<Answer<T>> {
+    pub(crate) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<Response<T>> {
         self.polled = now;
         if self.failure.is_none() {
             match self.exchange(now, context) {
@@ -199,7 +201,7 @@ impl<T> Channel<T> {
         if request.begins >= self.outgoing.written() {
             error.code = NOT_SENT;
         }
-        Some(Answer {
+        Some(Response {
             tag: request.tag,
             version: request.frame.version,
             body: Err(error),
@@ -247,7 +249,7 @@ impl<T> Channel<T> {
         self.incoming.read(&mut self.parts.transport, context, now)
     }
 
-    fn answered(&mut self, mut frame: Bytes) -> Result<Answer<T>> {
+    fn answered(&mut self, mut frame: Bytes) -> Result<Response<T>> {
         let unexpected = || retry(MALFORMED, format!("{} answers what nobody asked", self.parts.address));
         let expected = self.unanswered.front().ok_or_else(unexpected)?;
         let header = ResponseHeader::decode(&mut frame, expected.frame.response_header).map_err(|_| unexpected())?;
@@ -255,7 +257,7 @@ impl<T> Channel<T> {
             return Err(unexpected());
         }
         let request = self.unanswered.pop_front().ok_or_else(unexpected)?;
-        Ok(Answer {
+        Ok(Response {
             tag: request.tag,
             version: request.frame.version,
             body: Ok(frame),

@@ -10,16 +10,16 @@ use kafka_protocol::{messages::MetadataResponse, protocol::Decodable};
 use millstream_cluster::{ClusterError, ErrorClass, Result, codes::UNKNOWN_SERVER_ERROR};
 
 use super::{
-    channel::Answer,
-    links::{Address, Link, Seen},
+    channel::Response,
+    links::{Address, Link, LinkEvent},
 };
-use crate::connection::backoff::Backoff;
-use crate::connection::metadata::{self, Metadata};
 use crate::{
     connection::{
         Directory, Shared,
+        backoff::Backoff,
         codes::{self, RetryBudget},
         errors::malformed,
+        metadata::{self, Metadata},
     },
     protocol::coordinator,
 };
@@ -36,13 +36,13 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 /// What a coordinator is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub(crate) enum Coordinated {
+pub(crate) enum CoordinatorType {
     Group = 0,
     Transaction = 1,
 }
 
 struct Coordinator {
-    of: Coordinated,
+    of: CoordinatorType,
     key: Arc<str>,
     node: Option<i32>,
     asked: bool,
@@ -50,9 +50,9 @@ struct Coordinator {
     backoff: Backoff,
 }
 
-enum Question {
+enum RequestTag {
     Metadata,
-    Coordinator(Coordinated, Arc<str>),
+    Coordinator(CoordinatorType, Arc<str>),
 }
 
 /// Asks one broker after the other until one answers.
@@ -60,7 +60,7 @@ pub(super) struct Control {
     directory: Arc<Directory>,
     /// The generation of the directory that the connections and the metadata belong to.
     generation: u64,
-    link: Link<Question>,
+    link: Link<RequestTag>,
     /// Where `link` leads.
     address: Option<Address>,
     /// Brokers that failed since one answered.
@@ -75,7 +75,7 @@ pub(super) struct Control {
     backoff: Backoff,
     coordinators: Vec<Coordinator>,
     /// What went wrong since somebody looked.
-    pub(super) trouble: Option<ClusterError>,
+    pub(super) last_error: Option<ClusterError>,
     /// A coordinator lookup that failed for good.
     pub(super) rejected: Option<ClusterError>,
     budget: RetryBudget,
@@ -96,7 +96,7 @@ impl Control {
             last_asked: None,
             backoff: Backoff::BROKER,
             coordinators: Vec::new(),
-            trouble: None,
+            last_error: None,
             rejected: None,
             budget: RetryBudget::default(),
         }
@@ -123,7 +123,7 @@ impl Control {
     }
 
     /// None: it is being looked for. One that has left the cluster is not the coordinator any more.
-    pub(super) fn coordinator(&mut self, of: Coordinated, key: &str) -> Option<i32> {
+    pub(super) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
         let known = self
             .coordinators
             .iter_mut()
@@ -149,7 +149,7 @@ impl Control {
         self.refresh(now);
     }
 
-    pub(super) fn forget_coordinator(&mut self, of: Coordinated, key: &str, now: Instant) {
+    pub(super) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
         self.forget(|known| known.of == of && *known.key == *key, now);
     }
 
@@ -179,15 +179,15 @@ impl Control {
     pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
         loop {
             if let Err(error) = self.ask(shared, client_id, now) {
-                self.trouble = Some(error);
+                self.last_error = Some(error);
             }
             let was_open = self.link.channel().is_some();
             match self.link.poll(now, context) {
                 // What waits for the connection can leave at once.
                 None if !was_open && self.link.channel().is_some() => {}
                 None => break,
-                Some(Seen::Answer(answer)) => self.answered(answer, now),
-                Some(Seen::Failed(error)) => self.failed(error),
+                Some(LinkEvent::Response(answer)) => self.answered(answer, now),
+                Some(LinkEvent::Failed(error)) => self.failed(error),
             }
         }
     }
@@ -217,22 +217,22 @@ impl Control {
             let request = metadata::request(self.topics.iter().map(|name| &**name));
             self.ask_at = None;
             self.last_asked = Some(now);
-            channel.request(&request, METADATA, Question::Metadata, now)?;
+            channel.request(&request, METADATA, RequestTag::Metadata, now)?;
         }
         for wanted in self.coordinators.iter_mut().filter(|c| wanting(c)) {
             let version = channel.frame::<coordinator::Request>(FIND_COORDINATOR)?.version;
             let request = coordinator::request(version, wanted.of as i8, &wanted.key);
             wanted.asked = true;
-            let question = Question::Coordinator(wanted.of, wanted.key.clone());
+            let question = RequestTag::Coordinator(wanted.of, wanted.key.clone());
             channel.request(&request, (version, version), question, now)?;
         }
         Ok(())
     }
 
-    fn answered(&mut self, answer: Answer<Question>, now: Instant) {
-        let Answer { tag, version, body } = answer;
+    fn answered(&mut self, answer: Response<RequestTag>, now: Instant) {
+        let Response { tag, version, body } = answer;
         let outcome = match tag {
-            Question::Metadata => {
+            RequestTag::Metadata => {
                 let known = body.and_then(|body| described(body, version));
                 let known = known.and_then(|answer| self.directory.learn(&answer).map(|()| answer));
                 let complete = known.as_ref().is_ok_and(|answer| self.metadata.learn(answer, now));
@@ -247,7 +247,7 @@ impl Control {
                 self.ask_at = Some(self.ask_at.map_or(now + pause, |at| at.min(now + pause)));
                 known.map(drop)
             }
-            Question::Coordinator(of, key) => {
+            RequestTag::Coordinator(of, key) => {
                 let found = body.and_then(|mut body| {
                     let answer = coordinator::Response::decode(&mut body, version);
                     let found = answer.map(|answer| coordinator::found(version, answer));
@@ -264,7 +264,7 @@ impl Control {
 
     fn found(
         &mut self,
-        of: Coordinated,
+        of: CoordinatorType,
         key: &str,
         answer: Result<Option<coordinator::Found>>,
         now: Instant,
@@ -299,10 +299,10 @@ impl Control {
     }
 
     /// `Fatal` at once, everything else only when no broker is left that might do better.
-    pub(super) fn take_trouble(&mut self) -> Option<ClusterError> {
-        let trouble = self.trouble.take()?;
+    pub(super) fn take_error(&mut self) -> Option<ClusterError> {
+        let last_error = self.last_error.take()?;
         let nobody_left = self.failures > self.directory.candidates().len();
-        (nobody_left || trouble.class == ErrorClass::Fatal).then_some(trouble)
+        (nobody_left || last_error.class == ErrorClass::Fatal).then_some(last_error)
     }
 
     /// The next broker is asked instead.
@@ -312,7 +312,7 @@ impl Control {
         }
         self.link.close();
         self.failures += 1;
-        self.trouble = Some(error);
+        self.last_error = Some(error);
     }
 }
 
@@ -325,10 +325,10 @@ fn described(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
     Ok(answer)
 }
 
-pub(crate) fn refused(of: Coordinated, key: &str, code: i16) -> ClusterError {
+pub(crate) fn refused(of: CoordinatorType, key: &str, code: i16) -> ClusterError {
     let what = match of {
-        Coordinated::Group => "group",
-        Coordinated::Transaction => "transactional id",
+        CoordinatorType::Group => "group",
+        CoordinatorType::Transaction => "transactional id",
     };
     let name = codes::name(code);
     let advice = if matches!(code, 30 | 53) {

@@ -22,18 +22,18 @@ pub(super) struct Frames {
 }
 
 /// Comes back when the last slice of it is gone.
-struct Lent {
+struct PooledBuffer {
     buffer: BytesMut,
     frames: Arc<Frames>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         self.frames.alive.fetch_sub(self.buffer.len(), Relaxed);
         let mut free = self.frames.free.lock().unwrap_or_else(PoisonError::into_inner);
@@ -74,7 +74,7 @@ impl Frames {
             return buffer.freeze();
         }
         self.alive.fetch_add(buffer.len(), Relaxed);
-        Bytes::from_owner(Lent {
+        Bytes::from_owner(PooledBuffer {
             buffer,
             frames: self.clone(),
         })

@@ -10,12 +10,11 @@ use millstream_cluster::{ClusterError, Result};
 use tokio::sync::oneshot;
 
 use super::{
-    channel::{Answer, Channel},
+    channel::{Channel, Response},
     frames::Frames,
 };
 pub(super) use crate::connection::Address;
-use crate::connection::backoff::Backoff;
-use crate::connection::{Connection, Parts, Shared};
+use crate::connection::{Connection, Parts, Shared, backoff::Backoff};
 
 enum State<T> {
     Closed { until: Option<Instant> },
@@ -33,8 +32,8 @@ pub(super) struct Link<T> {
 }
 
 /// What may come of a look at a link.
-pub(super) enum Seen<T> {
-    Answer(Answer<T>),
+pub(super) enum LinkEvent<T> {
+    Response(Response<T>),
     /// No connection could be made, or an idle one is gone.
     Failed(ClusterError),
 }
@@ -75,10 +74,10 @@ impl<T> Link<T> {
     }
 
     /// Call until it gives none.
-    pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<Seen<T>> {
+    pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<LinkEvent<T>> {
         if let Some(channel) = &mut self.ending {
             if let Some(answer) = channel.poll(now, context) {
-                return Some(Seen::Answer(answer));
+                return Some(LinkEvent::Response(answer));
             }
             if channel.in_flight() == 0 {
                 self.ending = None;
@@ -94,7 +93,7 @@ impl<T> Link<T> {
                 Poll::Ready(failed) => {
                     let until = Some(now + self.backoff.failed());
                     self.state = State::Closed { until };
-                    return failed.ok().and_then(Result::err).map(Seen::Failed);
+                    return failed.ok().and_then(Result::err).map(LinkEvent::Failed);
                 }
             }
         }
@@ -110,7 +109,7 @@ impl<T> Link<T> {
             if answer.body.is_ok() {
                 self.backoff.succeeded();
             }
-            return Some(Seen::Answer(answer));
+            return Some(LinkEvent::Response(answer));
         }
         if channel.is_lost() {
             let until = Some(now + self.backoff.failed());
@@ -131,9 +130,9 @@ impl<T> Link<T> {
         }
     }
 
-    pub(super) fn be_silent(&mut self, until: Instant) {
+    pub(super) fn throttle(&mut self, until: Instant) {
         if let State::Open(channel) = &mut self.state {
-            channel.be_silent_until(until);
+            channel.throttle_until(until);
         }
     }
 

@@ -2,7 +2,6 @@
 //!
 //! `channel` is one connection, `brokers` all of them together with what the cluster looks like; a consumer and a
 //! producer each have their own.
-pub(crate) mod alarm;
 pub(crate) mod brokers;
 pub(crate) mod channel;
 pub(crate) mod control;
@@ -12,3 +11,4 @@ mod links;
 pub(crate) mod outgoing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timer;

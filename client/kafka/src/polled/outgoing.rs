@@ -11,8 +11,7 @@ use kafka_protocol::{
     messages::RequestHeader,
     protocol::{Encodable, StrBytes},
 };
-use millstream_cluster::Result;
-use millstream_cluster::codes::MESSAGE_TOO_LARGE;
+use millstream_cluster::{Result, codes::MESSAGE_TOO_LARGE};
 use tokio::io::AsyncWrite;
 
 use crate::connection::{Frame, errors::fatal};

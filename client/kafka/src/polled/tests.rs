@@ -19,10 +19,12 @@ use kafka_protocol::{
     },
     protocol::{Encodable, StrBytes},
 };
-use millstream_cluster::Waker;
-use millstream_cluster::codes::{LOST, NOT_SENT, TIMED_OUT};
+use millstream_cluster::{
+    Waker,
+    codes::{LOST, NOT_SENT, TIMED_OUT},
+};
 
-use super::brokers::{Brokers, Coordinated, Event, Purpose};
+use super::brokers::{Brokers, CoordinatorType, Event, Purpose};
 use crate::connection::{Settings, Shared};
 
 /// What comes of a request that is not about the cluster itself.
@@ -107,9 +109,9 @@ fn reply_about_cluster(key: i16, version: i16, port: u16, answer: &mut BytesMut)
 }
 
 /// Unparks the thread of the test.
-struct Bell(std::thread::Thread);
+struct Notifier(std::thread::Thread);
 
-impl Waker for Bell {
+impl Waker for Notifier {
     fn wake(&self) {
         self.0.unpark();
     }
@@ -123,8 +125,8 @@ impl Client {
     fn new(ports: &[u16]) -> Self {
         let bootstrap: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let shared = Shared::start(Settings::from_properties(&bootstrap.join(","), &[]).unwrap()).unwrap();
-        let bell = Arc::new(Bell(std::thread::current()));
-        let mut brokers = Brokers::new(shared, "c", bell);
+        let notifier = Arc::new(Notifier(std::thread::current()));
+        let mut brokers = Brokers::new(shared, "c", notifier);
         brokers.follow("t", Instant::now());
         Self { brokers }
     }
@@ -218,20 +220,20 @@ fn a_dead_bootstrap_server_is_passed_over_and_only_reported_when_there_is_no_oth
     let port = broker(|_| Reply::Bytes(0));
     let mut client = Client::new(&[dead(), port]);
     assert_eq!(client.leader(), 7);
-    assert!(client.brokers.take_trouble().is_none());
+    assert!(client.brokers.take_error().is_none());
     let dead = dead();
-    let trouble = Client::new(&[dead]).until(|brokers, _| brokers.take_trouble());
+    let trouble = Client::new(&[dead]).until(|brokers, _| brokers.take_error());
     assert!(trouble.message.contains(&dead.to_string()), "{trouble}");
 }
 
 #[test]
 fn a_coordinator_is_found_and_looked_up_again_after_it_moved() {
     let mut client = Client::new(&[broker(|_| Reply::Bytes(0))]);
-    let find = |brokers: &mut Brokers<u32>, _| brokers.coordinator(Coordinated::Transaction, "id");
+    let find = |brokers: &mut Brokers<u32>, _| brokers.coordinator(CoordinatorType::Transaction, "id");
     assert_eq!(client.until(find), 7);
     client
         .brokers
-        .forget_coordinator(Coordinated::Transaction, "id", Instant::now());
-    assert_eq!(client.brokers.coordinator(Coordinated::Transaction, "id"), None);
+        .forget_coordinator(CoordinatorType::Transaction, "id", Instant::now());
+    assert_eq!(client.brokers.coordinator(CoordinatorType::Transaction, "id"), None);
     assert_eq!(client.until(find), 7);
 }

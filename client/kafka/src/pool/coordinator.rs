@@ -1,16 +1,18 @@
 //! The way to a group's coordinator: found, connected to, and found again when it has moved.
-use millstream_cluster::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR};
-use millstream_cluster::{ClusterError, ErrorClass, Result};
+use millstream_cluster::{
+    ClusterError, ErrorClass, Result,
+    codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR},
+};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     Address, Pool,
     errors::{Call, broker_error, coordinator_may_have_moved},
 };
-use crate::connection::backoff::Backoff;
 use crate::{
     connection::{
         Connection,
+        backoff::Backoff,
         codes::RetryBudget,
         errors::{malformed, retry},
     },

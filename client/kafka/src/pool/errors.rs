@@ -1,6 +1,5 @@
 //! What an error of a broker means for the caller: one table.
-use millstream_cluster::codes::*;
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::connection::{codes, errors::fatal};
 
@@ -126,8 +125,9 @@ pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
 
 #[cfg(test)]
 mod tests {
-    use super::{Call, classify};
     use millstream_cluster::ErrorClass::{self, Fatal, Migrated, Retry};
+
+    use super::{Call, classify};
 
     #[test]
     fn each_code_of_each_call_says_what_to_do() {

@@ -5,12 +5,14 @@ pub(crate) mod errors;
 use std::collections::HashMap;
 
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use millstream_cluster::Result;
-use millstream_cluster::codes::NOT_SENT;
+use millstream_cluster::{Result, codes::NOT_SENT};
 
 pub(crate) use crate::connection::Address;
-use crate::connection::metadata::{self, Metadata};
-use crate::connection::{Connection, Directory, Settings, errors::retry};
+use crate::connection::{
+    Connection, Directory, Settings,
+    errors::retry,
+    metadata::{self, Metadata},
+};
 
 /// Metadata without auto-creation (4) up to 13, which can demand a rebootstrap.
 const METADATA: (i16, i16) = (4, 13);
@@ -102,7 +104,7 @@ impl Pool {
         self.ask_metadata(metadata::request([]).with_topics(None)).await
     }
 
-    async fn ask_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
+    pub(crate) async fn ask_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
         let address = self.any().await?;
         let answer = self.at(&address).await?.request(&request, METADATA).await;
         let answer = answer.inspect_err(|_| self.forget(&address))?;

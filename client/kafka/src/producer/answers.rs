@@ -1,23 +1,26 @@
 //! What the answers of brokers mean for a producer.
 use std::time::{Duration, Instant};
 
-use millstream_cluster::codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR};
-use millstream_cluster::{ErrorClass, Result, Step, failpoint::fail_point};
+use millstream_cluster::{
+    ErrorClass, Result, Step,
+    codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR},
+    failpoint::fail_point,
+};
 
 use super::{
     NativeProducer,
+    accumulator::{Flight, Reply},
     drive::Tag,
     errors::{Call, Verdict, describe, error, verdict},
-    outbox::{Flight, Reply},
     refused::{is_about_records, refused},
-    requests::{self, Said},
-    transaction::{Answered, Ended, Transaction},
+    requests::{self, ErrorDetail},
+    transaction::{Ended, Outcome, Transaction},
 };
 use crate::{
     connection::codes::{is_retriable, warn_of_retry},
     polled::{
-        brokers::{Coordinated, Event, Purpose},
-        channel::Answer,
+        brokers::{CoordinatorType, Event, Purpose},
+        channel::Response,
     },
 };
 
@@ -27,7 +30,7 @@ const IDENTIFY_AGAIN: Duration = Duration::from_millis(20);
 impl NativeProducer {
     pub(super) fn answered(&mut self, event: Event<Tag>, now: Instant) {
         let Event { node, answer, .. } = event;
-        let Answer { tag, version, body } = answer;
+        let Response { tag, version, body } = answer;
         match tag {
             Tag::Produce(flights) => self.produced(node, &flights, version, body, now),
             Tag::Identify => {
@@ -35,7 +38,7 @@ impl NativeProducer {
                 self.identify_at = now + IDENTIFY_AGAIN;
                 let read = body.and_then(|body| requests::coordinated(Call::Initialise, body, version));
                 match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
-                    Ok((_, Some(identity))) => self.outbox.identify(identity),
+                    Ok((_, Some(identity))) => self.accumulator.identify(identity),
                     Ok((code, None)) => {
                         if let Verdict::Failed(class) = verdict(Call::Initialise, code) {
                             let message = format!("no producer id: {}", describe(code.into()));
@@ -66,10 +69,10 @@ impl NativeProducer {
 
     fn produced(&mut self, node: i32, flights: &[Flight], version: i16, body: Result<bytes::Bytes>, now: Instant) {
         self.hold.answered(now);
-        let (names, outbox) = (&self.names, &mut self.outbox);
+        let (names, accumulator) = (&self.names, &mut self.accumulator);
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
         let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
-        let mut each = |flight: Flight, reply: Reply, said: Option<Said>| {
+        let mut each = |flight: Flight, reply: Reply, said: Option<ErrorDetail>| {
             if let Reply::Code(code, _) = reply
                 && i32::from(code) == UNKNOWN_SERVER_ERROR
             {
@@ -79,12 +82,12 @@ impl NativeProducer {
                     describe(code.into())
                 ));
             }
-            match outbox.answered(flight, reply, now) {
+            match accumulator.answered(flight, reply, now) {
                 Some(Verdict::Elsewhere) => moved = true,
                 Some(Verdict::Ambiguous) => ambiguous = true,
                 _ => {}
             }
-            if outbox.failure().is_some() && explanation.is_none() {
+            if accumulator.failure().is_some() && explanation.is_none() {
                 explanation = said;
             }
         };
@@ -94,7 +97,7 @@ impl NativeProducer {
             Ok(throttled_ms) => {
                 let until = now + Duration::from_millis(u64::try_from(throttled_ms).unwrap_or(0));
                 if let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) {
-                    channel.be_silent_until(until);
+                    channel.throttle_until(until);
                 }
             }
             Err(_) => {
@@ -102,7 +105,7 @@ impl NativeProducer {
                 moved = true;
             }
         }
-        self.outbox.landed(node);
+        self.accumulator.landed(node);
         if moved {
             self.brokers.refresh(now);
         }
@@ -117,7 +120,7 @@ impl NativeProducer {
         match &mut self.transaction {
             Some(transaction) => {
                 transaction.decide();
-                self.outbox.discard();
+                self.accumulator.discard();
             }
             None => {
                 let message = "the producer's epoch is not valid any more".into();
@@ -127,13 +130,13 @@ impl NativeProducer {
         }
     }
 
-    pub(super) fn report_failure(&mut self, said: Option<Said>) {
-        let Some(failure) = self.outbox.failure().filter(|_| self.failed.is_none()) else {
+    pub(super) fn report_failure(&mut self, said: Option<ErrorDetail>) {
+        let Some(failure) = self.accumulator.failure().filter(|_| self.failed.is_none()) else {
             return;
         };
         let partition = self.partition(failure.topic, failure.partition);
         let to = format!("{}-{}", partition.topic, partition.partition);
-        let Said { message, records } = said.unwrap_or_default();
+        let ErrorDetail { message, records } = said.unwrap_or_default();
         let message = match failure.record_bytes {
             Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
             None => {
@@ -149,8 +152,8 @@ impl NativeProducer {
             }
         };
         if is_about_records(failure.code) {
-            let batch = self.outbox.failed_batch().unwrap_or_default();
-            self.refused = refused(batch, self.outbox.largest_batch(), &records, &partition, &message);
+            let batch = self.accumulator.failed_batch().unwrap_or_default();
+            self.refused = refused(batch, self.accumulator.largest_batch(), &records, &partition, &message);
         }
         let class = match i16::try_from(failure.code).map(|code| verdict(Call::Produce, code)) {
             Ok(Verdict::Failed(class)) => class,
@@ -167,34 +170,36 @@ impl NativeProducer {
             return;
         };
         let (answer, code) = match read {
-            Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (Answered::Lost, 0),
+            Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (Outcome::Lost, 0),
             Ok((code, identity)) => match verdict(call, code) {
-                Verdict::Done => (Answered::Yes(identity), 0),
-                verdict => (Answered::No(verdict), code),
+                Verdict::Done => (Outcome::Yes(identity), 0),
+                verdict => (Outcome::No(verdict), code),
             },
-            Err(error) if error.code == NOT_SENT => (Answered::NotSent, 0),
-            Err(_) => (Answered::Lost, 0),
+            Err(error) if error.code == NOT_SENT => (Outcome::NotSent, 0),
+            Err(_) => (Outcome::Lost, 0),
         };
         if matches!(
             answer,
-            Answered::No(Verdict::Elsewhere) | Answered::NotSent | Answered::Lost
+            Outcome::No(Verdict::Elsewhere) | Outcome::NotSent | Outcome::Lost
         ) {
             let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
             match (call, group) {
-                (Call::CommitOffsets, Some(group)) => self.brokers.forget_coordinator(Coordinated::Group, &group, now),
+                (Call::CommitOffsets, Some(group)) => {
+                    self.brokers.forget_coordinator(CoordinatorType::Group, &group, now)
+                }
                 _ => {
                     let id = self.transactional_id.as_deref().unwrap_or_default();
-                    self.brokers.forget_coordinator(Coordinated::Transaction, id, now);
+                    self.brokers.forget_coordinator(CoordinatorType::Transaction, id, now);
                 }
             }
         }
         let ended = transaction.answered(call, round, answer, now);
         match (call, answer) {
-            (Call::AddPartitions, Answered::Yes(_)) => self.outbox.added(&std::mem::take(&mut self.adding)),
-            (Call::CommitOffsets, Answered::Yes(_)) => {
+            (Call::AddPartitions, Outcome::Yes(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
+            (Call::CommitOffsets, Outcome::Yes(_)) => {
                 fail_point("commit.offsets_sent");
             }
-            (_, Answered::No(Verdict::Ambiguous)) => self.outbox.discard(),
+            (_, Outcome::No(Verdict::Ambiguous)) => self.accumulator.discard(),
             _ => {}
         }
         if let Some(ended) = ended {
@@ -204,12 +209,12 @@ impl NativeProducer {
 
     fn end(&mut self, call: Call, ended: Ended, code: i16, now: Instant) {
         if let Some(identity) = self.transaction.as_ref().and_then(Transaction::identity) {
-            self.outbox.identify(identity);
+            self.accumulator.identify(identity);
         }
         match ended {
             Ended::AsAsked => {
                 if call == Call::End {
-                    self.outbox.hold_until(self.hold.ended(now));
+                    self.accumulator.hold_until(self.hold.ended(now));
                 }
                 self.ended = Some(ended);
             }

@@ -5,12 +5,12 @@ use millstream_cluster::{ErrorClass, Result};
 
 use super::{
     GONE_FOR, NativeProducer,
+    accumulator::{Flight, Reply},
     errors::{Call, error},
-    outbox::{Flight, Reply},
     requests,
     transaction::{Ended, Records, Transaction},
 };
-use crate::polled::brokers::{Coordinated, Purpose};
+use crate::polled::brokers::{CoordinatorType, Purpose};
 
 /// How often records are looked at that wait for too long.
 const CHECK_DELIVERY: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ pub(super) enum Tag {
 impl NativeProducer {
     /// Sends what can be sent and takes what has arrived, until neither is left.
     pub(super) fn advance(&mut self, now: Instant) {
-        self.outbox.tick(now);
+        self.accumulator.tick(now);
         loop {
             while let Some(event) = self.brokers.poll(now) {
                 self.answered(event, now);
@@ -46,15 +46,15 @@ impl NativeProducer {
         }
         if now >= self.check_delivery_at {
             self.check_delivery_at = now + CHECK_DELIVERY;
-            self.outbox.expire(now);
+            self.accumulator.expire(now);
             self.report_failure(None);
         }
         let pauses = self.transaction.as_ref().and_then(Transaction::wake_at);
-        let identify = (!self.outbox.is_empty()).then_some(self.identify_at);
-        let times = [pauses, identify, self.outbox.wake_at(now)];
+        let identify = (!self.accumulator.is_empty()).then_some(self.identify_at);
+        let times = [pauses, identify, self.accumulator.wake_at(now)];
         let at = times.into_iter().flatten().filter(|at| *at > now).min();
         if let Some(at) = at {
-            self.alarm.set(at, now);
+            self.timer.set(at, now);
         }
     }
 
@@ -68,9 +68,10 @@ impl NativeProducer {
             let Some(topic) = self.brokers.topic(name) else {
                 continue;
             };
-            self.outbox.lead(number, topic.leaders.iter().map(|leader| leader.node));
+            self.accumulator
+                .lead(number, topic.leaders.iter().map(|leader| leader.node));
             let gone = topic.unknown_since.is_some_and(|since| now >= since + GONE_FOR);
-            if gone && self.outbox.waits_for(number) {
+            if gone && self.accumulator.waits_for(number) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
                 self.failed.get_or_insert(error(ErrorClass::Fatal, 3, message, None));
             }
@@ -103,7 +104,7 @@ impl NativeProducer {
                     "records of the transaction got no answer and may still be written: the next producer ends it";
                 self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
             }
-        } else if !self.identifying && now >= self.identify_at && self.outbox.identity().is_none() {
+        } else if !self.identifying && now >= self.identify_at && self.accumulator.identity().is_none() {
             asked = self.identify(now)?;
         }
         if self.transaction.as_ref().is_none_or(Transaction::may_send) {
@@ -118,10 +119,10 @@ impl NativeProducer {
             .as_ref()
             .is_some_and(|transaction| !transaction.is_implicit());
         Records {
-            to_add: explicit && !self.outbox.to_add().is_empty(),
-            all_acknowledged: self.outbox.is_empty(),
-            quiet: self.outbox.is_quiet(),
-            lost: self.outbox.may_be_written_late(),
+            to_add: explicit && !self.accumulator.to_add().is_empty(),
+            all_acknowledged: self.accumulator.is_empty(),
+            quiet: self.accumulator.is_quiet(),
+            lost: self.accumulator.may_be_written_late(),
         }
     }
 
@@ -131,7 +132,7 @@ impl NativeProducer {
 
     /// Any broker gives out identities; one that will get records is asked.
     fn identify(&mut self, now: Instant) -> Result<bool> {
-        let Some(node) = self.outbox.any_leader() else {
+        let Some(node) = self.accumulator.any_leader() else {
             return Ok(false);
         };
         let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) else {
@@ -154,16 +155,18 @@ impl NativeProducer {
         loop {
             let brokers = &mut self.brokers;
             let mut reachable = |node| brokers.channel(node, Purpose::Produce, now).is_some();
-            let request = self.outbox.next_request(now, implicit == Some(false), &mut reachable);
+            let request = self
+                .accumulator
+                .next_request(now, implicit == Some(false), &mut reachable);
             let Some(request) = request else {
                 return Ok(asked);
             };
             let flights: Vec<Flight> = request.batches.iter().map(|(flight, _)| *flight).collect();
             let Some(channel) = self.brokers.channel(request.node, Purpose::Produce, now) else {
                 for flight in flights {
-                    self.outbox.answered(flight, Reply::Lost, now);
+                    self.accumulator.answered(flight, Reply::Lost, now);
                 }
-                self.outbox.landed(request.node);
+                self.accumulator.landed(request.node);
                 return Ok(asked);
             };
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
@@ -192,8 +195,8 @@ impl NativeProducer {
         let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
         let group = group.as_deref().unwrap_or_default();
         let (of, key, purpose) = match call {
-            Call::CommitOffsets => (Coordinated::Group, group, Purpose::Group),
-            _ => (Coordinated::Transaction, id, Purpose::Transaction),
+            Call::CommitOffsets => (CoordinatorType::Group, group, Purpose::Group),
+            _ => (CoordinatorType::Transaction, id, Purpose::Transaction),
         };
         let Some(node) = self.brokers.coordinator(of, key) else {
             return Ok(false);
@@ -203,11 +206,11 @@ impl NativeProducer {
         };
         if call == Call::Initialise && transaction.identity().is_none() {
             // A broker that does not say so is told about each partition, which works everywhere.
-            let abilities = channel.abilities();
-            let versions = abilities.version(0, requests::PRODUCE_IMPLICIT).is_some()
-                && abilities.version(26, requests::END_IMPLICIT).is_some()
-                && abilities.version(28, requests::COMMIT_OFFSETS_IMPLICIT).is_some();
-            transaction.set_implicit(versions && abilities.finalized("transaction.version") >= Some(2));
+            let api_versions = channel.api_versions();
+            let versions = api_versions.version(0, requests::PRODUCE_IMPLICIT).is_some()
+                && api_versions.version(26, requests::END_IMPLICIT).is_some()
+                && api_versions.version(28, requests::COMMIT_OFFSETS_IMPLICIT).is_some();
+            transaction.set_implicit(versions && api_versions.finalized("transaction.version") >= Some(2));
         }
         let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinate(call, transaction.round()));
         let either = |new, old| if implicit { new } else { old };
@@ -220,7 +223,7 @@ impl NativeProducer {
             (Call::AddPartitions, Some(producer)) => {
                 let names = &self.names;
                 let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
-                self.adding = self.outbox.to_add();
+                self.adding = self.accumulator.to_add();
                 let request = requests::add_partitions(id, producer, &self.adding, name);
                 channel.request(&request, requests::ADD_PARTITIONS, tag, now)?;
             }

@@ -1,6 +1,5 @@
 //! What an error of a broker means for records and transactions: one table.
-use millstream_cluster::codes::*;
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::connection::codes;
 
@@ -119,8 +118,9 @@ pub(super) fn error(class: ErrorClass, code: i32, message: String, partition: Op
 
 #[cfg(test)]
 mod tests {
-    use super::{Call, Verdict, verdict};
     use millstream_cluster::ErrorClass;
+
+    use super::{Call, Verdict, verdict};
 
     #[test]
     fn each_error_of_each_call_says_what_to_do() {

@@ -1,12 +1,12 @@
 //! Writes records over our own connections, in transactions if the producer has a transactional id.
 //!
-//! `outbox` knows what is to be sent and `transaction` what the coordinator is to be asked: both are stepped, without clock and
+//! `accumulator` knows what is to be sent and `transaction` what the coordinator is to be asked: both are stepped, without clock and
 //! I/O. `drive` steps them, `answers` brings the answers of the brokers. The thread that owns the producer does all of it.
+mod accumulator;
 mod answers;
 mod drive;
 pub(crate) mod errors;
 mod hold;
-mod outbox;
 mod refused;
 mod requests;
 mod settings;
@@ -17,15 +17,15 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+use accumulator::{Pushed, RecordAccumulator};
 use drive::Tag;
 use errors::{describe, error};
 use hold::Hold;
-use millstream_cluster::codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE};
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
     RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
+    codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE},
 };
-use outbox::{Outbox, Pushed};
 use rustc_hash::FxHashMap;
 pub(crate) use settings::Settings;
 use transaction::{Ended, Transaction};
@@ -33,7 +33,7 @@ use transaction::{Ended, Transaction};
 use crate::{
     batch::size::RecordSizer,
     connection::{Shared, codes::RetryBudget},
-    polled::{alarm::Alarm, brokers::Brokers},
+    polled::{brokers::Brokers, timer::Timer},
 };
 
 /// How long a topic's partitions are waited for.
@@ -45,8 +45,8 @@ const GONE_FOR: Duration = Duration::from_secs(30);
 
 pub(crate) struct NativeProducer {
     brokers: Brokers<Tag>,
-    alarm: Alarm,
-    outbox: Outbox,
+    timer: Timer,
+    accumulator: RecordAccumulator,
     transaction: Option<Transaction>,
     transactional_id: Option<String>,
     transaction_timeout_ms: i32,
@@ -55,7 +55,7 @@ pub(crate) struct NativeProducer {
     budget: RetryBudget,
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
-    /// The picture of the cluster that the outbox knows.
+    /// The picture of the cluster that the accumulator knows.
     seen_version: u64,
     /// InitProducerId is on its way, without a transactional id.
     identifying: bool,
@@ -88,9 +88,9 @@ impl NativeProducer {
         let now = Instant::now();
         let brokers = Brokers::new(shared, &config.client_id, waker);
         Self {
-            alarm: brokers.alarm(),
+            timer: brokers.timer(),
             brokers,
-            outbox: Outbox::new(limits, transactional, now),
+            accumulator: RecordAccumulator::new(limits, transactional, now),
             transaction: transactional.then(Transaction::new),
             transactional_id: config.transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -163,7 +163,7 @@ impl NativeProducer {
                 3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_FOR),
                 _ => errors::is_fatal_for_topic(*code),
             });
-            let (class, code, why) = match (refused, self.brokers.take_trouble()) {
+            let (class, code, why) = match (refused, self.brokers.take_error()) {
                 (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
                 (None, Some(trouble)) if trouble.class == ErrorClass::Fatal => {
                     (trouble.class, trouble.code, trouble.message)
@@ -215,7 +215,7 @@ impl Producer for NativeProducer {
             return Ok(TopicHandle(number));
         }
         self.brokers.follow(name, Instant::now());
-        let number = self.outbox.add_topic();
+        let number = self.accumulator.add_topic();
         let name: Arc<str> = name.into();
         self.names.push(name.clone());
         self.numbers.insert(name, number);
@@ -241,7 +241,7 @@ impl Producer for NativeProducer {
             _ => {}
         }
         let timestamp = record.timestamp.unwrap_or_else(wall_ms);
-        match self.outbox.push(record, timestamp) {
+        match self.accumulator.push(record, timestamp) {
             Pushed::Taken => Ok(Sent::Queued),
             Pushed::Ripe => {
                 // What goes wrong is said by `serve`: this record has been taken.
@@ -249,9 +249,9 @@ impl Producer for NativeProducer {
                 Ok(Sent::Queued)
             }
             Pushed::Full => Ok(Sent::Full),
-            Pushed::NoSuchPartition if self.outbox.partitions(record.topic.0) == 0 => {
+            Pushed::NoSuchPartition if self.accumulator.partitions(record.topic.0) == 0 => {
                 self.partition_count(record.topic)?;
-                match self.outbox.push(record, timestamp) {
+                match self.accumulator.push(record, timestamp) {
                     Pushed::Taken | Pushed::Ripe => Ok(Sent::Queued),
                     Pushed::Full => Ok(Sent::Full),
                     refused => Err(self.refused(record, refused)),
@@ -297,15 +297,15 @@ impl Producer for NativeProducer {
             ));
         }
         transaction.begin();
-        self.outbox.forget_added();
+        self.accumulator.forget_added();
         self.ended = None;
         Ok(())
     }
 
     fn poll_flush(&mut self) -> Result<Step<()>> {
-        self.outbox.close_all();
+        self.accumulator.close_all();
         self.step()?;
-        Ok(if self.outbox.is_empty() {
+        Ok(if self.accumulator.is_empty() {
             Step::Done(())
         } else {
             Step::Pending
@@ -324,7 +324,7 @@ impl Producer for NativeProducer {
             return Err(wrong_state("no transaction has been begun"));
         }
         transaction.commit(offsets, group);
-        self.outbox.close_all();
+        self.accumulator.close_all();
         self.step()?;
         Ok(self.outcome())
     }
@@ -343,7 +343,7 @@ impl Producer for NativeProducer {
         if transaction.may_send() {
             // An abort is how a failed transaction is ended.
             transaction.abort();
-            self.outbox.discard();
+            self.accumulator.discard();
             self.failed = None;
         }
         self.step()?;
@@ -351,7 +351,7 @@ impl Producer for NativeProducer {
     }
 
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
-        self.outbox
+        self.accumulator
             .take_acknowledged(&mut |topic, partition, offset| f(TopicHandle(topic), partition, offset));
     }
 }

@@ -1,6 +1,8 @@
 //! Records that a broker has refused for what they are, as they are known again when their input is processed once more.
-use millstream_cluster::codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE};
-use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
+use millstream_cluster::{
+    RecordPrint, RefusedRecord, TopicPartition,
+    codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
+};
 
 use crate::batch::{
     decode::{NULL, record},
@@ -53,12 +55,13 @@ fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
 
 #[cfg(test)]
 mod tests {
+    use millstream_cluster::{RecordPrint, TopicPartition};
+
     use super::refused;
     use crate::batch::{
         compression::{Codec, Compressor},
         encode::Builder,
     };
-    use millstream_cluster::{RecordPrint, TopicPartition};
 
     type Record<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
 

@@ -13,8 +13,8 @@ use kafka_protocol::{
 use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, codes::OPERATION_NOT_ATTEMPTED};
 
 use super::{
+    accumulator::{Flight, Reply},
     errors::Call,
-    outbox::{Flight, Reply},
 };
 use crate::{
     batch::encode::ProducerIdentity,
@@ -104,7 +104,7 @@ fn put_end(out: &mut BytesMut, version: i16) {
 
 /// What a broker adds to an error code.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Said {
+pub(super) struct ErrorDetail {
     pub(super) message: Option<String>,
     /// Places of the records in their batch that are the reason.
     pub(super) records: Vec<i32>,
@@ -117,7 +117,7 @@ pub(super) fn produced<'a>(
     version: i16,
     flights: &[Flight],
     name: impl Fn(u32) -> &'a str,
-    mut each: impl FnMut(Flight, Reply, Option<Said>),
+    mut each: impl FnMut(Flight, Reply, Option<ErrorDetail>),
 ) -> Result<i32> {
     let answer = ProduceResponse::decode(&mut body, version).map_err(|_| malformed("Produce"))?;
     let answers = answer.responses.iter().flat_map(|topic| {
@@ -134,7 +134,7 @@ pub(super) fn produced<'a>(
         match own {
             Some((_, partition)) => {
                 let reply = Reply::Code(partition.error_code, partition.base_offset);
-                let said = (partition.error_code != 0).then(|| Said {
+                let said = (partition.error_code != 0).then(|| ErrorDetail {
                     message: partition.error_message.as_deref().map(str::to_owned),
                     records: partition
                         .record_errors

@@ -3,7 +3,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use millstream_cluster::Result;
 
-use super::outbox::Limits;
+use super::accumulator::Limits;
 use crate::{
     batch::compression::Codec,
     connection::{Properties, errors::fatal, names_of},
@@ -152,9 +152,10 @@ impl Settings {
 mod tests {
     use std::time::Duration;
 
+    use millstream_cluster::Result;
+
     use super::Settings;
     use crate::{batch::compression::Codec, connection::Properties};
-    use millstream_cluster::Result;
 
     fn of(properties: &[(&str, &str)]) -> Result<Settings> {
         let owned = properties

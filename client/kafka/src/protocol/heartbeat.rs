@@ -123,7 +123,7 @@ fn put_tasks(out: &mut BytesMut, tasks: &[TaskId]) {
 
 /// An answer with its error, if it is one.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) error_code: i16,
     pub(crate) error_message: Option<String>,
     pub(crate) response: HeartbeatResponse,
@@ -131,7 +131,7 @@ pub(crate) struct Answer {
     pub(crate) endpoints: Option<Vec<QueryEndpoint>>,
 }
 
-pub(crate) fn decode_response(from: &mut Bytes) -> Result<Answer, Malformed> {
+pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
     let _throttle_ms = get_i32(from)?;
     let error_code = get_i16(from)?;
     let error_message = get_nullable_string(from)?;
@@ -159,7 +159,7 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Answer, Malformed> {
         assigned,
         endpoint_epoch,
     };
-    Ok(Answer {
+    Ok(Response {
         error_code,
         error_message,
         response,

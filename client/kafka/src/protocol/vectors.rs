@@ -10,7 +10,7 @@ use millstream_cluster::{
 
 use super::{
     describe,
-    heartbeat::{Answer, FRAME, decode_response, encode_request},
+    heartbeat::{FRAME, Response, decode_response, encode_request},
 };
 use crate::connection::framed;
 
@@ -71,7 +71,7 @@ fn check_request(correlation: i32, client: &'static str, group: &str, request: &
 }
 
 /// The answer, with all bytes read; its header has only the correlation id and no tags.
-fn decode(correlation: i32, hex: &str) -> Answer {
+fn decode(correlation: i32, hex: &str) -> Response {
     let mut frame = Bytes::from(bytes(hex));
     assert_eq!((frame.get_i32(), frame.get_u8()), (correlation, 0));
     // Cut anywhere, it is damage and not a panic.

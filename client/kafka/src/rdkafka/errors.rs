@@ -1,6 +1,5 @@
 //! Which error of which call means what: one table.
-use millstream_cluster::codes::*;
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use super::ffi::RawError;
 
@@ -148,9 +147,10 @@ pub(super) fn cluster_error(
 
 #[cfg(test)]
 mod tests {
+    use millstream_cluster::ErrorClass;
+
     use super::{Call, classify, cluster_error};
     use crate::rdkafka::ffi::RawError;
-    use millstream_cluster::ErrorClass;
 
     fn error(code: i32) -> RawError {
         RawError::local(code, "")

@@ -244,11 +244,11 @@ fn set(conf: *mut sys::rd_kafka_conf_t, name: &str, value: &str) -> Result<()> {
 }
 
 /// The pointers of a client on their way to the thread that destroys it.
-struct Doomed(NonNull<sys::rd_kafka_t>, NonNull<Shared>);
+struct ClosingClient(NonNull<sys::rd_kafka_t>, NonNull<Shared>);
 // SAFETY: both may be used from any thread, and nobody else has them any more.
-unsafe impl Send for Doomed {}
+unsafe impl Send for ClosingClient {}
 
-impl Doomed {
+impl ClosingClient {
     fn destroy(self) {
         // SAFETY: the last owner is gone (rule "Owner"), so nothing made from the client exists; each pointer is freed
         // once, and `Shared` only after the client, whose callbacks may use it until then.
@@ -263,7 +263,7 @@ impl Drop for Handle {
     /// Destroying may block (on broker threads, on unreachable brokers), so it happens elsewhere, and if it takes
     /// longer than the deadline a line in the log says so.
     fn drop(&mut self) {
-        let doomed = Doomed(self.rk, self.shared);
+        let doomed = ClosingClient(self.rk, self.shared);
         let (done, finished) = mpsc::channel();
         let worker = move || {
             doomed.destroy();

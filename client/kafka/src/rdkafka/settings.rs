@@ -162,8 +162,9 @@ pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Pr
 
 #[cfg(test)]
 mod tests {
-    use super::{Properties, consumer};
     use millstream_cluster::{ConsumerConfig, Isolation};
+
+    use super::{Properties, consumer};
 
     fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
         super::owned(list)

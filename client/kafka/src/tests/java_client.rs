@@ -7,7 +7,7 @@ use Action::{Abort, Done, Fail, Fenced, Reroute, Resolve, Retry, Split};
 use millstream_cluster::ErrorClass;
 
 use crate::{
-    polled::control::{self, Coordinated},
+    polled::control::{self, CoordinatorType},
     pool::{errors as wire, errors::Call},
     producer::{errors as producer, errors::Verdict},
 };
@@ -203,7 +203,7 @@ fn transactions() {
 fn find_coordinator() {
     // `TransactionManager`
     compare(
-        |code| of_class(control::refused(Coordinated::Transaction, "id", code).class),
+        |code| of_class(control::refused(CoordinatorType::Transaction, "id", code).class),
         &[(RETRIABLE, Retry), (&[30, 120], Abort)],
         &[SERVER_ERROR, (OTHERS, Abort, Fail, NO_LOOP.3)],
     );

@@ -15,10 +15,10 @@ use kafka_protocol::{
     },
     protocol::{Encodable, StrBytes},
 };
-use millstream_cluster::codes::{LOST, NOT_SENT};
 use millstream_cluster::{
     ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, Result, Waker,
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
+    codes::{LOST, NOT_SENT},
 };
 
 use super::{WireClient, WireConfig};

@@ -1,8 +1,7 @@
 //! Settings of single groups, where the cluster's do not hold.
 use std::collections::BTreeMap;
 
-use millstream_cluster::Result;
-use millstream_cluster::codes::INVALID_CONFIG;
+use millstream_cluster::{Result, codes::INVALID_CONFIG};
 
 use super::Groups;
 use crate::{config::MemoryClusterConfig, errors::failure};

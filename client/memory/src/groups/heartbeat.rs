@@ -2,9 +2,9 @@
 //! the member towards it.
 use std::sync::Arc;
 
-use millstream_cluster::codes::*;
 use millstream_cluster::{
     HeartbeatRequest, HeartbeatResponse, QueryEndpoint, Result, TaskLists, TopicInfo, TopologyDescription,
+    codes::*,
     layout::{ASSIGNMENT_DELAYED, Layout, SHUTDOWN_APPLICATION, configure},
 };
 

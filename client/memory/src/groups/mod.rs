@@ -10,13 +10,12 @@ mod validate;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
-use millstream_cluster::codes::*;
 use millstream_cluster::{
     ErrorClass, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, MemberDescription,
-    OffsetToCommit, Result, TopicPartition, Waker,
+    OffsetToCommit, Result, TopicPartition, Waker, codes::*,
 };
 
+use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
 use crate::errors::{failure, failure_on};
 
 /// One group. While nobody is in it, it may become one of another kind; its offsets stay.

@@ -1,8 +1,10 @@
 //! Is a join well-formed? The checks a broker makes before it lets a member in.
 use std::collections::BTreeSet;
 
-use millstream_cluster::codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR};
-use millstream_cluster::{HeartbeatRequest, Result, SubtopologyDescription, TopologyDescription};
+use millstream_cluster::{
+    HeartbeatRequest, Result, SubtopologyDescription, TopologyDescription,
+    codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR},
+};
 
 use crate::{errors::failure, topics::is_legal_name};
 

@@ -1,4 +1,6 @@
 //! Time-outs, epochs, sequences, offsets of open transactions, wake-ups.
+use std::sync::Arc;
+
 use millstream_cluster::{Cluster, ErrorClass, GroupRequest, GroupResponse, Isolation, OffsetToCommit, Step};
 
 use super::{World, drain, nobody, partition, send};
@@ -7,7 +9,6 @@ use crate::{
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, Produce},
     sequence::Stamp,
 };
-use std::sync::Arc;
 
 #[test]
 fn a_transaction_is_aborted_when_its_time_is_over_and_not_before() {

@@ -8,19 +8,17 @@ mod tokens;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+pub(super) use jaas::Login;
 use kafka_protocol::{
     messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest},
     protocol::StrBytes,
 };
-use millstream_cluster::codes::*;
-use millstream_cluster::{Result, repeated};
-use uuid::Uuid;
-
-pub(super) use jaas::Login;
 #[cfg(feature = "kerberos")]
 pub(super) use kerberos::Kerberos;
+use millstream_cluster::{Result, codes::*, repeated};
 pub(super) use scram::Hash;
 pub(super) use tokens::Tokens;
+use uuid::Uuid;
 
 use super::{
     Connection,

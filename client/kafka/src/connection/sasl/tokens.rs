@@ -17,13 +17,13 @@ const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// A session should not begin with a token that is about to end.
 const LEAST_LIFE: Duration = Duration::from_secs(60);
 
-type Asked = JoinHandle<Result<SaslToken, String>>;
+type PendingToken = JoinHandle<Result<SaslToken, String>>;
 
 #[derive(Default)]
 struct State {
     token: Option<(SaslToken, SystemTime)>,
     /// A question without an answer yet: nobody asks a second time meanwhile.
-    asked: Option<Asked>,
+    asked: Option<PendingToken>,
 }
 
 #[derive(Clone)]
@@ -72,7 +72,7 @@ impl Tokens {
 }
 
 /// On a thread of its own, so that one that blocks holds nothing up.
-fn ask(source: &SaslTokens) -> Asked {
+fn ask(source: &SaslTokens) -> PendingToken {
     let source = source.clone();
     let runtime = Handle::current();
     spawn_blocking(move || runtime.block_on(source.ask()).map_err(|error| error.to_string()))

@@ -1,8 +1,8 @@
 //! What a failed handshake means, and what to do about it.
+use millstream_cluster::codes::TLS;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::verify::{is_authority, reason};
-use millstream_cluster::codes::TLS;
 
 const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.cipher.suites and ssl.curves.list";
 

@@ -9,15 +9,13 @@ mod verify;
 
 use std::{io, sync::Arc};
 
-use millstream_cluster::Result;
-use millstream_cluster::codes::TLS;
+pub(crate) use explain::explained;
+pub(crate) use files::Source;
+use millstream_cluster::{Result, codes::TLS};
+pub use provider::provider as crypto_provider;
 use rustls::{ClientConfig, RootCertStore, client::Resumption, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
-
-pub(crate) use explain::explained;
-pub(crate) use files::Source;
-pub use provider::provider as crypto_provider;
 pub(crate) use verify::Check;
 
 use super::{Properties, errors::fatal};

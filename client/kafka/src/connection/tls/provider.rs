@@ -1,8 +1,7 @@
 //! The cryptography behind TLS: what the application has installed for rustls, else graviola, which needs no C compiler.
 use std::sync::Arc;
 
-use millstream_cluster::Result;
-use millstream_cluster::codes::TLS;
+use millstream_cluster::{Result, codes::TLS};
 use rustls::crypto::CryptoProvider;
 
 use crate::connection::errors::fatal;

@@ -15,8 +15,7 @@ use std::{
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 
 use super::errors::{Call, Verdict};
-use crate::batch::encode::ProducerIdentity;
-use crate::connection::backoff::exponential;
+use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
 /// The coordinator finishes the previous transaction in a few milliseconds.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -79,7 +78,7 @@ pub(super) enum Ended {
 
 /// What came back of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answered {
+pub(super) enum Outcome {
     /// With the identity to go on under, if the answer has one.
     Yes(Option<ProducerIdentity>),
     No(Verdict),
@@ -307,15 +306,15 @@ impl Transaction {
     }
 
     /// What an answer means. Gives how it ended, if something has.
-    pub(super) fn answered(&mut self, call: Call, round: u32, answer: Answered, now: Instant) -> Option<Ended> {
+    pub(super) fn answered(&mut self, call: Call, round: u32, answer: Outcome, now: Instant) -> Option<Ended> {
         let ends = matches!(call, Call::Initialise | Call::End);
         if round != self.round || !ends && !self.may_send() {
             // Of a transaction that was given up.
             return None;
         }
         match answer {
-            Answered::Yes(identity) => return self.succeeded(call, identity),
-            Answered::No(Verdict::Failed(class)) => {
+            Outcome::Yes(identity) => return self.succeeded(call, identity),
+            Outcome::No(Verdict::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
                 if ends {
                     // Nothing can be said about the transaction any more: the next producer ends it.
@@ -323,12 +322,12 @@ impl Transaction {
                 }
                 return Some(Ended::Failed(class));
             }
-            Answered::No(Verdict::Ambiguous) => {
+            Outcome::No(Verdict::Ambiguous) => {
                 self.decide();
                 return None;
             }
-            Answered::Lost if !self.implicit && call != Call::Initialise => self.asked_again = true,
-            Answered::Lost | Answered::NotSent | Answered::No(_) => {}
+            Outcome::Lost if !self.implicit && call != Call::Initialise => self.asked_again = true,
+            Outcome::Lost | Outcome::NotSent | Outcome::No(_) => {}
         }
         let pause = exponential(PAUSE, LONGEST_PAUSE, self.failures / 4);
         self.failures += 1;

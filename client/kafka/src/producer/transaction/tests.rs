@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
 
-use super::{Answered, Ended, Records, Transaction};
+use super::{Ended, Outcome, Records, Transaction};
 use crate::{
     batch::encode::ProducerIdentity,
     producer::errors::{Call, verdict},
@@ -51,7 +51,7 @@ impl Play {
         call
     }
 
-    fn answer(&mut self, call: Call, answer: Answered) -> Option<Ended> {
+    fn answer(&mut self, call: Call, answer: Outcome) -> Option<Ended> {
         let ended = self
             .transaction
             .answered(call, self.transaction.round(), answer, self.now);
@@ -60,11 +60,11 @@ impl Play {
     }
 
     fn yes(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<Ended> {
-        self.answer(call, Answered::Yes(identity))
+        self.answer(call, Outcome::Yes(identity))
     }
 
     fn code(&mut self, call: Call, code: i16) -> Option<Ended> {
-        self.answer(call, Answered::No(verdict(call, code)))
+        self.answer(call, Outcome::No(verdict(call, code)))
     }
 
     fn commit(&mut self, offsets: usize) {
@@ -116,7 +116,7 @@ fn an_end_without_an_answer_is_asked_again_which_only_an_epoch_makes_harmless() 
         let mut play = Play::new(implicit);
         play.transaction.sends();
         play.commit(0);
-        for lost in [Answered::NotSent, Answered::Lost] {
+        for lost in [Outcome::NotSent, Outcome::Lost] {
             assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
             assert!(play.transaction.is_settled());
             assert_eq!(play.answer(Call::End, lost), None);
@@ -236,7 +236,7 @@ fn a_member_that_is_gone_can_abort_and_answers_of_former_transactions_say_nothin
     assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::CommitOffsets));
     let late = play
         .transaction
-        .answered(Call::CommitOffsets, former, Answered::Yes(None), play.now);
+        .answered(Call::CommitOffsets, former, Outcome::Yes(None), play.now);
     assert_eq!(late, None);
     assert_eq!(play.ask(ACKNOWLEDGED), None, "its own offsets are not answered yet");
 }

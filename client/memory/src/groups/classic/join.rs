@@ -1,8 +1,8 @@
 //! JoinGroup: who may come in, and what that means for the others.
-use millstream_cluster::codes::*;
 use millstream_cluster::{
     Result,
     classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
+    codes::*,
 };
 
 use super::{
@@ -15,14 +15,14 @@ use crate::{config::MemoryClusterConfig, errors::failure};
 const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
 
 /// What an id is made of, and the settings that matter to who joins.
-pub(super) struct Newcomer<'a> {
+pub(super) struct JoinContext<'a> {
     pub(super) client_id: &'a str,
     /// No other id of this cluster has it.
     pub(super) number: u64,
     pub(super) config: &'a MemoryClusterConfig,
 }
 
-impl Newcomer<'_> {
+impl JoinContext<'_> {
     /// A broker draws a random one. Here a run has to be the same each time.
     fn member_id(&self, instance_id: Option<&str>) -> String {
         format!("{}-{:08}", instance_id.unwrap_or(self.client_id), self.number)
@@ -51,7 +51,7 @@ impl ClassicGroup {
     pub(super) fn join(
         &mut self,
         join: &JoinGroup,
-        newcomer: Newcomer<'_>,
+        newcomer: JoinContext<'_>,
         answer: &Answer,
         now_ms: i64,
     ) -> Result<Option<ClassicResponse>> {

@@ -7,7 +7,7 @@ use millstream_cluster::{
 };
 
 use super::{Answer, rebalancing};
-use crate::transport::Trouble;
+use crate::transport::NetworkError;
 
 /// How long somebody who has never been a member may wait to become one: nobody can tell whether he is still there.
 const MOST_PATIENCE_MS: i64 = 300_000;
@@ -91,7 +91,7 @@ impl Member {
     pub(super) fn wait(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
         let over = match self.waiting {
             Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),
-            _ => Trouble::TimedOut.error(ErrorClass::Retry),
+            _ => NetworkError::TimedOut.error(ErrorClass::Retry),
         };
         let woken = self.answer(Err(over));
         self.waiting = waiting;

@@ -11,13 +11,13 @@ mod sync;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use self::member::{Member, Waiting};
-use millstream_cluster::codes::*;
 use millstream_cluster::{
     ClusterError, ErrorClass, Result, Waker,
     classic::{ClassicIdentity, ClassicResponse},
+    codes::*,
 };
 
+use self::member::{Member, Waiting};
 use crate::{errors::failure, promise::Promise};
 
 /// The answer to a request of a member.

@@ -1,11 +1,11 @@
 //! A request of a member finds its group: the way in.
-use millstream_cluster::codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST};
 use millstream_cluster::{
     Result,
     classic::{ClassicRequest, ClassicResponse},
+    codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST},
 };
 
-use super::{Answer, ClassicGroup, join::Newcomer, unknown_member};
+use super::{Answer, ClassicGroup, join::JoinContext, unknown_member};
 use crate::{
     broker::Broker,
     errors::failure,
@@ -27,7 +27,7 @@ impl Broker {
             ClassicRequest::Join(request) => {
                 ClassicGroup::check_join(request)?;
                 groups.joins += 1;
-                let newcomer = Newcomer {
+                let newcomer = JoinContext {
                     client_id,
                     number: groups.joins,
                     config: &self.config,

@@ -7,9 +7,9 @@ mod peer;
 mod statics;
 mod traps;
 
-use self::peer::{BEATEN, Heard, LEFT, Peer, commit, gather, joined, offers, settle, synced, world};
 use millstream_cluster::{Cluster, classic::ClassicResponse};
 
+use self::peer::{BEATEN, Heard, LEFT, Peer, commit, gather, joined, offers, settle, synced, world};
 use super::World;
 use crate::MemoryClusterConfig;
 

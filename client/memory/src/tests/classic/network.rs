@@ -7,7 +7,7 @@ use std::{
 use super::{Heard, LEFT, Peer, joined, settle, synced, world};
 use crate::{
     RequestKind,
-    transport::{Connection, Fate, Message, Network, Trouble},
+    transport::{Connection, Delivery, Message, Network, NetworkError},
 };
 
 /// Holds every message until it is let go.
@@ -19,8 +19,8 @@ impl Network for Held {
         self.0.lock().unwrap().push_back((connection, message));
     }
 
-    fn fate(&self, _kind: RequestKind) -> Fate {
-        Fate::Answered
+    fn fate(&self, _kind: RequestKind) -> Delivery {
+        Delivery::Answered
     }
 
     fn clients_ask_again(&self, _: RequestKind) -> bool {
@@ -92,7 +92,7 @@ fn a_late_answer_can_be_lost_and_is_asked_for_again() {
     joined(near.join());
     assert_eq!(far.hear(), None);
     let (before, mut answer) = network.next();
-    answer.lose(Trouble::Broken);
+    answer.lose(NetworkError::Broken);
     assert_eq!(far.hear(), Some(Err(-195)));
     assert_eq!(far.join(), None);
     let (after, mut again) = network.next();

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use kafka_protocol::messages::ApiVersionsResponse;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Abilities {
+pub(crate) struct ApiVersions {
     versions: HashMap<i16, (i16, i16)>,
     /// None: the broker does not know yet.
     finalized_features: Option<HashMap<String, i16>>,
 }
 
-impl Abilities {
+impl ApiVersions {
     pub(super) fn of(response: ApiVersionsResponse) -> Self {
         let versions = response
             .api_keys

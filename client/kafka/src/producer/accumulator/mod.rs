@@ -1,7 +1,7 @@
 //! All records that are not acknowledged yet, and what may be sent when. Reads no clock and no socket.
 //!
-//! Records are gathered in a batch per partition until it is full or has waited for long enough. [`Outbox::next_request`]
-//! collects what may leave for one broker; [`Outbox::answered`] takes the answers, in whatever order they come. Every record
+//! Records are gathered in a batch per partition until it is full or has waited for long enough. [`RecordAccumulator::next_request`]
+//! collects what may leave for one broker; [`RecordAccumulator::answered`] takes the answers, in whatever order they come. Every record
 //! that was accepted is acknowledged, once and in order, or part of the one failure that is reported.
 mod slot;
 #[cfg(test)]
@@ -10,8 +10,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millstream_cluster::ProducerRecord;
-use millstream_cluster::codes::*;
+use millstream_cluster::{ProducerRecord, codes::*};
 pub(super) use slot::Flight;
 use slot::{Batch, IN_FLIGHT, Slot};
 
@@ -80,7 +79,7 @@ pub(super) struct Request {
     pub(super) batches: Vec<(Flight, Bytes)>,
 }
 
-pub(super) struct Outbox {
+pub(super) struct RecordAccumulator {
     limits: Limits,
     transactional: bool,
     compressor: Compressor,
@@ -108,7 +107,7 @@ pub(super) struct Outbox {
     failure: Option<Failure>,
 }
 
-impl Outbox {
+impl RecordAccumulator {
     pub(super) fn new(limits: Limits, transactional: bool, now: Instant) -> Self {
         Self {
             limits,

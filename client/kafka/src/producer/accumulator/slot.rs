@@ -10,8 +10,10 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::batch::encode::{Builder, ProducerIdentity, Sealed, stamp};
-use crate::connection::backoff::exponential;
+use crate::{
+    batch::encode::{Builder, ProducerIdentity, Sealed, stamp},
+    connection::backoff::exponential,
+};
 
 /// As many batches of a producer a broker recognises when they come again.
 pub(super) const IN_FLIGHT: usize = 5;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
-use super::{Codec, Failure, Flight, Limits, Outbox, ProducerIdentity, Pushed, Reply};
+use super::{Codec, Failure, Flight, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply};
 
 const IDENTITY: ProducerIdentity = ProducerIdentity { id: 7, epoch: 1 };
 const PARTITIONS: i32 = 3;
@@ -89,7 +89,7 @@ struct Connection {
 
 struct World {
     dice: Dice,
-    outbox: Outbox,
+    accumulator: RecordAccumulator,
     now: Instant,
     logs: Vec<Log>,
     connections: Vec<Connection>,
@@ -101,12 +101,12 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let now = Instant::now();
-        let mut outbox = Outbox::new(limits(), false, now);
-        outbox.add_topic();
-        outbox.identify(IDENTITY);
+        let mut accumulator = RecordAccumulator::new(limits(), false, now);
+        accumulator.add_topic();
+        accumulator.identify(IDENTITY);
         let mut world = Self {
             dice: Dice(seed),
-            outbox,
+            accumulator,
             now,
             logs: (0..PARTITIONS).map(|_| Log::default()).collect(),
             connections: Vec::new(),
@@ -119,7 +119,7 @@ impl World {
     }
 
     fn tell_leaders(&mut self) {
-        self.outbox.lead(0, self.logs.iter().map(|log| Some(log.leader)));
+        self.accumulator.lead(0, self.logs.iter().map(|log| Some(log.leader)));
     }
 
     fn push(&mut self, number: u64) {
@@ -134,7 +134,7 @@ impl World {
             timestamp: None,
             headers: None,
         };
-        match self.outbox.push(&record, 1) {
+        match self.accumulator.push(&record, 1) {
             Pushed::Taken | Pushed::Ripe => self.pushed[partition as usize].push(number),
             Pushed::Full => {}
             other => panic!("{other:?}"),
@@ -142,7 +142,7 @@ impl World {
     }
 
     fn send(&mut self) {
-        while let Some(request) = self.outbox.next_request(self.now, false, &mut |_| true) {
+        while let Some(request) = self.accumulator.next_request(self.now, false, &mut |_| true) {
             let open = self
                 .connections
                 .iter()
@@ -193,9 +193,9 @@ impl World {
             return;
         };
         for (flight, reply) in answer {
-            self.outbox.answered(flight, reply, self.now);
+            self.accumulator.answered(flight, reply, self.now);
         }
-        self.outbox.landed(node);
+        self.accumulator.landed(node);
     }
 
     fn break_off(&mut self, at: usize) {
@@ -214,9 +214,9 @@ impl World {
             .chain(unanswered);
         for flights in lost.collect::<Vec<Vec<Flight>>>() {
             for flight in flights {
-                self.outbox.answered(flight, Reply::Lost, self.now);
+                self.accumulator.answered(flight, Reply::Lost, self.now);
             }
-            self.outbox.landed(node);
+            self.accumulator.landed(node);
         }
         if self.dice.one_in(2) {
             self.connections[at].requests.clear();
@@ -225,7 +225,7 @@ impl World {
 
     fn step(&mut self) {
         self.now += Duration::from_millis(self.dice.roll(4));
-        self.outbox.tick(self.now);
+        self.accumulator.tick(self.now);
         self.send();
         if self.connections.is_empty() {
             return;
@@ -242,7 +242,7 @@ impl World {
             n if n % 2 == 0 => self.arrive(at),
             _ => self.answer(at),
         }
-        if self.outbox.is_quiet() {
+        if self.accumulator.is_quiet() {
             self.connections.retain(|c| !c.requests.is_empty());
         }
     }
@@ -251,13 +251,13 @@ impl World {
     fn settle(&mut self) {
         self.faults = false;
         for _ in 0..200_000 {
-            if self.outbox.failure().is_some() || self.outbox.is_empty() {
+            if self.accumulator.failure().is_some() || self.accumulator.is_empty() {
                 return;
             }
-            self.outbox.close_all();
+            self.accumulator.close_all();
             self.step();
         }
-        panic!("records are stuck: {:?}", self.outbox.wake_at(self.now));
+        panic!("records are stuck: {:?}", self.accumulator.wake_at(self.now));
     }
 
     fn written(&self) -> Vec<Vec<u64>> {
@@ -277,12 +277,12 @@ fn every_record_arrives_once_and_in_order_whatever_happens_on_the_way() {
             }
         }
         world.settle();
-        assert_eq!(world.outbox.failure(), None, "seed {seed}");
+        assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
         total += world.pushed.iter().map(Vec::len).sum::<usize>();
         let mut highest = Vec::new();
         world
-            .outbox
+            .accumulator
             .take_acknowledged(&mut |_, partition, offset| highest.push((partition, offset)));
         let ends = (0..).zip(&world.pushed).filter(|(_, records)| !records.is_empty());
         let ends: Vec<_> = ends
@@ -306,7 +306,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
             }
         }
         world.settle();
-        assert_eq!(world.outbox.failure(), None, "seed {seed}");
+        assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
 
         world.largest = 61 + 5;
@@ -317,9 +317,9 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
             record_bytes: Some(bytes),
             records: 1,
             ..
-        }) = world.outbox.failure()
+        }) = world.accumulator.failure()
         else {
-            panic!("seed {seed}: {:?}", world.outbox.failure());
+            panic!("seed {seed}: {:?}", world.accumulator.failure());
         };
         assert!(*bytes > 61 + 8);
         assert_eq!(world.written().concat().len(), 100.min(world.written().concat().len()));
@@ -333,20 +333,25 @@ fn records_that_wait_for_too_long_are_one_failure() {
         world.push(number);
     }
     world.now += limits().delivery - Duration::from_millis(1);
-    world.outbox.expire(world.now);
-    assert_eq!(world.outbox.failure(), None);
+    world.accumulator.expire(world.now);
+    assert_eq!(world.accumulator.failure(), None);
     world.now += Duration::from_millis(1);
-    world.outbox.close_all();
-    let request = world.outbox.next_request(world.now, false, &mut |_| true).unwrap();
+    world.accumulator.close_all();
+    let request = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
     for (flight, _) in request.batches {
-        world.outbox.answered(flight, Reply::Code(19, -1), world.now);
+        world.accumulator.answered(flight, Reply::Code(19, -1), world.now);
     }
-    world.outbox.expire(world.now);
-    let failure = world.outbox.failure().unwrap().clone();
+    world.accumulator.expire(world.now);
+    let failure = world.accumulator.failure().unwrap().clone();
     assert_eq!(failure.refused, Some(19), "why it took so long");
     assert_eq!(failure.code, DELIVERY_TIMED_OUT);
     assert_eq!(failure.records, world.pushed[failure.partition as usize].len() as u64);
-    assert!(world.outbox.next_request(world.now, false, &mut |_| true).is_none());
+    assert!(
+        world
+            .accumulator
+            .next_request(world.now, false, &mut |_| true)
+            .is_none()
+    );
 }
 
 #[test]
@@ -359,7 +364,7 @@ fn memory_is_bounded_and_who_waits_for_room_does_not_wait_for_more_records() {
     assert!((40..120).contains(&taken), "{taken}");
     // Not one of the batches has waited for `linger`.
     let mut sent = 0;
-    while let Some(request) = world.outbox.next_request(world.now, false, &mut |_| true) {
+    while let Some(request) = world.accumulator.next_request(world.now, false, &mut |_| true) {
         sent += request.batches.len();
     }
     assert!(sent > 0);
@@ -371,16 +376,25 @@ fn only_the_first_batch_leaves_until_the_partition_knows_the_producer() {
     for number in 0..40 {
         world.push(number);
     }
-    world.outbox.close_all();
-    let first = world.outbox.next_request(world.now, false, &mut |_| true).unwrap();
+    world.accumulator.close_all();
+    let first = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
     assert_eq!(first.batches.len(), PARTITIONS as usize);
-    assert!(world.outbox.next_request(world.now, false, &mut |_| true).is_none());
+    assert!(
+        world
+            .accumulator
+            .next_request(world.now, false, &mut |_| true)
+            .is_none()
+    );
     for (flight, _) in &first.batches {
-        world.outbox.answered(*flight, Reply::Code(0, 0), world.now);
+        world.accumulator.answered(*flight, Reply::Code(0, 0), world.now);
     }
-    world.outbox.landed(first.node);
+    world.accumulator.landed(first.node);
     let mut more = 0;
-    while world.outbox.next_request(world.now, false, &mut |_| true).is_some() {
+    while world
+        .accumulator
+        .next_request(world.now, false, &mut |_| true)
+        .is_some()
+    {
         more += 1;
     }
     assert!(more > 1, "{more}");
@@ -391,23 +405,23 @@ fn another_identity_begins_its_numbers_anew() {
     let mut world = World::new(5);
     let mut sequences = Vec::new();
     for (epoch, number) in [(1, 0), (1, 1), (2, 2)] {
-        world.outbox.identify(ProducerIdentity { id: 7, epoch });
+        world.accumulator.identify(ProducerIdentity { id: 7, epoch });
         let pushed = world.pushed.iter().map(Vec::len).sum::<usize>();
         while world.pushed[0].len() <= number as usize {
             world.push(number);
         }
         assert!(world.pushed.iter().map(Vec::len).sum::<usize>() > pushed);
-        world.outbox.close_all();
-        while let Some(request) = world.outbox.next_request(world.now, false, &mut |_| true) {
+        world.accumulator.close_all();
+        while let Some(request) = world.accumulator.next_request(world.now, false, &mut |_| true) {
             for (flight, _) in &request.batches {
                 if flight.partition == 0 {
                     sequences.push(flight.sequence);
                 }
-                world.outbox.answered(*flight, Reply::Code(0, 0), world.now);
+                world.accumulator.answered(*flight, Reply::Code(0, 0), world.now);
             }
-            world.outbox.landed(request.node);
+            world.accumulator.landed(request.node);
         }
-        assert!(world.outbox.is_empty());
+        assert!(world.accumulator.is_empty());
     }
     assert_eq!(sequences, [0, 1, 0]);
 }
