@@ -14,10 +14,7 @@ use crate::cluster::{
 #[test]
 fn the_same_offsets_of_somebody_else_are_not_the_own_commit() {
     let offsets = vec![OffsetToCommit {
-        partition: TopicPartition {
-            topic: "in".into(),
-            partition: 1,
-        },
+        partition: TopicPartition::new("in", 1),
         offset: 26,
         metadata: "AgAAAAAAAAAF".into(),
     }];
@@ -113,10 +110,7 @@ impl CommitIo for Script {
 
 fn offset(partition: i32, offset: i64) -> OffsetToCommit {
     OffsetToCommit {
-        partition: TopicPartition {
-            topic: "in".into(),
-            partition,
-        },
+        partition: TopicPartition::new("in", partition),
         offset,
         metadata: "AgAAAAAAAAAF".into(),
     }

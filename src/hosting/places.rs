@@ -72,10 +72,7 @@ mod tests {
 
     #[test]
     fn who_runs_a_task_is_asked_before_those_who_keep_copies() {
-        let partition = |partition| TopicPartition {
-            topic: "in".into(),
-            partition,
-        };
+        let partition = |partition| TopicPartition::new("in", partition);
         let endpoint = |port, active, standby| QueryEndpoint {
             host: "h".into(),
             port,

@@ -31,10 +31,7 @@ mod tests {
     fn the_last_record_of_a_changelog_cannot_be_missed() {
         let changelog = |limit| Changelog {
             store: StoreIndex(0),
-            partition: TopicPartition {
-                topic: "app-store-changelog".into(),
-                partition: 0,
-            },
+            partition: TopicPartition::new("app-store-changelog", 0),
             bounds: ChangelogBounds { first: 0, end: 20 },
             limit,
             logged: true,

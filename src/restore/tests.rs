@@ -23,10 +23,7 @@ impl Waker for Nobody {
 const STORE: StoreIndex = StoreIndex(0);
 
 fn partition() -> TopicPartition {
-    TopicPartition {
-        topic: "app-store-changelog".into(),
-        partition: 0,
-    }
+    TopicPartition::new("app-store-changelog", 0)
 }
 
 fn cluster() -> MemoryCluster {

@@ -94,10 +94,7 @@ fn table_partitions(topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
         .flat_map(|s| &s.stores)
         .filter_map(|store| topology.source_table_topic(&store.spec.name));
     topics
-        .map(|topic| TopicPartition {
-            topic: topic.clone(),
-            partition: task.partition,
-        })
+        .map(|topic| TopicPartition::new(topic.clone(), task.partition))
         .collect()
 }
 

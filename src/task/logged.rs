@@ -128,10 +128,7 @@ mod tests {
             processors,
         };
         CommittedInput {
-            partition: TopicPartition {
-                topic: "in".into(),
-                partition: 0,
-            },
+            partition: TopicPartition::new("in", 0),
             source: SourceIndex(0),
             committed: Some((7, metadata.encode())),
             reset: OffsetReset::Earliest,

@@ -69,10 +69,7 @@ mod tests {
 
     fn named<const N: usize>(topics: [&str; N]) -> [Input; N] {
         topics.map(|topic| {
-            let partition = TopicPartition {
-                topic: topic.into(),
-                partition: 0,
-            };
+            let partition = TopicPartition::new(topic, 0);
             Input::new(partition, SourceIndex(0), None, (OffsetReset::Earliest, None))
         })
     }

@@ -88,10 +88,7 @@ impl Refusals {
             class: ErrorClass::Refused,
             code: 0,
             message: refused.message.clone(),
-            partition: Some(TopicPartition {
-                topic: topic.clone(),
-                partition: record.partition,
-            }),
+            partition: Some(TopicPartition::new(topic.clone(), record.partition)),
         })
     }
 
@@ -129,10 +126,7 @@ mod tests {
         }
     }
     fn refused(value: &[u8]) -> RefusedRecord {
-        let partition = TopicPartition {
-            topic: "out".into(),
-            partition: 1,
-        };
+        let partition = TopicPartition::new("out", 1);
         RefusedRecord::new(partition, RecordPrint::of(None, Some(value), Some(5)), "too large")
     }
 

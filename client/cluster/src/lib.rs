@@ -43,6 +43,14 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
+impl TopicPartition {
+    /// Names a partition of a topic.
+    pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
+        let topic = topic.into();
+        Self { topic, partition }
+    }
+}
+
 /// The ID that brokers give a topic (KIP-516). A topic that is deleted and recreated gets another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TopicId(NonZeroU128);
@@ -639,10 +647,7 @@ pub trait Admin: Send {
     fn partitions(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<TopicPartition>> {
         let of = |(topic, count): (String, i32)| {
             let topic: Arc<str> = topic.into();
-            (0..count).map(move |partition| TopicPartition {
-                topic: topic.clone(),
-                partition,
-            })
+            (0..count).map(move |partition| TopicPartition::new(topic.clone(), partition))
         };
         Ok(self
             .partition_counts(topics, timeout)?

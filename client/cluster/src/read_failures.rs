@@ -44,6 +44,7 @@ impl ReadFailures {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Reports that the partition has been unreadable from `since` until `now`.
     pub fn failed(&self, partition: &TopicPartition, error: &str, since: Instant, now: Instant) {
         let mut failures = self.lock();
         let earlier = failures
@@ -68,6 +69,7 @@ impl ReadFailures {
         }
     }
 
+    /// Withdraws the report about the partition.
     pub fn recovered(&self, partition: &TopicPartition) {
         self.lock().remove(partition);
     }
@@ -92,10 +94,7 @@ mod tests {
     #[test]
     fn repeated_failures_add_up_until_they_stop_or_the_partition_is_read() {
         let (failures, start) = (ReadFailures::default(), Instant::now());
-        let partition = TopicPartition {
-            topic: "orders".into(),
-            partition: 3,
-        };
+        let partition = TopicPartition::new("orders", 3);
         let at = |seconds| start + Duration::from_secs(seconds);
         let fail = |error, seconds| failures.failed(&partition, error, at(seconds), at(seconds));
         let shown = |seconds| {

@@ -11,7 +11,7 @@ use crate::{
     admin::ask,
     broker::Broker,
     dispatch::{MemoryCluster, Request, RequestKind},
-    errors::failure_on,
+    errors::ToError,
     log::Read,
 };
 
@@ -130,7 +130,7 @@ impl Request for Fetch<'_> {
         self.seen.topic_id = self.seen.topic_id.or(id);
         if self.seen.topic_id != id {
             let message = format!("topic {topic} was deleted and recreated");
-            return Err(failure_on(INCONSISTENT_TOPIC_ID, self.partition, message));
+            return Err(INCONSISTENT_TOPIC_ID.on(self.partition, message));
         }
         let unseen = log
             .truncations()
@@ -147,7 +147,7 @@ impl Request for Fetch<'_> {
             .filter(|end| *end < from && self.from == StartOffset::At(from));
         if let Some(end) = self.seen.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
-            return Err(failure_on(LOG_TRUNCATED, self.partition, message));
+            return Err(LOG_TRUNCATED.on(self.partition, message));
         }
         let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
             error.message = format!(
@@ -291,8 +291,7 @@ impl Drop for MemoryConsumer {
 }
 
 fn not_assigned(partition: &TopicPartition) -> millstream_cluster::ClusterError {
-    failure_on(
-        INVALID_REQUEST,
+    INVALID_REQUEST.on(
         partition,
         format!(
             "{}-{} is not assigned to this consumer",

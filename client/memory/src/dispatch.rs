@@ -14,7 +14,7 @@ use crate::{
     clock::{Clock, SystemClock},
     config::MemoryClusterConfig,
     consumer::MemoryConsumer,
-    errors::failure,
+    errors::ToError,
     group_admin::MemoryGroupAdmin,
     group_client::MemoryGroupClient,
     producer::MemoryProducer,
@@ -314,14 +314,14 @@ impl Cluster for MemoryCluster {
 
     fn group(&self, _client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
         if group_id.is_empty() {
-            return Err(failure(INVALID_REQUEST, "the group id is empty"));
+            return Err(INVALID_REQUEST.error("the group id is empty"));
         }
         Ok(Box::new(MemoryGroupClient::new(self.clone(), group_id, waker)))
     }
 
     fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
         if group_id.is_empty() {
-            return Err(failure(INVALID_GROUP_ID, "the group id is empty"));
+            return Err(INVALID_GROUP_ID.error("the group id is empty"));
         }
         let member = MemoryClassicMember::new(self.clone(), client_id, group_id, waker);
         Ok(Box::new(member))
@@ -338,8 +338,5 @@ impl Cluster for MemoryCluster {
 
 /// Partition lists are asked for by name; this is the shape most requests take.
 pub(crate) fn partition(topic: &Arc<str>, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: Arc::clone(topic),
-        partition,
-    }
+    TopicPartition::new(Arc::clone(topic), partition)
 }

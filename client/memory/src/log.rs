@@ -8,7 +8,7 @@ use millstream_cluster::{Isolation, RecordBatch, Result, codes::*};
 
 use crate::{
     batch::{Batch, FetchedBatch},
-    errors::failure,
+    errors::ToError,
     sequence::{ProducerState, Stamp, Verdict},
 };
 
@@ -97,22 +97,16 @@ impl PartitionLog {
                 Verdict::Next => producer.appended(stamp, count, base_offset),
                 Verdict::Duplicate(offset) => return Ok(offset),
                 Verdict::OldEpoch => {
-                    return Err(failure(
-                        INVALID_PRODUCER_EPOCH,
-                        format!(
-                            "producer {} writes with epoch {}, a newer epoch exists",
-                            stamp.producer_id, stamp.epoch
-                        ),
-                    ));
+                    return Err(INVALID_PRODUCER_EPOCH.error(format!(
+                        "producer {} writes with epoch {}, a newer epoch exists",
+                        stamp.producer_id, stamp.epoch
+                    )));
                 }
                 Verdict::OutOfOrder => {
-                    return Err(failure(
-                        OUT_OF_ORDER_SEQUENCE_NUMBER,
-                        format!(
-                            "producer {} sent sequence {} out of order",
-                            stamp.producer_id, stamp.sequence
-                        ),
-                    ));
+                    return Err(OUT_OF_ORDER_SEQUENCE_NUMBER.error(format!(
+                        "producer {} sent sequence {} out of order",
+                        stamp.producer_id, stamp.sequence
+                    )));
                 }
             }
         }
@@ -166,13 +160,10 @@ impl PartitionLog {
     /// Up to `max_records` from `position` on that the isolation level may see.
     pub(crate) fn read(&self, position: i64, max_records: usize, isolation: Isolation) -> Result<Read> {
         if position < self.start_offset || position > self.end_offset {
-            return Err(failure(
-                OFFSET_OUT_OF_RANGE,
-                format!(
-                    "offset {position} is outside of {}..{}",
-                    self.start_offset, self.end_offset
-                ),
-            ));
+            return Err(OFFSET_OUT_OF_RANGE.error(format!(
+                "offset {position} is outside of {}..{}",
+                self.start_offset, self.end_offset
+            )));
         }
         let end = self.end_offset(isolation);
         let mut records = FetchedBatch::default();
@@ -214,10 +205,10 @@ impl PartitionLog {
     pub(crate) fn delete_below(&mut self, offset: i64) -> Result<()> {
         let offset = if offset == -1 { self.end_offset } else { offset };
         if offset < 0 || offset > self.end_offset {
-            return Err(failure(
-                OFFSET_OUT_OF_RANGE,
-                format!("cannot delete below {offset}: the log ends at {}", self.end_offset),
-            ));
+            return Err(OFFSET_OUT_OF_RANGE.error(format!(
+                "cannot delete below {offset}: the log ends at {}",
+                self.end_offset
+            )));
         }
         self.start_offset = self.start_offset.max(offset);
         while let Some(front) = self.entries.front() {
@@ -233,13 +224,10 @@ impl PartitionLog {
     /// Removes everything from `end` on. Producers keep their sequence numbers, and transactions their outcome.
     pub(crate) fn truncate(&mut self, end: i64) -> Result<()> {
         if !(self.start_offset..=self.end_offset).contains(&end) {
-            return Err(failure(
-                OFFSET_OUT_OF_RANGE,
-                format!(
-                    "cannot truncate at {end}: the log has the offsets {}..{}",
-                    self.start_offset, self.end_offset
-                ),
-            ));
+            return Err(OFFSET_OUT_OF_RANGE.error(format!(
+                "cannot truncate at {end}: the log has the offsets {}..{}",
+                self.start_offset, self.end_offset
+            )));
         }
         self.entries.retain(|entry| entry.base_offset < end);
         if let Some(last) = self.entries.back_mut().filter(|last| last.last_offset >= end) {

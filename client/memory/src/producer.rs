@@ -9,7 +9,7 @@ use millstream_cluster::{
 use crate::{
     batch::Batch,
     dispatch::{MemoryCluster, RequestKind, partition},
-    errors::failure,
+    errors::ToError,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
     sequence::{Stamp, advance},
     transactions::ProducerIdentity,
@@ -118,18 +118,15 @@ impl MemoryProducer {
             return Err(error.clone());
         }
         self.identity
-            .ok_or_else(|| failure(INVALID_TXN_STATE, "init_transactions has not been called"))
+            .ok_or_else(|| INVALID_TXN_STATE.error("init_transactions has not been called"))
     }
 
     fn open_transaction(&self) -> Result<(Arc<str>, ProducerIdentity)> {
         let identity = self.usable()?;
         match &self.transactional_id {
             Some(id) if self.in_transaction => Ok((id.clone(), identity)),
-            Some(id) => Err(failure(
-                INVALID_TXN_STATE,
-                format!("{id}: no transaction has been begun"),
-            )),
-            None => Err(failure(INVALID_TXN_STATE, "this producer has no transactional id")),
+            Some(id) => Err(INVALID_TXN_STATE.error(format!("{id}: no transaction has been begun"))),
+            None => Err(INVALID_TXN_STATE.error("this producer has no transactional id")),
         }
     }
 
@@ -330,14 +327,11 @@ impl MemoryProducer {
         let count = self.topics.get(topic).map_or(0, |t| t.partitions.len());
         match usize::try_from(record.partition) {
             Ok(partition) if partition < count => Ok((topic, partition)),
-            _ => Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                format!(
-                    "topic {} has no partition {}",
-                    self.topics.get(topic).map_or("?", |t| &t.name),
-                    record.partition
-                ),
-            )),
+            _ => Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!(
+                "topic {} has no partition {}",
+                self.topics.get(topic).map_or("?", |t| &t.name),
+                record.partition
+            ))),
         }
     }
 }
@@ -358,10 +352,7 @@ impl Producer for MemoryProducer {
     fn partition_count(&mut self, topic: TopicHandle) -> Result<i32> {
         match self.topics.get(topic.0 as usize) {
             Some(topic) => Ok(topic.partitions.len() as i32),
-            None => Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                "a topic handle of another producer",
-            )),
+            None => Err(UNKNOWN_TOPIC_OR_PARTITION.error("a topic handle of another producer")),
         }
     }
 
@@ -395,10 +386,7 @@ impl Producer for MemoryProducer {
     fn measure(&mut self, record: &ProducerRecord<'_>, _above: usize) -> Result<Option<RecordSize>> {
         let size = record.payload_bytes();
         if size > MAX_RECORD_BYTES {
-            let error = failure(
-                MESSAGE_TOO_LARGE,
-                format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"),
-            );
+            let error = MESSAGE_TOO_LARGE.error(format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"));
             return Err(error.of_class(ErrorClass::Refused));
         }
         Ok(Some(RecordSize::Exact(size)))
@@ -417,10 +405,10 @@ impl Producer for MemoryProducer {
 
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
         if self.transactional_id.is_none() {
-            return Err(failure(INVALID_TXN_STATE, "this producer has no transactional id"));
+            return Err(INVALID_TXN_STATE.error("this producer has no transactional id"));
         }
         if self.identity.is_some() {
-            return Err(failure(INVALID_TXN_STATE, "init_transactions has been called before"));
+            return Err(INVALID_TXN_STATE.error("init_transactions has been called before"));
         }
         let outcome = self.initialise();
         self.remember(outcome)
@@ -429,10 +417,9 @@ impl Producer for MemoryProducer {
     fn begin_transaction(&mut self) -> Result<()> {
         self.usable()?;
         if self.transactional_id.is_none() || self.in_transaction {
-            return Err(failure(
-                INVALID_TXN_STATE,
-                "a transaction cannot be begun here: no transactional id, or one is open",
-            ));
+            return Err(
+                INVALID_TXN_STATE.error("a transaction cannot be begun here: no transactional id, or one is open")
+            );
         }
         self.in_transaction = true;
         Ok(())

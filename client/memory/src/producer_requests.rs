@@ -10,7 +10,7 @@ use crate::{
     batch::Batch,
     broker::Broker,
     dispatch::{Request, RequestKind},
-    errors::{failure, failure_on},
+    errors::ToError,
     sequence::Stamp,
     transactions::ProducerIdentity,
 };
@@ -45,10 +45,7 @@ impl Request for PartitionCount<'_> {
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<usize> {
         match broker.topics.get(self.topic) {
             Some(topic) => Ok(topic.partitions.len()),
-            None => Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                format!("topic {} does not exist", self.topic),
-            )),
+            None => Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {} does not exist", self.topic))),
         }
     }
 }
@@ -92,8 +89,7 @@ impl Request for Produce {
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<i64> {
         let (log, config) = broker.topics.log_mut(&self.partition)?;
         if config.compact && self.batch.has_null_key() {
-            return Err(failure_on(
-                INVALID_RECORD,
+            return Err(INVALID_RECORD.on(
                 &self.partition,
                 format!("a record without key in the compacted topic {}", self.partition.topic),
             ));
@@ -101,7 +97,7 @@ impl Request for Produce {
         let most = config.max_message_bytes;
         if most != i64::MAX && self.batch.largest_record() as i64 > most {
             let message = format!("a record is larger than the {most} bytes of `max.message.bytes`");
-            return Err(failure_on(MESSAGE_TOO_LARGE, &self.partition, message));
+            return Err(MESSAGE_TOO_LARGE.on(&self.partition, message));
         }
         let base_offset = log
             .append(Some(self.stamp), self.transactional, self.batch)

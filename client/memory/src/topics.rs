@@ -7,7 +7,7 @@ use std::{
 use millstream_cluster::{Result, TopicId, TopicInfo, TopicPartition, codes::*};
 
 use crate::{
-    errors::{failure, unknown_partition},
+    errors::{ToError, unknown_partition},
     log::PartitionLog,
 };
 
@@ -64,13 +64,10 @@ impl TopicConfig {
     pub(crate) fn parse(configs: &[(String, String)]) -> Result<Self> {
         let raw: BTreeMap<String, String> = configs.iter().cloned().collect();
         if let Some(name) = raw.keys().find(|name| !KNOWN_CONFIGS.contains(&name.as_str())) {
-            return Err(failure(INVALID_CONFIG, format!("Unknown topic config name: {name}")));
+            return Err(INVALID_CONFIG.error(format!("Unknown topic config name: {name}")));
         }
         if raw.get("message.timestamp.type").is_some_and(|t| t != "CreateTime") {
-            return Err(failure(
-                INVALID_CONFIG,
-                "the memory cluster knows message.timestamp.type=CreateTime only",
-            ));
+            return Err(INVALID_CONFIG.error("the memory cluster knows message.timestamp.type=CreateTime only"));
         }
         let policies: Vec<&str> = raw
             .get("cleanup.policy")
@@ -80,10 +77,7 @@ impl TopicConfig {
             .filter(|p| !p.is_empty())
             .collect();
         if let Some(policy) = policies.iter().find(|p| !matches!(**p, "compact" | "delete")) {
-            return Err(failure(
-                INVALID_CONFIG,
-                format!("Invalid value {policy} for configuration cleanup.policy"),
-            ));
+            return Err(INVALID_CONFIG.error(format!("Invalid value {policy} for configuration cleanup.policy")));
         }
         Ok(TopicConfig {
             compact: policies.contains(&"compact"),
@@ -99,12 +93,8 @@ impl TopicConfig {
 
 fn number(raw: &BTreeMap<String, String>, name: &str, default: i64) -> Result<i64> {
     raw.get(name).map_or(Ok(default), |text| {
-        text.parse().map_err(|_| {
-            failure(
-                INVALID_CONFIG,
-                format!("Invalid value {text} for configuration {name}: not a number"),
-            )
-        })
+        text.parse()
+            .map_err(|_| INVALID_CONFIG.error(format!("Invalid value {text} for configuration {name}: not a number")))
     })
 }
 
@@ -161,10 +151,7 @@ impl Topics {
     pub(crate) fn create(&mut self, info: &TopicInfo, default_partitions: i32) -> Result<()> {
         let name = info.name.as_str();
         if !is_legal_name(name) {
-            return Err(failure(
-                INVALID_TOPIC_EXCEPTION,
-                format!("Topic name {name} is not a valid topic name."),
-            ));
+            return Err(INVALID_TOPIC_EXCEPTION.error(format!("Topic name {name} is not a valid topic name.")));
         }
         let count = if info.partitions == -1 {
             default_partitions
@@ -172,14 +159,11 @@ impl Topics {
             info.partitions
         };
         if count < 1 {
-            return Err(failure(
-                INVALID_PARTITIONS,
-                format!("Topic {name} needs at least one partition."),
-            ));
+            return Err(INVALID_PARTITIONS.error(format!("Topic {name} needs at least one partition.")));
         }
         let config = TopicConfig::parse(&info.configs)?;
         match self.by_name.entry(name.into()) {
-            MapEntry::Occupied(_) => Err(failure(TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists."))),
+            MapEntry::Occupied(_) => Err(TOPIC_ALREADY_EXISTS.error(format!("Topic '{name}' already exists."))),
             MapEntry::Vacant(vacant) => {
                 self.next_id += 1;
                 vacant.insert(Topic {
@@ -195,10 +179,7 @@ impl Topics {
     /// Changes some settings of a topic; the others stay.
     pub(crate) fn configure(&mut self, name: &str, configs: &[(String, String)]) -> Result<()> {
         let Some(topic) = self.by_name.get_mut(name) else {
-            return Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                format!("topic {name} does not exist"),
-            ));
+            return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
         };
         let all = topic.config.raw.clone().into_iter().chain(configs.iter().cloned());
         topic.config = TopicConfig::parse(&all.collect::<Vec<_>>())?;
@@ -208,17 +189,11 @@ impl Topics {
     /// Adds partitions to a topic; fewer than there are is refused.
     pub(crate) fn grow(&mut self, name: &str, count: i32) -> Result<()> {
         let Some(topic) = self.by_name.get_mut(name) else {
-            return Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                format!("topic {name} does not exist"),
-            ));
+            return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
         };
         let wanted = usize::try_from(count).unwrap_or(0);
         if wanted < topic.partitions.len() {
-            return Err(failure(
-                INVALID_PARTITIONS,
-                format!("topic {name} cannot lose partitions"),
-            ));
+            return Err(INVALID_PARTITIONS.error(format!("topic {name} cannot lose partitions")));
         }
         topic.partitions.resize_with(wanted, PartitionLog::default);
         Ok(())
@@ -227,10 +202,7 @@ impl Topics {
     pub(crate) fn delete(&mut self, name: &str) -> Result<()> {
         match self.by_name.remove(name) {
             Some(_) => Ok(()),
-            None => Err(failure(
-                UNKNOWN_TOPIC_OR_PARTITION,
-                format!("topic {name} does not exist"),
-            )),
+            None => Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist"))),
         }
     }
 }

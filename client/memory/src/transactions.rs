@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition, codes::*};
 
-use crate::{broker::Broker, errors::failure, groups::check_metadata};
+use crate::{broker::Broker, errors::ToError, groups::check_metadata};
 
 /// A producer's id and epoch, as the coordinator gave them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,19 +60,13 @@ impl Transactions {
     /// The entry of a transactional id, if the caller is its current owner.
     fn owned(&mut self, id: &str, producer: ProducerIdentity) -> Result<&mut Transaction> {
         let Some(transaction) = self.by_id.get_mut(id) else {
-            return Err(failure(
-                INVALID_PRODUCER_ID_MAPPING,
-                format!("transactional id {id} is unknown"),
-            ));
+            return Err(INVALID_PRODUCER_ID_MAPPING.error(format!("transactional id {id} is unknown")));
         };
         if transaction.producer != producer {
-            return Err(failure(
-                PRODUCER_FENCED,
-                format!(
-                    "transactional id {id} has a newer owner: epoch {} instead of {}",
-                    transaction.producer.epoch, producer.epoch
-                ),
-            ));
+            return Err(PRODUCER_FENCED.error(format!(
+                "transactional id {id} has a newer owner: epoch {} instead of {}",
+                transaction.producer.epoch, producer.epoch
+            )));
         }
         Ok(transaction)
     }
@@ -102,13 +96,10 @@ impl Broker {
             return Ok(self.transactions.new_producer());
         };
         if timeout_ms <= 0 || timeout_ms > self.config.max_transaction_timeout_ms {
-            return Err(failure(
-                INVALID_TRANSACTION_TIMEOUT,
-                format!(
-                    "transaction time-out of {timeout_ms} ms: the cluster allows 1..={} ms",
-                    self.config.max_transaction_timeout_ms
-                ),
-            ));
+            return Err(INVALID_TRANSACTION_TIMEOUT.error(format!(
+                "transaction time-out of {timeout_ms} ms: the cluster allows 1..={} ms",
+                self.config.max_transaction_timeout_ms
+            )));
         }
         if self.transactions.by_id.contains_key(id) {
             self.bump_epoch(id);
@@ -123,7 +114,7 @@ impl Broker {
             self.transactions.by_id.insert(id.to_owned(), fresh);
         }
         let Some(transaction) = self.transactions.by_id.get_mut(id) else {
-            return Err(failure(UNKNOWN_SERVER_ERROR, "transactional id vanished"));
+            return Err(UNKNOWN_SERVER_ERROR.error("transactional id vanished"));
         };
         transaction.timeout_ms = timeout_ms;
         Ok(transaction.producer)
@@ -193,10 +184,7 @@ impl Broker {
             if transaction.ended == Some(commit) {
                 return Ok(());
             }
-            return Err(failure(
-                INVALID_TXN_STATE,
-                format!("transactional id {id} has no open transaction to end"),
-            ));
+            return Err(INVALID_TXN_STATE.error(format!("transactional id {id} has no open transaction to end")));
         };
         transaction.ended = Some(commit);
         self.settle(open, producer.id, producer.epoch, commit);

@@ -1,5 +1,5 @@
 //! How does a request travel from a client to the cluster? At once, unless a [`Network`] lies in between: then it is a
-//! [`Message`] that arrives when the network lets it, and its answer is looked for with [`Call::poll`].
+//! [`Message`] that arrives when the network lets it, and its answer is looked for with `Call::poll`.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream_cluster::{ClusterError, ErrorClass, Result, Waker};

@@ -127,12 +127,7 @@ fn read_user_data<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8]> {
 fn read_partitions(reader: &mut Reader<'_>) -> Result<Vec<TopicPartition>> {
     let topics = reader.list(|r| {
         let topic: Arc<str> = r.short_text()?.into();
-        r.list(|r| {
-            Ok(TopicPartition {
-                topic: Arc::clone(&topic),
-                partition: r.i32()?,
-            })
-        })
+        r.list(|r| Ok(TopicPartition::new(Arc::clone(&topic), r.i32()?)))
     })?;
     Ok(topics.into_iter().flatten().collect())
 }

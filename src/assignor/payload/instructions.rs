@@ -77,12 +77,7 @@ impl Instructions {
         }
         let standby = reader.list(|r| {
             let task = read_task(r)?;
-            let partitions = r.list(|r| {
-                Ok(TopicPartition {
-                    topic: Arc::from(r.short_text()?),
-                    partition: r.i32()?,
-                })
-            })?;
+            let partitions = r.list(|r| Ok(TopicPartition::new(Arc::from(r.short_text()?), r.i32()?)))?;
             Ok((task, partitions))
         })?;
         let endpoints = read_endpoints(&mut reader)?;

@@ -23,10 +23,7 @@ fn task(subtopology: u32, partition: i32) -> TaskId {
 }
 
 fn tp(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: Arc::from(topic),
-        partition,
-    }
+    TopicPartition::new(Arc::from(topic), partition)
 }
 
 /// User data without the envelope, as Java's classes write it, in an envelope of `version`.

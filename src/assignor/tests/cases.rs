@@ -287,10 +287,7 @@ fn unknown_topics_and_tasks_are_passed_over() {
     let mut world = World::new([subtopology(0, 2, LONG)]);
     world.start(1, 1);
     let mut said = world.subscription("001-0");
-    said.owned = vec![TopicPartition {
-        topic: Arc::from("gone"),
-        partition: 3,
-    }];
+    said.owned = vec![TopicPartition::new(Arc::from("gone"), 3)];
     said.positions = vec![(task(9, 9), Position::Running), (task(0, -1), Position::At(3))];
     let plan = plan(&[member("001-0", &said)], &world.tasks, &world.settings, NOW_MS);
     assert_eq!(plan, world.plan());

@@ -19,10 +19,7 @@ pub(super) fn task(subtopology: u32, partition: i32) -> TaskId {
 
 /// Tasks of one subtopology. `end`: of the changelog; None: they have no state.
 pub(super) fn subtopology(number: u32, partitions: i32, end: Option<i64>) -> BTreeMap<TaskId, TaskFacts> {
-    let on = |name: &str, partition| TopicPartition {
-        topic: Arc::from(format!("{name}-{number}")),
-        partition,
-    };
+    let on = |name: &str, partition| TopicPartition::new(Arc::from(format!("{name}-{number}")), partition);
     let facts = |partition| TaskFacts {
         inputs: vec![on("a", partition), on("b", partition)],
         changelogs: end.iter().map(|_| on("changelog", partition)).collect(),

@@ -273,10 +273,7 @@ mod tests {
             (0, 1, &["a", "b", "c"], false),
             (1, 1, &["a", "b"], false),
         ] {
-            let inputs = topics.iter().map(|topic| TopicPartition {
-                topic: (*topic).into(),
-                partition,
-            });
+            let inputs = topics.iter().map(|topic| TopicPartition::new(*topic, partition));
             let mut own = Instructions::default();
             own.active.push((TaskId { subtopology, partition }, inputs.collect()));
             assert_eq!(merged().verify(&own, &[], &counts).is_ok(), fits, "{own:?}");

@@ -466,10 +466,8 @@ impl GroupLeader {
         let read: BTreeSet<TopicPartition> = active.flat_map(|(_, partitions)| partitions).collect();
         let all = inputs.iter().flat_map(|topic| {
             let name: Arc<str> = topic.as_str().into();
-            (0..counts.get(topic).copied().unwrap_or(0)).map(move |partition| TopicPartition {
-                topic: name.clone(),
-                partition,
-            })
+            (0..counts.get(topic).copied().unwrap_or(0))
+                .map(move |partition| TopicPartition::new(name.clone(), partition))
         });
         Ok(all.into_iter().all(|partition| read.contains(&partition)))
     }
@@ -546,11 +544,7 @@ fn facts(topology: &TopologyDescription, layout: &Layout, counts: &Counts) -> BT
     let part_of = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
         let count = |name: &str| counts.get(name).copied().unwrap_or(0);
         let with = topics.filter(|name| task.partition < count(name));
-        with.map(|name| TopicPartition {
-            topic: name.into(),
-            partition: task.partition,
-        })
-        .collect()
+        with.map(|name| TopicPartition::new(name, task.partition)).collect()
     };
     let mut tasks = BTreeMap::new();
     for task in &layout.tasks {

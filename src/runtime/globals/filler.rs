@@ -159,10 +159,7 @@ impl Filler {
             let stored = positions(&state, topic, &mut forgets).map_err(|e| unusable(e, "read"))?;
             let bounds = topic.bounds.iter().zip(stored).zip(0..);
             for ((bounds, stored), partition) in bounds {
-                let partition = TopicPartition {
-                    topic: topic.name.clone(),
-                    partition,
-                };
+                let partition = TopicPartition::new(topic.name.clone(), partition);
                 clients
                     .consumer
                     .assign(&partition, stored.map_or(StartOffset::Earliest, StartOffset::At))?;
@@ -215,10 +212,7 @@ impl Filler {
                 .find(|(name, _)| **name == *topic)
                 .map_or(0, |(_, count)| *count);
             for partition in before..now {
-                let partition = TopicPartition {
-                    topic: topic.clone(),
-                    partition,
-                };
+                let partition = TopicPartition::new(topic.clone(), partition);
                 tracing::info!(
                     topic = &*topic,
                     partition = partition.partition,
@@ -408,10 +402,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
             return Err(Error::new(ErrorKind::MissingSourceTopic, message));
         };
         let partitions: Vec<TopicPartition> = (0..*count)
-            .map(|partition| TopicPartition {
-                topic: name.clone(),
-                partition,
-            })
+            .map(|partition| TopicPartition::new(name.clone(), partition))
             .collect();
         let mut ends = |isolation| {
             clients

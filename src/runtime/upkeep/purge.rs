@@ -128,10 +128,7 @@ mod tests {
     use super::*;
 
     fn at(topic: &str) -> TopicPartition {
-        TopicPartition {
-            topic: topic.into(),
-            partition: 0,
-        }
+        TopicPartition::new(topic, 0)
     }
 
     #[test]

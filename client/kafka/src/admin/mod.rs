@@ -259,10 +259,7 @@ async fn list_offsets(
                     let error = broker_error(Call::ListOffsets, partition.error_code, "listing offsets", None);
                     return Err(with_partition(error, &topic.name, partition.partition_index));
                 }
-                let key = TopicPartition {
-                    topic: (*topic.name.0).into(),
-                    partition: partition.partition_index,
-                };
+                let key = TopicPartition::new(&*topic.name.0, partition.partition_index);
                 offsets.insert(key, partition.offset);
             }
         }
@@ -276,10 +273,7 @@ async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, 
     for (leader, topics) in by_leader(&metadata, &partitions)? {
         let topics = topics.iter().map(|(name, indexes)| {
             let indexes = indexes.iter().filter_map(|&partition| {
-                let offset = *below.get(&TopicPartition {
-                    topic: name.clone(),
-                    partition,
-                })?;
+                let offset = *below.get(&TopicPartition::new(name.clone(), partition))?;
                 Some(
                     DeleteRecordsPartition::default()
                         .with_partition_index(partition)

@@ -26,10 +26,7 @@ use crate::{
 };
 
 pub(super) fn key() -> TopicPartition {
-    TopicPartition {
-        topic: "orders".into(),
-        partition: 3,
-    }
+    TopicPartition::new("orders", 3)
 }
 
 /// The log ends at `end`.

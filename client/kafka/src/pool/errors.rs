@@ -105,10 +105,7 @@ pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, d
 
 pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i32) -> ClusterError {
     error.message = format!("{} for {topic}-{partition}", error.message);
-    error.partition = Some(TopicPartition {
-        topic: topic.into(),
-        partition,
-    });
+    error.partition = Some(TopicPartition::new(topic, partition));
     error
 }
 

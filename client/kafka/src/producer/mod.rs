@@ -113,10 +113,10 @@ impl NativeProducer {
     }
 
     fn partition(&self, topic: u32, partition: i32) -> TopicPartition {
-        TopicPartition {
-            topic: self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into()),
+        TopicPartition::new(
+            self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into()),
             partition,
-        }
+        )
     }
 
     /// Moves everything on, then tells what is wrong.

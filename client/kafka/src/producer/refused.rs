@@ -72,10 +72,7 @@ mod tests {
             builder.push(*timestamp, *key, *value, None);
         }
         let batch = builder.seal(&mut Compressor::new(Codec::Lz4, None), &mut Vec::new());
-        let partition = TopicPartition {
-            topic: "t".into(),
-            partition: 0,
-        };
+        let partition = TopicPartition::new("t", 0);
         let found = refused(&batch.bytes, 1 << 20, named, &partition, "why");
         let place = |print| {
             let is_it = |(timestamp, key, value): &Record<'_>| RecordPrint::of(*key, *value, Some(*timestamp)) == print;

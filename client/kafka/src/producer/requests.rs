@@ -8,7 +8,7 @@ use kafka_protocol::{
         add_partitions_to_txn_request::AddPartitionsToTxnTopic,
         txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic},
     },
-    protocol::{Decodable, StrBytes},
+    protocol::Decodable,
 };
 use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, codes::OPERATION_NOT_ATTEMPTED};
 
@@ -20,7 +20,10 @@ use crate::{
     batch::encode::ProducerIdentity,
     connection::errors::malformed,
     polled::outgoing::Body,
-    protocol::primitives::{put_nullable_string, put_tags, put_varint},
+    protocol::{
+        primitives::{put_nullable_string, put_tags, put_varint},
+        text,
+    },
 };
 
 /// Versions of Produce. From 12 on a partition becomes part of a transaction by being written.
@@ -41,10 +44,6 @@ pub(super) const END_IMPLICIT: (i16, i16) = (5, 5);
 pub(super) const END_EXPLICIT: (i16, i16) = (1, 4);
 
 const ALL_REPLICAS: i16 = -1;
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 /// Writes a Produce request; batches are lent, not copied. They are sorted by topic.
 pub(super) fn produce<'a>(
@@ -328,7 +327,7 @@ mod tests {
             partition.with_base_offset(100 + i64::from(index))
         };
         let topic = |name: &'static str, partitions: &[i32]| {
-            let topic = TopicProduceResponse::default().with_name(TopicName(StrBytes::from_static_str(name)));
+            let topic = TopicProduceResponse::default().with_name(TopicName(crate::protocol::text(name)));
             topic.with_partition_responses(partitions.iter().map(|index| partition(*index)).collect())
         };
         let answer = ProduceResponse::default().with_throttle_time_ms(3).with_responses(vec![

@@ -14,7 +14,10 @@ use millstream_cluster::{
     codes::MEMBER_ID_REQUIRED,
 };
 
-use crate::pool::errors::{Call, broker_error};
+use crate::{
+    pool::errors::{Call, broker_error},
+    protocol::text,
+};
 
 // From the first version with `group.instance.id` on.
 pub(crate) const JOIN: (i16, i16) = (5, 9);
@@ -24,10 +27,6 @@ pub(crate) const LEAVE: (i16, i16) = (3, 5);
 
 /// The kind of group that brokers understand the subscriptions of: they keep the offsets of what is subscribed to.
 const PROTOCOL_TYPE: &str = "consumer";
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 fn group(group_id: &str) -> GroupId {
     GroupId(text(group_id))

@@ -203,12 +203,7 @@ fn get_endpoint(from: &mut Bytes) -> Decoded<QueryEndpoint> {
 
 fn get_topic_partitions(from: &mut Bytes) -> Decoded<Vec<TopicPartition>> {
     let topic: Arc<str> = get_string(from)?.into();
-    let partitions = get_array(from, |from| {
-        Ok(TopicPartition {
-            topic: topic.clone(),
-            partition: get_i32(from)?,
-        })
-    })?;
+    let partitions = get_array(from, |from| Ok(TopicPartition::new(topic.clone(), get_i32(from)?)))?;
     skip_tags(from)?;
     Ok(partitions)
 }

@@ -9,3 +9,9 @@ pub(crate) mod offsets;
 pub(crate) mod primitives;
 #[cfg(test)]
 mod vectors;
+
+use kafka_protocol::protocol::StrBytes;
+
+pub(crate) fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}

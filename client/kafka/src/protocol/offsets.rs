@@ -1,18 +1,16 @@
 //! OffsetCommit and OffsetFetch: by topic name, with member id and epoch (or generation, in a classic group).
-use kafka_protocol::{
-    messages::{
-        GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
-        offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-        offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
-        offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics},
-    },
-    protocol::StrBytes,
+use kafka_protocol::messages::{
+    GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
+    offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics},
 };
 use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
 
 use crate::{
     connection::errors::malformed,
     pool::errors::{Call, broker_error, with_partition},
+    protocol::text,
 };
 
 /// Older versions than 9 are refused for streams groups (commit), newer ones need topic ids. 7 can wait for open transactions.
@@ -20,10 +18,6 @@ pub(crate) const VERSIONS: (i16, i16) = (7, 9);
 /// From 8 on a fetch is about a list of groups.
 const WITH_GROUPS: i16 = 8;
 const NO_EPOCH: i32 = -1;
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_string())
-}
 
 pub(crate) fn commit_request(identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> OffsetCommitRequest {
     let topics = by_topic(offsets, |offset| &offset.partition)
@@ -151,10 +145,7 @@ pub(crate) fn fetch_response(
             }
             if partition.committed_offset >= 0 {
                 offsets.push(OffsetToCommit {
-                    partition: TopicPartition {
-                        topic: (*topic.name.0).into(),
-                        partition: partition.partition_index,
-                    },
+                    partition: TopicPartition::new(&*topic.name.0, partition.partition_index),
                     offset: partition.committed_offset,
                     metadata: partition.metadata.as_deref().unwrap_or_default().to_string(),
                 });
@@ -197,10 +188,7 @@ mod tests {
     }
 
     fn at(partition: i32) -> TopicPartition {
-        TopicPartition {
-            topic: "in".into(),
-            partition,
-        }
+        TopicPartition::new("in", partition)
     }
 
     #[test]

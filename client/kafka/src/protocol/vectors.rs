@@ -231,12 +231,9 @@ fn the_answer_while_the_group_waits_and_when_it_is_ready() {
     let ready = decode(6, READY_RESPONSE);
     assert_eq!((ready.response.member_epoch, ready.response.endpoint_epoch), (3, 1));
     assert_eq!(ready.response.assigned, Some(active(&[0, 1])));
-    let all = ["r", "in4"].into_iter().flat_map(|topic| {
-        (0..4).map(|partition| TopicPartition {
-            topic: topic.into(),
-            partition,
-        })
-    });
+    let all = ["r", "in4"]
+        .into_iter()
+        .flat_map(|topic| (0..4).map(move |partition| TopicPartition::new(topic, partition)));
     assert_eq!(ready.endpoints, Some(vec![endpoint(all.collect())]));
 }
 

@@ -75,10 +75,7 @@ impl RdProducer {
     }
 
     fn undelivered(&self, failure: Undelivered) -> ClusterError {
-        let partition = TopicPartition {
-            topic: self.topic_name(failure.topic),
-            partition: failure.partition,
-        };
+        let partition = TopicPartition::new(self.topic_name(failure.topic), failure.partition);
         let what = format!(
             "{} record(s) for {}-{} could not be delivered",
             failure.count, partition.topic, partition.partition
@@ -231,10 +228,7 @@ impl Producer for RdProducer {
                 Ok(Sent::Full)
             }
             Err(error) => {
-                let partition = TopicPartition {
-                    topic: self.topic_name(outgoing.topic),
-                    partition: outgoing.partition,
-                };
+                let partition = TopicPartition::new(self.topic_name(outgoing.topic), outgoing.partition);
                 let what = format!("sending to {}-{}", partition.topic, partition.partition);
                 Err(cluster_error(Call::Send, error, &what, Some(partition)))
             }
@@ -252,10 +246,7 @@ impl Producer for RdProducer {
             *counts.entry((one.topic, one.partition)).or_insert(0) += 1;
         }
         let known = |one: &Refused| {
-            let partition = TopicPartition {
-                topic: self.topic_name(one.topic),
-                partition: one.partition,
-            };
+            let partition = TopicPartition::new(self.topic_name(one.topic), one.partition);
             let record = RefusedRecord::new(partition, one.print, describe(one.code));
             // A batch is refused as a whole; brokers that name the record have librdkafka fail the others with another code.
             if counts.get(&(one.topic, one.partition)) == Some(&1) {

@@ -76,10 +76,7 @@ fn write(producer: &mut dyn Producer, records: i32) -> Result<()> {
 }
 
 fn partition() -> TopicPartition {
-    TopicPartition {
-        topic: "t".into(),
-        partition: 0,
-    }
+    TopicPartition::new("t", 0)
 }
 
 fn offsets() -> Vec<OffsetToCommit> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use millstream_cluster::{Result, codes::INVALID_CONFIG};
 
 use super::Groups;
-use crate::{config::MemoryClusterConfig, errors::failure};
+use crate::{config::MemoryClusterConfig, errors::ToError};
 
 /// By group.
 pub(super) type GroupConfigs = BTreeMap<String, Overrides>;
@@ -20,18 +20,13 @@ impl Groups {
     pub(crate) fn configure(&mut self, group: &str, configs: &[(String, String)]) -> Result<()> {
         let mut overrides = self.configs.get(group).copied().unwrap_or_default();
         for (name, value) in configs {
-            let wrong = |_| {
-                failure(
-                    INVALID_CONFIG,
-                    format!("Invalid value {value} for configuration {name}."),
-                )
-            };
+            let wrong = |_| INVALID_CONFIG.error(format!("Invalid value {value} for configuration {name}."));
             match name.as_str() {
                 "streams.num.standby.replicas" => {
                     overrides.standby_replicas = Some(value.parse().map_err(wrong)?);
                 }
                 "streams.session.timeout.ms" => overrides.session_timeout_ms = Some(value.parse().map_err(wrong)?),
-                _ => return Err(failure(INVALID_CONFIG, format!("Unknown group config name: {name}"))),
+                _ => return Err(INVALID_CONFIG.error(format!("Unknown group config name: {name}"))),
             }
         }
         self.configs.insert(group.to_owned(), overrides);

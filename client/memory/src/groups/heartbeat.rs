@@ -15,7 +15,7 @@ use super::{
     streams::{StreamsGroup, TopicFingerprint},
     validate,
 };
-use crate::{broker::Broker, config::MemoryClusterConfig, errors::failure, topics::Topics};
+use crate::{broker::Broker, config::MemoryClusterConfig, errors::ToError, topics::Topics};
 
 impl Broker {
     pub(crate) fn heartbeat(
@@ -36,16 +36,13 @@ impl Broker {
         }
         let known = groups.by_id.get_mut(group_id).and_then(|g| g.membership.streams_mut());
         let Some(streams) = known else {
-            return Err(failure(
-                GROUP_ID_NOT_FOUND,
-                format!("Streams group {group_id} not found."),
-            ));
+            return Err(GROUP_ID_NOT_FOUND.error(format!("Streams group {group_id} not found.")));
         };
         if !streams.members.contains_key(&request.member_id) {
-            return Err(failure(
-                UNKNOWN_MEMBER_ID,
-                format!("Member {} is not a member of group {group_id}.", request.member_id),
-            ));
+            return Err(UNKNOWN_MEMBER_ID.error(format!(
+                "Member {} is not a member of group {group_id}.",
+                request.member_id
+            )));
         }
         if request.member_epoch == -1 {
             return Ok(streams.leave(request));
@@ -75,7 +72,7 @@ impl Groups {
         if !matches!(membership, Membership::Streams(_)) && membership.is_empty() {
             *membership = Membership::Streams(Box::new(StreamsGroup::new(Arc::new(topology.clone()))));
         }
-        let not_one = || failure(GROUP_ID_NOT_FOUND, format!("Group {group_id} is not a streams group."));
+        let not_one = || GROUP_ID_NOT_FOUND.error(format!("Group {group_id} is not a streams group."));
         membership.streams_mut().ok_or_else(not_one)
     }
 }
@@ -84,18 +81,15 @@ impl StreamsGroup {
     fn join(&mut self, request: &HeartbeatRequest, config: &MemoryClusterConfig, now_ms: i64) -> Result<()> {
         let known = self.members.contains_key(&request.member_id);
         if !known && self.members.len() >= config.max_group_size {
-            return Err(failure(
-                GROUP_MAX_SIZE_REACHED,
-                format!(
-                    "The streams group has reached its maximum capacity of {} members.",
-                    config.max_group_size
-                ),
-            ));
+            return Err(GROUP_MAX_SIZE_REACHED.error(format!(
+                "The streams group has reached its maximum capacity of {} members.",
+                config.max_group_size
+            )));
         }
         if let Some(topology) = &request.topology
             && !validate::same_topology(&self.topology, topology)
         {
-            return Err(failure(INVALID_REQUEST, "Topology updates are not supported yet."));
+            return Err(INVALID_REQUEST.error("Topology updates are not supported yet."));
         }
         if self.members.is_empty() {
             self.delay_until_ms = now_ms.saturating_add(config.initial_rebalance_delay_ms);
@@ -126,14 +120,11 @@ impl StreamsGroup {
             && !member.accepts_epoch(epoch, request.owned.as_ref())
         {
             let relation = if epoch < member.epoch { "smaller" } else { "greater" };
-            return Err(failure(
-                FENCED_MEMBER_EPOCH,
-                format!(
-                    "The streams group member has a {relation} member epoch ({epoch}) than the one known by the group \
+            return Err(FENCED_MEMBER_EPOCH.error(format!(
+                "The streams group member has a {relation} member epoch ({epoch}) than the one known by the group \
                  coordinator ({}). The member must abandon all its tasks and rejoin.",
-                    member.epoch
-                ),
-            ));
+                member.epoch
+            )));
         }
         self.refresh_member(request, config, now_ms);
         Ok(())

@@ -16,7 +16,7 @@ use millstream_cluster::{
 };
 
 use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
-use crate::errors::{failure, failure_on};
+use crate::errors::ToError;
 
 /// One group. While nobody is in it, it may become one of another kind; its offsets stay.
 #[derive(Default)]
@@ -119,9 +119,9 @@ impl Groups {
 
     pub(crate) fn delete(&mut self, group: &str) -> Result<()> {
         match self.by_id.get(group) {
-            None => Err(failure(GROUP_ID_NOT_FOUND, format!("Group {group} not found."))),
+            None => Err(GROUP_ID_NOT_FOUND.error(format!("Group {group} not found."))),
             Some(found) if !found.membership.is_empty() => {
-                Err(failure(NON_EMPTY_GROUP, format!("The group {group} is not empty.")))
+                Err(NON_EMPTY_GROUP.error(format!("The group {group} is not empty.")))
             }
             Some(_) => {
                 self.by_id.remove(group);
@@ -248,7 +248,7 @@ impl Groups {
         }
         self.check_commit(identity, offsets).map_err(|error| {
             if error.code == STALE_MEMBER_EPOCH {
-                failure(ILLEGAL_GENERATION, error.message)
+                ILLEGAL_GENERATION.error(error.message)
             } else {
                 error
             }
@@ -289,20 +289,17 @@ pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
         Some(offset) => {
             let TopicPartition { topic, partition } = &offset.partition;
             let message = format!("committing an offset: OffsetMetadataTooLarge (12) for {topic}-{partition}");
-            Err(failure_on(OFFSET_METADATA_TOO_LARGE, &offset.partition, message))
+            Err(OFFSET_METADATA_TOO_LARGE.on(&offset.partition, message))
         }
         None => Ok(()),
     }
 }
 
 fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError {
-    failure(
-        UNKNOWN_MEMBER_ID,
-        format!(
-            "Member {} is not a member of group {}.",
-            identity.member_id, identity.group_id
-        ),
-    )
+    UNKNOWN_MEMBER_ID.error(format!(
+        "Member {} is not a member of group {}.",
+        identity.member_id, identity.group_id
+    ))
 }
 
 impl crate::broker::Broker {

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{OffsetToCommit, Result, TopicPartition, codes::UNSTABLE_OFFSET_COMMIT};
 
-use crate::errors::failure_on;
+use crate::errors::ToError;
 
 #[derive(Default)]
 pub(super) struct Offsets {
@@ -57,8 +57,7 @@ impl Offsets {
             .iter()
             .find(|p| self.held.values().any(|held| held.contains_key(p)));
         if let Some(partition) = unstable.filter(|_| require_stable) {
-            return Err(failure_on(
-                UNSTABLE_OFFSET_COMMIT,
+            return Err(UNSTABLE_OFFSET_COMMIT.on(
                 partition,
                 format!(
                     "{}-{}: an open transaction holds an offset",

@@ -7,7 +7,7 @@ use millstream_cluster::{
 };
 
 use super::{member::Member, unknown_member};
-use crate::errors::failure;
+use crate::errors::ToError;
 
 /// What the group knows of a topic its topology names: id and partition count. Changes when the topic is created,
 /// grown, deleted or created anew.
@@ -140,10 +140,7 @@ impl StreamsGroup {
     fn inputs_of(&self, task: TaskId) -> Vec<TopicPartition> {
         let subtopologies = self.topology.subtopologies.iter();
         let of_task = subtopologies.filter(|s| s.id.parse() == Ok(task.subtopology));
-        let partition = |topic: &str| TopicPartition {
-            topic: topic.into(),
-            partition: task.partition,
-        };
+        let partition = |topic: &str| TopicPartition::new(topic, task.partition);
         of_task.flat_map(inputs).map(partition).collect()
     }
 
@@ -162,11 +159,8 @@ impl StreamsGroup {
 }
 
 fn stale(identity: &GroupIdentity, current: i32) -> millstream_cluster::ClusterError {
-    failure(
-        STALE_MEMBER_EPOCH,
-        format!(
-            "Member {} of group {} speaks for epoch {}, the current one is {current}.",
-            identity.member_id, identity.group_id, identity.member_epoch
-        ),
-    )
+    STALE_MEMBER_EPOCH.error(format!(
+        "Member {} of group {} speaks for epoch {}, the current one is {current}.",
+        identity.member_id, identity.group_id, identity.member_epoch
+    ))
 }

@@ -6,11 +6,11 @@ use millstream_cluster::{
     codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR},
 };
 
-use crate::{errors::failure, topics::is_legal_name};
+use crate::{errors::ToError, topics::is_legal_name};
 
 /// Of a heartbeat with epoch 0.
 pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
-    let invalid = |text: &str| Err(failure(INVALID_REQUEST, text));
+    let invalid = |text: &str| Err(INVALID_REQUEST.error(text));
     if request.member_id.is_empty() {
         return invalid("MemberId can't be empty.");
     }
@@ -38,10 +38,7 @@ pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
 /// Of a heartbeat of a live member.
 pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -> Result<()> {
     if request.topology.is_some() {
-        return Err(failure(
-            INVALID_REQUEST,
-            "Topology can only be provided when (re-)joining.",
-        ));
+        return Err(INVALID_REQUEST.error("Topology can only be provided when (re-)joining."));
     }
     let known: BTreeSet<u32> = topology
         .subtopologies
@@ -53,10 +50,7 @@ pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -
         .iter()
         .flat_map(|l| l.active.iter().chain(&l.standby).chain(&l.warmup));
     match lists.into_iter().find(|t| !known.contains(&t.subtopology)) {
-        Some(task) => Err(failure(
-            INVALID_REQUEST,
-            format!("Subtopology {} does not exist.", task.subtopology),
-        )),
+        Some(task) => Err(INVALID_REQUEST.error(format!("Subtopology {} does not exist.", task.subtopology))),
         None => Ok(()),
     }
 }
@@ -71,10 +65,7 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
     for s in &topology.subtopologies {
         // A broker takes any text; task ids here are numbers, as Kafka Streams sends them.
         if s.id.parse::<u32>().is_err() || !ids.insert(s.id.as_str()) {
-            return Err(failure(
-                UNKNOWN_SERVER_ERROR,
-                format!("subtopology id {} is not a number or is used twice", s.id),
-            ));
+            return Err(UNKNOWN_SERVER_ERROR.error(format!("subtopology id {} is not a number or is used twice", s.id)));
         }
         subtopology(s, &written)?;
     }
@@ -82,7 +73,7 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
 }
 
 fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<()> {
-    let invalid = |text: String| Err(failure(STREAMS_INVALID_TOPOLOGY, text));
+    let invalid = |text: String| Err(STREAMS_INVALID_TOPOLOGY.error(text));
     if s.source_topics.is_empty() && s.repartition_source_topics.is_empty() {
         return invalid(format!("No source topics found for subtopology {}", s.id));
     }
@@ -115,10 +106,7 @@ fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<(
                 .all(|at| inside(at, s.repartition_source_topics.len()))
     });
     if !fits {
-        return Err(failure(
-            UNKNOWN_SERVER_ERROR,
-            format!("subtopology {}: co-partition index out of range", s.id),
-        ));
+        return Err(UNKNOWN_SERVER_ERROR.error(format!("subtopology {}: co-partition index out of range", s.id)));
     }
     Ok(())
 }

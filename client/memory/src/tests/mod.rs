@@ -86,10 +86,7 @@ impl World {
 }
 
 fn partition(partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: "t".into(),
-        partition,
-    }
+    TopicPartition::new("t", partition)
 }
 
 fn drain(consumer: &mut dyn Consumer) -> Vec<(i64, String, Option<String>)> {

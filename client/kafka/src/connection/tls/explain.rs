@@ -1,5 +1,4 @@
 //! What a failed handshake means, and what to do about it.
-use millstream_cluster::codes::TLS;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::verify::{is_authority, reason};

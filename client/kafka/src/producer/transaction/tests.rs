@@ -69,10 +69,7 @@ impl Play {
 
     fn commit(&mut self, offsets: usize) {
         let offset = |partition| OffsetToCommit {
-            partition: TopicPartition {
-                topic: "t".into(),
-                partition,
-            },
+            partition: TopicPartition::new("t", partition),
             offset: 5,
             metadata: String::new(),
         };

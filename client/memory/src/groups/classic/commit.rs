@@ -2,7 +2,7 @@
 use millstream_cluster::{GroupIdentity, Result, codes::ILLEGAL_GENERATION};
 
 use super::{ClassicGroup, State, rebalancing, unknown_member};
-use crate::errors::failure;
+use crate::errors::ToError;
 
 impl ClassicGroup {
     /// The generation and the member id are the fence. A member may commit what another one owns.
@@ -20,7 +20,7 @@ impl ClassicGroup {
         }
         if *generation != self.generation {
             let text = format!("Generation {generation} is not the current one, {}.", self.generation);
-            return Err(failure(ILLEGAL_GENERATION, text));
+            return Err(ILLEGAL_GENERATION.error(text));
         }
         // The leader is about to give these partitions to somebody, who will read the offsets. A transaction holds them up.
         if self.state == State::CompletingRebalance && !in_transaction {

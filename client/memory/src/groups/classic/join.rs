@@ -9,7 +9,7 @@ use super::{
     Answer, ClassicGroup, State, fenced,
     member::{Member, Waiting},
 };
-use crate::{config::MemoryClusterConfig, errors::failure};
+use crate::{config::MemoryClusterConfig, errors::ToError};
 
 /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` of a broker.
 const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
@@ -37,13 +37,10 @@ impl ClassicGroup {
                 "A session time-out of {} ms: the cluster allows {SESSION_TIMEOUTS_MS:?} ms.",
                 join.session_timeout_ms
             );
-            return Err(failure(INVALID_SESSION_TIMEOUT, text));
+            return Err(INVALID_SESSION_TIMEOUT.error(text));
         }
         if join.protocols.is_empty() {
-            return Err(failure(
-                INCONSISTENT_GROUP_PROTOCOL,
-                "A member has to offer a protocol.",
-            ));
+            return Err(INCONSISTENT_GROUP_PROTOCOL.error("A member has to offer a protocol."));
         }
         Ok(())
     }
@@ -59,7 +56,7 @@ impl ClassicGroup {
         self.make_room(member_id, newcomer.config.max_group_size, now_ms)?;
         if !self.understands(join) {
             let text = "The member offers no protocol that all members of the group understand.";
-            return Err(failure(INCONSISTENT_GROUP_PROTOCOL, text));
+            return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let outcome = match &join.identity.instance_id {
             Some(instance_id) if member_id.is_empty() => {
@@ -93,7 +90,7 @@ impl ClassicGroup {
             self.settle(now_ms);
         }
         let text = format!("The group has reached its maximum size of {max_size} members.");
-        Err(failure(GROUP_MAX_SIZE_REACHED, text))
+        Err(GROUP_MAX_SIZE_REACHED.error(text))
     }
 
     /// Does somebody offer a protocol that all members do?

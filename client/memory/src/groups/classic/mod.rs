@@ -18,7 +18,7 @@ use millstream_cluster::{
 };
 
 use self::member::{Member, Waiting};
-use crate::{errors::failure, promise::Promise};
+use crate::{errors::ToError, promise::Promise};
 
 /// The answer to a request of a member.
 pub(crate) type Answer = Promise<ClassicResponse>;
@@ -117,7 +117,7 @@ impl ClassicGroup {
         }
         let text = format!("Generation {generation} is not the current one, {}.", self.generation);
         // The member keeps its id and joins again.
-        Err(failure(ILLEGAL_GENERATION, text).of_class(ErrorClass::Retry))
+        Err(ILLEGAL_GENERATION.error(text).of_class(ErrorClass::Retry))
     }
 
     /// Takes a member out; what it waits for is answered.
@@ -133,16 +133,13 @@ impl ClassicGroup {
 }
 
 fn unknown_member(member_id: &str) -> ClusterError {
-    failure(UNKNOWN_MEMBER_ID, format!("The group has no member {member_id:?}."))
+    UNKNOWN_MEMBER_ID.error(format!("The group has no member {member_id:?}."))
 }
 
 fn fenced(instance_id: &str) -> ClusterError {
-    failure(
-        FENCED_INSTANCE_ID,
-        format!("Another member has joined as instance {instance_id}."),
-    )
+    FENCED_INSTANCE_ID.error(format!("Another member has joined as instance {instance_id}."))
 }
 
 fn rebalancing() -> ClusterError {
-    failure(REBALANCE_IN_PROGRESS, "The group is rebalancing: join again.")
+    REBALANCE_IN_PROGRESS.error("The group is rebalancing: join again.")
 }

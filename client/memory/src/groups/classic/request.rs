@@ -8,7 +8,7 @@ use millstream_cluster::{
 use super::{Answer, ClassicGroup, join::JoinContext, unknown_member};
 use crate::{
     broker::Broker,
-    errors::failure,
+    errors::ToError,
     groups::{Groups, Membership},
 };
 
@@ -47,7 +47,7 @@ impl Broker {
                 let group = groups.classic_of(group_id, &identity.member_id)?;
                 group.leave(identity, now_ms).map(Some)
             }
-            _ => Err(failure(INVALID_REQUEST, "unsupported classic group request")),
+            _ => Err(INVALID_REQUEST.error("unsupported classic group request")),
         };
         if let Ok(group) = groups.classic_of(group_id, "") {
             self.to_wake.extend(group.take_wakers());
@@ -71,10 +71,7 @@ impl Groups {
         if let Some(Membership::Streams(group)) = found
             && !group.is_empty()
         {
-            return Err(failure(
-                INCONSISTENT_GROUP_PROTOCOL,
-                format!("{group_id} is a streams group with members."),
-            ));
+            return Err(INCONSISTENT_GROUP_PROTOCOL.error(format!("{group_id} is a streams group with members.")));
         }
         if member_id.is_empty() && !matches!(found, Some(Membership::Classic(_))) {
             let group = self.by_id.entry(group_id.to_owned()).or_default();

@@ -6,7 +6,7 @@ use millstream_cluster::{
 };
 
 use super::{Answer, ClassicGroup, State, member::Waiting, rebalancing, unknown_member};
-use crate::errors::failure;
+use crate::errors::ToError;
 
 impl ClassicGroup {
     pub(super) fn sync(&mut self, sync: &SyncGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
@@ -15,7 +15,7 @@ impl ClassicGroup {
         self.check_generation(sync.identity.generation)?;
         if sync.protocol != self.protocol {
             let text = format!("The group speaks {:?}, not {:?}.", self.protocol, sync.protocol);
-            return Err(failure(INCONSISTENT_GROUP_PROTOCOL, text));
+            return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let state = self.state;
         let member = self.member_mut(&sync.identity)?;
