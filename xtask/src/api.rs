@@ -12,6 +12,7 @@ const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allo
 pub(crate) fn check() -> Result {
     let mut rustdoc = cargo_for_tests("doc");
     rustdoc.env("RUSTDOC", paths::root().join("xtask/api/rustdoc.sh"));
+    rustdoc.args(["--features", "millstream/mutants,millstream/failpoints"]);
     run::run(rustdoc.env("RUSTDOCFLAGS", AS_JSON).args(["--lib", "--no-deps"]))?;
     let files = CRATES.map(|name| paths::target().join(format!("doc/millstream{name}.json")));
     let mut compare = lean::program("millstream-api", "millstream-api", &[]);
