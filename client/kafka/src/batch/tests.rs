@@ -332,7 +332,7 @@ fn the_decoder_of_batches_survives_everything() {
 #[test]
 fn what_java_wrote_is_the_same_in_every_compression() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let file = std::path::Path::new("fuzz/corpus/record-batches").join(codec);
+        let file = std::path::Path::new("../../fuzz/corpus/record-batches").join(codec);
         let mut chunk = Chunk::new(std::fs::read(&file).unwrap().into(), 0, Vec::new());
         let mut seen = Vec::new();
         while let Some(records) = chunk.take(100, &mut Decompressor::default()).unwrap() {
