@@ -17,7 +17,7 @@ use crate::{
         topology::repartition_topics,
         wake::{Park, ThreadWaker},
     },
-    task::{KnownCounts, Lineage, LogId},
+    task::{KnownCounts, Lineage, LogId, Pending},
 };
 
 /// Asks the cluster about the application's input topics, the repartition topics among them.
@@ -27,6 +27,8 @@ pub(crate) struct Progress {
     topics: Vec<String>,
     /// Those of them that nobody else writes.
     repartition_topics: BTreeSet<String>,
+    /// The sub-topologies that have operators with a clock, and the topics that they read by name.
+    timed: BTreeMap<u32, Vec<String>>,
     /// More topics, as they come and go.
     patterns: Arc<Patterns>,
     /// What the topology is known to write.
@@ -68,7 +70,10 @@ impl Progress {
         for (topic, reset) in &resets {
             begin.extend(begin_of(admin, topic, *reset, now_ms)?);
         }
+        let timed = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
+        let timed = timed.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
+            timed: timed.collect(),
             cluster,
             application_id: application_id.to_owned(),
             topics: resets.into_keys().collect(),
@@ -97,10 +102,30 @@ impl Progress {
 
     /// Records that are in the input topics, and whose processing is not committed.
     pub(crate) fn lag(&self) -> Result<u64> {
+        Ok(self.remaining()?.records)
+    }
+
+    pub(crate) fn remaining(&self) -> Result<Remaining> {
         self.with_clients(|clients| self.lag_by(clients))
     }
 
-    fn lag_by(&self, clients: &mut Clients) -> Result<u64> {
+    /// Returns what the task of an input has yet to emit. Until it has reported that, its windows count as open.
+    fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {
+        let topic = &*offset.partition.topic;
+        let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
+            || self
+                .patterns
+                .reader(topic)
+                .is_some_and(|(id, _)| self.timed.contains_key(&id));
+        is_timed.then(|| {
+            Pending::of_offset(&offset.metadata).unwrap_or(Pending {
+                is_due: false,
+                open_stage: 0,
+            })
+        })
+    }
+
+    fn lag_by(&self, clients: &mut Clients) -> Result<Remaining> {
         let mut topics = self.topics.clone();
         if !self.patterns.is_empty() {
             let all = clients.admin.topics(PATIENCE)?.into_iter();
@@ -109,7 +134,9 @@ impl Progress {
         let partitions = clients.admin.partitions(&topics, PATIENCE)?;
         // In this order: what the application had written when it committed is then part of the ends, so that a lag of zero
         // over a topic and the repartition topic behind it means that both are worked off.
-        let committed = clients.committed(&partitions)?;
+        let offsets = clients.committed(&partitions)?;
+        let pending: Vec<Pending> = offsets.iter().filter_map(|offset| self.pending(offset)).collect();
+        let committed = clients.positions(offsets)?;
         // Brokers mark the end of a transaction in one partition after the other, and the offsets may be first. What is in
         // repartition topics counts without its mark; elsewhere strangers may have written it, and may take it back.
         let (own, others): (Vec<_>, Vec<_>) = partitions
@@ -124,7 +151,14 @@ impl Progress {
                 lag += u64::try_from(end - done).unwrap_or(0);
             }
         }
-        Ok(lag)
+        Ok(Remaining {
+            records: lag.max(pending.iter().any(|pending| pending.is_due).into()),
+            open_stage: pending
+                .iter()
+                .map(|pending| pending.open_stage)
+                .min()
+                .unwrap_or(u32::MAX),
+        })
     }
 
     /// How far the topics reach that the application writes, open transactions included.
@@ -147,6 +181,14 @@ impl Progress {
             .find(|(_, (end, stable))| stable < *end)
             .map(|(partition, _)| partition.clone()))
     }
+}
+
+/// The work that the application has left.
+pub(crate) struct Remaining {
+    /// At least one while the results of closed windows are being emitted.
+    pub(crate) records: u64,
+    /// The first stage that has an open window, or `u32::MAX`.
+    pub(crate) open_stage: u32,
 }
 
 /// See [`Progress::results`].
@@ -209,7 +251,7 @@ impl Clients {
         Ok(offsets.into_iter().map(position).collect())
     }
 
-    fn committed(&mut self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, i64>> {
+    fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Vec<OffsetToCommit>> {
         let request = self.group.send(GroupRequest::FetchOffsets {
             identity: None,
             partitions: partitions.to_vec(),
@@ -220,8 +262,8 @@ impl Clients {
             match self.group.poll() {
                 Some((id, answer)) if id == request => {
                     return match answer? {
-                        GroupResponse::FetchOffsets(offsets) => self.positions(offsets),
-                        _ => Ok(BTreeMap::new()),
+                        GroupResponse::FetchOffsets(offsets) => Ok(offsets),
+                        _ => Ok(Vec::new()),
                     };
                 }
                 Some(_) => {}

@@ -54,6 +54,7 @@ pub struct StreamsConfig {
     pub(crate) startup_timeout: Duration,
     pub(crate) missing_topic_timeout: Duration,
     pub(crate) restore_batch_records: usize,
+    pub(crate) rewind_stream_time: Option<i64>,
     pub(crate) poll_interval: Duration,
     pub(crate) repartition_purge_interval: Duration,
     pub(crate) metadata_max_age: Duration,
@@ -94,6 +95,7 @@ impl StreamsConfig {
             startup_timeout: Duration::from_secs(25),
             missing_topic_timeout: Duration::from_secs(10),
             restore_batch_records: 1000,
+            rewind_stream_time: None,
             poll_interval: Duration::from_millis(100),
             repartition_purge_interval: Duration::from_secs(30),
             metadata_max_age: Duration::from_secs(30),
@@ -240,6 +242,14 @@ impl StreamsConfig {
     #[doc(alias = "restore.consumer.max.poll.records")]
     pub fn restore_batch_records(mut self, records: usize) -> Self {
         self.restore_batch_records = records;
+        self
+    }
+
+    /// Recovers from a timestamp in the future. A task whose stream time is more than a minute ahead of the wall clock when it
+    /// is opened goes back to this time, in milliseconds since the epoch, and deletes its windows that lie in the future. Each
+    /// value takes effect once per task. Default: none.
+    pub fn rewind_stream_time(mut self, timestamp_ms: i64) -> Self {
+        self.rewind_stream_time = Some(timestamp_ms);
         self
     }
 

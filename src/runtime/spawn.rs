@@ -54,6 +54,12 @@ impl Reins {
         self.wake();
     }
 
+    /// Makes the operators of the first stages close all their windows.
+    pub(crate) fn finish_stages(&self, stages: u32) {
+        self.stop.finish_stages(stages);
+        self.request_commit();
+    }
+
     pub(crate) fn pause(&self, yes: bool) {
         self.stop.pause(yes);
         self.wake();

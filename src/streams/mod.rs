@@ -1,5 +1,6 @@
 //! The running application: [`KafkaStreams`] and its builder.
 
+mod finish;
 mod launch;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -327,6 +328,8 @@ impl KafkaStreamsBuilder {
         missing_topic_timeout(timeout: Duration);
         /// See [`StreamsConfig::restore_batch_records`].
         restore_batch_records(records: usize);
+        /// See [`StreamsConfig::rewind_stream_time`].
+        rewind_stream_time(timestamp_ms: i64);
         /// See [`StreamsConfig::repartition_purge_interval`].
         repartition_purge_interval(interval: Duration);
         /// See [`StreamsConfig::metadata_max_age`].

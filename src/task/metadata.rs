@@ -7,6 +7,8 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
+use crate::dsl::engine::TaskGraph;
+
 const LATEST: u8 = 2;
 /// `offset.metadata.max.bytes` of a broker, by default.
 const LIMIT: usize = 4096;
@@ -49,6 +51,11 @@ impl CommittedMetadata {
         };
         let mut processors: Vec<(String, i64)> = self.processors.iter().map(|(n, v)| (shorter(n), *v)).collect();
         processors.sort();
+        let short = write(self.partition_time, &processors);
+        if short.len() <= LIMIT {
+            return short;
+        }
+        processors.retain(|(name, _)| !name.starts_with(TaskGraph::ESTIMABLE));
         let short = write(self.partition_time, &processors);
         if short.len() <= LIMIT {
             return short;

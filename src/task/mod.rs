@@ -25,6 +25,7 @@ mod retention;
 mod size_limits;
 mod table_marker;
 mod task_impl;
+mod time;
 
 pub(crate) use collector::TaskCollector;
 pub(crate) use continuity::{Origin, Resume, SET_AN_OFFSET, SourceKind, SourceLog, TaskLogs};
@@ -43,3 +44,4 @@ pub(crate) use placement::Placement;
 pub(crate) use size_limits::{LimitLookup, SizeLimits};
 pub(crate) use table_marker::TableMarker;
 pub(crate) use task_impl::{CommittedInput, Task, TaskParts, at_record, task_name};
+pub(crate) use time::Pending;

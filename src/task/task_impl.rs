@@ -55,6 +55,7 @@ pub(crate) struct Task {
     graph: TaskGraph,
     pub(super) inputs: Vec<Input>,
     pub(crate) logs: TaskLogs,
+    pub(crate) time: super::time::TaskTime,
     heads: Heads,
     tables: TableMarkers,
     source_changelogs: Vec<(StoreIndex, Arc<str>)>,
@@ -98,12 +99,14 @@ impl Task {
         let known = known.filter_map(|(name, _)| Some((CommittedMetadata::value_of(&remembered, &name)?, name)));
         let known: Vec<(String, i64)> = known.map(|(value, name)| (name, value)).collect();
         parts.graph.restore_processor_metadata(&known);
+        parts.graph.restore_times(&remembered);
         Self {
             id: parts.id,
             name: task_name(parts.id).into(),
             graph: parts.graph,
             inputs,
             logs: TaskLogs::default(),
+            time: super::time::TaskTime::default(),
             heads: Heads::default(),
             tables: TableMarkers::default(),
             source_changelogs: parts.source_changelogs,
@@ -256,8 +259,12 @@ impl Task {
         &mut self,
         max: usize,
         now: Duration,
-        goes_on: impl FnMut(&TaskGraph) -> bool,
+        mut goes_on: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
+        if self.graph.is_emitting() {
+            return Ok((0, None));
+        }
+        let goes_on = |graph: &TaskGraph| goes_on(graph) && !graph.is_emitting();
         match self.inputs.len() {
             0 => Ok((0, None)),
             1 if self.inputs[0].pacing.until.is_none() => self.process_single(max, goes_on).map(|n| (n, None)),
@@ -376,6 +383,7 @@ impl Task {
     /// same, for the signature by which the outcome of the commit is recognised.
     pub(crate) fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let mut processors = self.graph.processor_metadata();
+        processors.extend(self.time_metadata());
         processors.extend(logged::mark(&self.logged));
         processors.sort();
         let mut offsets = Vec::new();

@@ -59,6 +59,10 @@ pub(super) struct Core {
     max_task_idle_ms: i64,
     records_since_commit: Cell<u32>,
     busy: Cell<bool>,
+    /// The delay of `close_when_idle`.
+    idle_delay_ms: Option<i64>,
+    /// Time is about to advance, so no topic is waited for.
+    drains: Cell<bool>,
 }
 
 struct LentHeaders<'a>(&'a Headers);
@@ -148,6 +152,11 @@ impl Core {
             max_task_idle_ms: settings.max_task_idle_ms,
             records_since_commit: Cell::new(0),
             busy: Cell::new(false),
+            idle_delay_ms: topology
+                .event_time()
+                .idle_delay()
+                .map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)),
+            drains: Cell::new(false),
         })
     }
 
@@ -266,6 +275,29 @@ impl Core {
         result
     }
 
+    /// Returns the stream time that `close_when_idle` gives at the current wall-clock time.
+    pub(super) fn idle_time(&self) -> Option<i64> {
+        let delay = self.idle_delay_ms.filter(|_| self.inputs.borrow().heap.is_empty())?;
+        Some(self.wall_clock_ms.get().saturating_sub(delay))
+    }
+
+    /// Advances stream time, or closes all windows if there is no `time`. Each stage first gets the results of those before it.
+    pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
+        let _busy = Busy::enter(&self.busy)?;
+        let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
+        let finished = if time.is_some() { 0 } else { u32::MAX };
+        self.drains.set(true);
+        let result = self.complete_work().and_then(|()| {
+            (1..=self.graph.stages()).try_for_each(|stages| {
+                self.graph.advance_stages(stages, &times, finished, &mut || true)?;
+                self.commit()?;
+                self.complete_work()
+            })
+        });
+        self.drains.set(false);
+        result.inspect_err(|_| self.capture.abandon())
+    }
+
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue: their updates are there before whatever comes next.
         if self.graph.is_global(source) {
@@ -351,7 +383,7 @@ impl Core {
         if inputs.heap.is_empty() {
             return false;
         }
-        if self.max_task_idle_ms <= 0 {
+        if self.max_task_idle_ms <= 0 || self.drains.get() {
             return true;
         }
         let now = self.wall_clock_ms.get();

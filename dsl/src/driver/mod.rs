@@ -493,7 +493,27 @@ impl TopologyTestDriver {
     #[doc(alias = "advanceWallClockTime")]
     pub fn advance_wall_clock(&self, by: Duration) -> Result<()> {
         self.core
-            .advance_wall_clock(i64::try_from(by.as_millis()).unwrap_or(i64::MAX))
+            .advance_wall_clock(i64::try_from(by.as_millis()).unwrap_or(i64::MAX))?;
+        self.core
+            .idle_time()
+            .map_or(Ok(()), |time| self.advance_stream_time(time))
+    }
+
+    /// Advances stream time to a timestamp without a record: windows close, outer joins and `suppress` emit, and stream-time
+    /// punctuations run. Time never goes back, so an earlier timestamp closes nothing.
+    ///
+    /// # Errors
+    /// When an operator fails.
+    pub fn advance_stream_time(&self, timestamp_ms: i64) -> Result<()> {
+        self.core.advance_time(Some(timestamp_ms))
+    }
+
+    /// Closes every open window and emits all results that wait for time to pass, like `KafkaStreams::finish`.
+    ///
+    /// # Errors
+    /// When an operator fails.
+    pub fn finish(&self) -> Result<()> {
+        self.core.advance_time(None)
     }
 
     /// Tells what the wall clock of the driver shows, in milliseconds since the epoch: 0 at first, or [as

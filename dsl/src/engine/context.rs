@@ -61,6 +61,7 @@ pub struct TaskContext {
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
     pub(super) shared: super::shared::SharedObjects,
     pub(super) timer: CallTimer,
+    pub(crate) time: super::time::TaskTime,
 }
 
 /// The record that is processed: what stores keep of it is copied only when they do.
@@ -137,6 +138,7 @@ impl TaskContext {
             wrapped: RefCell::default(),
             shared: super::shared::SharedObjects::default(),
             timer: CallTimer::default(),
+            time: super::time::TaskTime::default(),
         }
     }
 
@@ -230,6 +232,13 @@ impl TaskContext {
         if timestamp > self.stream_time.get() && !self.in_global.get() {
             self.stream_time.set(timestamp);
         }
+    }
+    pub(super) fn rewind_stream_time(&self, timestamp: i64) {
+        self.stream_time.set(timestamp);
+    }
+    /// In the test driver, the last record may have been one of a global table.
+    pub(super) fn leave_global(&self) {
+        self.in_global.set(false);
     }
     pub(crate) fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);
@@ -366,6 +375,9 @@ impl TaskContext {
     }
     pub(crate) fn punctuate_wall_clock(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         self.wall_punctuations.run(self, self.wall_clock_ms.get(), has_time)
+    }
+    pub(super) fn next_stream_time_punctuation(&self) -> Option<i64> {
+        self.stream_punctuations.next_due()
     }
     pub(crate) fn next_wall_clock_punctuation(&self) -> Option<i64> {
         self.wall_punctuations.next_due()

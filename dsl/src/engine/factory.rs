@@ -19,11 +19,17 @@ pub struct AnyPort {
     wrap: Wrap,
     /// The operator is a sink, or passes records to sinks without calling a user function.
     pub(crate) only_writes: bool,
+    /// The operator takes the late records of its parent instead of the results.
+    pub(crate) takes_late: bool,
 }
 impl AnyPort {
     /// The edge with something around its operator.
     pub(crate) fn wrapped(self, name: &Arc<str>, around: Rc<dyn Around>) -> Self {
-        (self.wrap)(&*self.edge, name, around).unwrap_or(self)
+        let takes_late = self.takes_late;
+        Self {
+            takes_late,
+            ..(self.wrap)(&*self.edge, name, around).unwrap_or(self)
+        }
     }
 }
 
@@ -35,6 +41,11 @@ pub trait NodeFactory: Send + Sync {
     #[doc(hidden)]
     fn observes_order(&self) -> bool {
         false
+    }
+    /// Describes the clock of a built-in operator.
+    #[doc(hidden)]
+    fn timing(&self) -> Option<&super::Timing> {
+        None
     }
 }
 
@@ -71,6 +82,7 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
+        takes_late: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<StreamPort<K, V>>()?.clone();
             let name = name.clone();
@@ -84,6 +96,7 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
+        takes_late: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<TablePort<K, V>>()?.clone();
             let name = name.clone();
@@ -104,6 +117,7 @@ pub(crate) struct Hooks {
     pub(crate) caches: Vec<super::TableCache>,
     pub(crate) close: Vec<Hook>,
     pub(crate) metadata: Vec<MetadataHook>,
+    pub(crate) timed: Option<Rc<dyn super::time::TimedOperator>>,
 }
 /// A value that survives in the committed metadata.
 pub(crate) struct MetadataHook {
@@ -165,6 +179,12 @@ impl NodeScope<'_> {
         Ok(TableChildren::new(
             self.typed::<TablePort<K, V>>()?.into_iter().map(|(_, p)| p).collect(),
         ))
+    }
+    /// Takes the stream of late records out of the children, if there is one.
+    pub(crate) fn take_late<K: 'static, V: 'static>(&mut self) -> Option<Children<K, V>> {
+        let index = self.children.iter().position(|(_, port)| port.takes_late)?;
+        let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;
+        Some(Children::One(port.clone()))
     }
     fn typed<P: Clone + 'static>(&self) -> Result<Vec<Named<P>>, Box<ProcessError>> {
         self.children

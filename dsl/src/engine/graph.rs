@@ -35,6 +35,7 @@ pub struct TaskGraph {
     pub(crate) sink_topics: Vec<TopicRef>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) hooks: Hooks,
+    pub(crate) timed: Vec<super::time::TimedNode>,
     pub(crate) headers: RefCell<Headers>,
 }
 

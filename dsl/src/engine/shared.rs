@@ -34,7 +34,11 @@ impl TaskContext {
     }
     /// Least time between two looks for results that wait for time to pass, in milliseconds of the wall clock.
     pub(crate) fn emit_interval_ms(&self) -> i64 {
-        self.shared.emit_interval_ms.get()
+        if self.time.exact.get() {
+            0
+        } else {
+            self.shared.emit_interval_ms.get()
+        }
     }
 }
 

@@ -3,7 +3,7 @@ use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Change, NodeFactory, ProcessResult, TableChildren, TableReceiver, TaskContext, table_port},
-    operators::{fold::Fold, stream_aggregate::stream_aggregate},
+    operators::{fold::Fold, late::connect_late, stream_aggregate::stream_aggregate},
     options::Materialized,
     serde::SharedSerde,
     stream::factory,
@@ -32,6 +32,7 @@ type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 trait Member<K, A> {
     /// What tells whether two members are one grouped stream.
     fn identity(&self) -> *const ();
+    fn late(&self) -> &Cell<Option<GraphId>>;
     fn sources(&self) -> Arc<BTreeSet<Arc<str>>>;
     /// The stream with all records of a key in one partition.
     fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>);
@@ -58,6 +59,9 @@ impl<K: 'static, V: 'static, A: 'static> Typed<K, V, A> {
     }
 }
 impl<K: 'static, V: 'static, A: 'static> Member<K, A> for Typed<K, V, A> {
+    fn late(&self) -> &Cell<Option<GraphId>> {
+        &self.grouped.late
+    }
     fn identity(&self) -> *const () {
         self.grouped.identity()
     }
@@ -304,9 +308,20 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             (None, None),
             (cut, EmitStrategy::OnWindowUpdate),
         );
+        let shares_clock = self.members.iter().any(|member| member.late().get().is_some());
         let make = |member: &Rc<dyn Member<K, A>>| {
             let (member, initial) = (member.clone(), initial.clone());
-            table.operator(move |cut, plan, emission| member.windowed(&initial, cut, plan, emission))
+            table.operator(move |cut, plan, emission| {
+                member.windowed(
+                    &initial,
+                    cut,
+                    plan,
+                    Emission {
+                        shares_clock,
+                        ..emission
+                    },
+                )
+            })
         };
         let place = (&table.store, Some(table.grace_ms()));
         let name = materialized.operator.name();
@@ -326,12 +341,16 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let parents: Vec<_> = self.members.iter().map(|member| member.partitioned(store)).collect();
         let mut builder = self.builder.borrow_mut();
         let mut nodes = Vec::new();
-        for (index, (member, (parent, _))) in self.members.iter().zip(&parents).enumerate() {
+        for (index, (member, (parent, sources))) in self.members.iter().zip(&parents).enumerate() {
             let name = given.map(|name| format!("{name}-cogroup-agg-{index}").into());
             let name = builder.name_burning(name.as_ref(), AGGREGATE);
             let mut node = operator_node(name, make(member));
             node.grace_ms = grace_ms;
-            nodes.push(builder.add(&[*parent], node));
+            let node = builder.add(&[*parent], node);
+            if let Some(late) = grace_ms.and_then(|_| member.late().take()) {
+                connect_late(&mut builder, node, late, sources);
+            }
+            nodes.push(node);
         }
         let name = given.map(|name| format!("{name}-cogroup-merge").into());
         let name = builder.name_burning(name.as_ref(), MERGE);

@@ -181,6 +181,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
             let emission = Emission {
                 strategy,
                 send_old: send_old.get(),
+                shares_clock: false,
             };
             make(&cut, planned.plan.clone(), emission)
         };

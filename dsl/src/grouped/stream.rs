@@ -8,7 +8,9 @@ use std::{
 
 use crate::{
     engine::BoxError,
-    operators::{RepartitionParts, burn_names, fold::Fold, repartition, stream_aggregate::stream_aggregate},
+    operators::{
+        RepartitionParts, burn_names, fold::Fold, late::connect_late, repartition, stream_aggregate::stream_aggregate,
+    },
     options::{Grouped, Materialized},
     serde::{I64Serde, SharedSerde},
     stream::KStream,
@@ -29,6 +31,8 @@ pub struct KGroupedStream<K, V> {
     grouped: Grouped<K, V>,
     /// The repartition topic that all aggregations of a named grouping share.
     repartitioned: Rc<RefCell<Option<KStream<K, V>>>>,
+    /// The node that takes the late records of the next windowed aggregation.
+    pub(super) late: Rc<Cell<Option<GraphId>>>,
 }
 impl<K, V> Clone for KGroupedStream<K, V> {
     fn clone(&self) -> Self {
@@ -36,6 +40,7 @@ impl<K, V> Clone for KGroupedStream<K, V> {
             stream: self.stream.clone(),
             grouped: self.grouped.clone(),
             repartitioned: self.repartitioned.clone(),
+            late: self.late.clone(),
         }
     }
 }
@@ -79,6 +84,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             stream: self.clone(),
             grouped,
             repartitioned: Rc::default(),
+            late: Rc::default(),
         }
     }
     /// Groups the records by a key made from key and value, through a repartition topic.
@@ -157,6 +163,21 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
+    /// Returns the records that are too late for the next windowed aggregation or windowed cogroup defined on this stream.
+    ///
+    /// A record goes there once and unchanged if no window takes it, and does not count as dropped. `name` names the
+    /// operator, so the generated names of others stay the same. `build()` fails if no such aggregation follows.
+    #[must_use]
+    pub fn late(&self, name: &str) -> KStream<K, V> {
+        let mut late = self.stream.late_stream(name.into());
+        if self.stream.repartition_required {
+            late.key_serde = self.key_serde();
+        }
+        late.value_serde = self.value_serde();
+        self.late.set(Some(late.node));
+        late
+    }
+
     /// Counts the records of each key.
     ///
     /// ```
@@ -482,6 +503,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let made =
             table.operator(move |cut, plan, emission| cut.operator(null_check.clone(), fold.clone(), plan, emission));
         let (parent, node) = self.attach(&table.store, &name, made, Some(table.grace_ms()));
+        if let Some(late) = self.late.take() {
+            connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);
+        }
         table.table(&self.stream.builder, (node, name), parent.sources.clone())
     }
 

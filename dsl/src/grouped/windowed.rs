@@ -6,6 +6,7 @@ use crate::{
     operators::fold::Fold,
     options::Materialized,
     serde::{I64Serde, SharedSerde},
+    stream::KStream,
     table::KTable,
     window::{EmitStrategy, Windowed},
 };
@@ -75,6 +76,12 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     pub fn emit(mut self, strategy: EmitStrategy) -> Self {
         self.strategy = strategy;
         self
+    }
+
+    /// Returns the records that are too late for the next aggregation. See [`KGroupedStream::late`].
+    #[must_use]
+    pub fn late(&self, name: &str) -> KStream<K, V> {
+        self.grouped.late(name)
     }
 
     /// Counts the records of each key in each window.

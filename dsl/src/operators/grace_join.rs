@@ -2,12 +2,20 @@
 //! are still found, because the table keeps its history.
 //!
 //! A record waits in a buffer until the stream is further by the grace. One that is late by more is joined at once.
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
 
 use millstream_state::{LoggedHeaders, RecordBuffer, StoreBackend, StoreKind, StoreSpec, Waited};
 
 use crate::{
-    engine::{DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext},
+    engine::{
+        DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
+        receiver::settle,
+        time::{Clock, HasTime, TimedOperator, Timing},
+    },
     serde::{SharedSerde, write},
     table::{
         faults::{self, Failed},
@@ -69,6 +77,14 @@ impl<K, V> Clone for Waiting<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Waiting<K, V> {
+    pub(super) fn timing(&self) -> Timing {
+        Timing {
+            store: self.store.clone(),
+            span_ms: Some(self.grace_ms),
+            holds: true,
+            is_window: false,
+        }
+    }
     /// Adds the buffer, and checks that the rows a record waits for are kept as long. `tables`: stores that are read.
     pub(super) fn write(&self, join: &Arc<str>, tables: &[Arc<str>], writer: &mut TopologyWriter) {
         let spec = StoreSpec {
@@ -106,6 +122,8 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             join,
             buffer: getter::record_buffer(scope, &self.store)?,
             waiting: self.clone(),
+            clock: Clock::default(),
+            released_at: Cell::new(-1),
             buffers: RefCell::default(),
         })
     }
@@ -116,6 +134,9 @@ pub(super) struct GraceJoin<K, V, VT, VR> {
     join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
     waiting: Waiting<K, V>,
     buffer: Rc<RecordBuffer>,
+    clock: Clock,
+    /// The time at which nothing was left to release.
+    released_at: Cell<i64>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -139,19 +160,29 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             let error = ProcessError::new(ProcessErrorKind::NullKey, &self.join.node, message);
             return Err(error);
         }
-        if !self.keep(cx, record)? {
+        if record.timestamp < self.due() || !self.keep(cx, record)? {
             return self.join.answer(cx, record);
         }
-        self.buffer
-            .release(self.waiting.grace_ms, |row| self.emit(cx, &row).map_err(Failed::Taker))
-            .map_err(|failed| failed.in_node(&self.join.node))
+        self.clock.observe(record.timestamp);
+        self.release(|row| self.emit(cx, row), &mut cx.inline_budget())
+    }
+    fn due(&self) -> i64 {
+        self.clock.now().saturating_sub(self.waiting.grace_ms)
+    }
+    fn release(&self, emit: impl Fn(&Waited<'_>) -> ProcessResult, has_time: HasTime<'_>) -> ProcessResult {
+        let released = self
+            .buffer
+            .release_until(self.due(), |row| emit(&row).map(|()| has_time()).map_err(Failed::Taker));
+        let is_complete = released.map_err(|failed| failed.in_node(&self.join.node))?;
+        self.released_at
+            .set(if is_complete { self.clock.now() } else { i64::MIN });
+        Ok(())
     }
     fn keep(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<bool, Box<ProcessError>> {
         let Waiting {
             key: key_serde,
             value: value_serde,
             reuse_key_bytes,
-            grace_ms,
             ..
         } = &self.waiting;
         let mut buffers = self.buffers.borrow_mut();
@@ -165,8 +196,9 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         };
         write(&**value_serde, record.value, value_buffer).map_err(|e| faults::write("value", &self.join.node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
+        // The clock has decided that the record waits. Unlike the time of the buffer, it can be advanced and rewound.
         self.buffer
-            .put(key, value_buffer, &context, *grace_ms)
+            .put(key, value_buffer, &context, i64::MAX)
             .map_err(|e| faults::store(&self.join.node, e))
     }
     fn emit(&self, cx: &TaskContext, row: &Waited<'_>) -> ProcessResult {
@@ -183,5 +215,29 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             is_copy: true,
         };
         cx.with_context(row.context, || self.join.answer(cx, &record))
+    }
+}
+
+impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
+    fn clock(&self) -> &Clock {
+        &self.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        (self.buffer.observed_time(), self.buffer.observed_time())
+    }
+    fn is_due(&self) -> bool {
+        self.released_at.get() < self.clock.now()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        let emit = |row: &Waited<'_>| {
+            let (timestamp, headers) = (row.context.timestamp, &row.context.headers);
+            cx.with_context(row.context, || {
+                let result = self
+                    .emit(cx, row)
+                    .or_else(|error| cx.operator_failed(error, timestamp, headers));
+                result.or_else(|error| settle(cx, error, timestamp, headers))
+            })
+        };
+        self.release(emit, has_time)
     }
 }

@@ -1,4 +1,5 @@
 //! The operators of streams, one in each file: types, semantics, examples.
+mod closed_windows;
 mod deduplicate;
 mod drop_null_keys;
 mod filter;
@@ -11,6 +12,7 @@ mod global_join;
 mod global_table;
 mod grace_join;
 mod key_pair;
+pub(crate) mod late;
 mod map;
 mod map_values;
 mod merge;

@@ -3,17 +3,15 @@
 //! A record joins all sessions that are no further away than the gap; each of them is deleted, and their union is put.
 //! A record without key is dropped and counted, and so is one whose session has closed. A result has the timestamp of
 //! the session's end and no headers.
-use std::{
-    cell::{Cell, RefCell},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{SessionStore, WindowList};
+use millstream_state::{Headers, SessionStore, WindowList};
 
 use crate::{
     engine::{
-        BoxError, Change, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port,
+        BoxError, Change, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
+        TaskContext, port,
+        time::{Clock, Emitted, HasTime, TimedOperator},
     },
     serde::write,
     stream::factory,
@@ -24,7 +22,10 @@ use crate::{
     window::{Emission, EmitStrategy, SessionWindows, Window, Windowed},
 };
 
-use super::{fold::Fold, window_results::EmissionClock};
+use super::{
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, timing},
+    fold::Fold,
+};
 
 /// Joins the results of two sessions that a record has connected.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Result<Option<A>, BoxError> + Send + Sync>;
@@ -38,8 +39,8 @@ struct SessionAggregate<K, V, A> {
     store: Rc<SessionStore>,
     output: Rc<Forwarder<Windowed<K>, A>>,
     emission: Emission,
-    observed_time: Cell<i64>,
-    clock: EmissionClock,
+    closed: ClosedWindows,
+    late: Option<Children<K, V>>,
     buffers: RefCell<Buffers>,
 }
 
@@ -58,22 +59,25 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
     plan: WindowPlan<K, A>,
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
+    let span_ms = windows.gap_ms.saturating_add(windows.grace_ms).saturating_add(1);
+    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+        let late = scope.take_late();
         let (store, output) = plan.open_session(scope, emission.send_old)?;
-        Ok(port(SessionAggregate {
+        let operator = SessionAggregate {
             node: scope.name().clone(),
             windows,
             fold: fold.clone(),
             merge: merge.clone(),
-            clock: EmissionClock::open(scope, &plan.store, emission.strategy),
+            closed: ClosedWindows::open(scope, &plan.store, emission, span_ms, 0),
             plan: plan.clone(),
             store,
             output,
             emission,
-            observed_time: Cell::new(-1),
+            late,
             buffers: RefCell::default(),
-        }))
-    })
+        };
+        Ok(port(scope.on_time(operator)))
+    }))
 }
 
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for SessionAggregate<K, V, A> {
@@ -103,16 +107,23 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
                 key_buffer.as_slice()
             }
         };
-        self.observed_time.set(self.observed_time.get().max(record.timestamp));
-        let closed = self
-            .observed_time
-            .get()
+        let clock = &self.closed.clock;
+        clock.observe(record.timestamp);
+        if self.closed.is_due() {
+            self.closed
+                .before_expiry(cx, self, self.store.kept_from(record.timestamp), record.headers)?;
+        }
+        let closed = clock
+            .now()
             .saturating_sub(self.windows.grace_ms)
             .saturating_sub(self.windows.gap_ms);
         let (from, to) = (
             record.timestamp.saturating_sub(self.windows.gap_ms),
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
+        // Kafka Streams extends a closed session as long as the store has it, which counts its records in two final results.
+        let is_strict = self.late.is_some() || clock.is_ahead() || cx.time.exact.get() || cx.time.interrupted.get();
+        let from = if is_strict { from.max(closed) } else { from };
         self.store
             .find_into(key, from, to, found)
             .map_err(|e| faults::store(&self.node, e))?;
@@ -124,15 +135,15 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             start: all.start.min(row.session().0),
             end: all.end.max(row.session().1),
         });
-        if session.end < closed {
-            cx.drop_record(&self.node, DropReason::Late);
-        } else {
-            self.merge_into(cx, record, key, found, session, value_buffer)?;
+        match &self.late {
+            // With the default retention, a session expires one millisecond before it closes.
+            Some(late) if session.end < closed.max(self.store.readable_from(clock.now())).min(clock.now()) => {
+                late.forward(cx, *record)?;
+            }
+            _ if session.end < closed => cx.drop_record(&self.node, DropReason::Late),
+            _ => self.merge_into(cx, record, key, found, session, value_buffer)?,
         }
-        if self.emission.strategy == EmitStrategy::OnWindowClose {
-            self.emit_closed(cx, record, closed)?;
-        }
-        Ok(())
+        self.closed.after_record(cx, self, record.headers)
     }
 
     fn merge_into(
@@ -150,15 +161,13 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             result = cx.try_call(&self.node, || (self.merge)(record.key, result, value))?;
         }
         let context = cx.update_context(record.timestamp, record.headers);
-        let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result));
-        let updated = new.and_then(|new| {
-            let written = new
-                .as_ref()
-                .map_or(Ok(false), |value| write(&*self.plan.value, value, buffer));
-            Ok((new, written.map_err(|e| faults::write("value", &self.node, e))?))
-        });
-        // If the changelog rejects the merged session, the sessions that it replaces must stay.
-        if let Ok((_, true)) = &updated {
+        // Whatever can fail comes first: the sessions that the new one replaces must survive a skipped record.
+        let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result))?;
+        let written = new
+            .as_ref()
+            .map_or(Ok(false), |value| write(&*self.plan.value, value, buffer));
+        let has_bytes = written.map_err(|e| faults::write("value", &self.node, e))?;
+        if has_bytes {
             let admitted = self
                 .store
                 .admit(key, session.start, session.end, Some(buffer), &context);
@@ -178,7 +187,6 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
                 self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
             }
         }
-        let (new, has_bytes) = updated?;
         let bytes = has_bytes.then_some(buffer.as_slice());
         let kept = self
             .store
@@ -214,7 +222,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         window: Window,
         new: Option<&A>,
         old: Option<&A>,
-        headers: &millstream_state::Headers,
+        headers: &Headers,
     ) -> ProcessResult {
         let key = self
             .plan
@@ -233,26 +241,46 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         };
         self.output.children.forward(cx, change)
     }
+}
 
-    /// Emits the sessions that have closed since the last round, in the order of their end.
-    fn emit_closed(&self, cx: &TaskContext, record: &Record<'_, K, V>, closed: i64) -> ProcessResult {
-        let Some(last) = self.clock.due(cx, closed) else {
-            return Ok(());
-        };
-        let (lower, upper) = (last.max(0), closed.saturating_sub(1));
-        if upper < lower {
-            return Ok(());
-        }
-        let rows = self.store.find_kept(lower, upper);
-        for row in rows.map_err(|e| faults::store(&self.node, e))? {
-            let value = self.read(&row.value)?;
-            let window = Window {
+impl<K: 'static, V: 'static, A: 'static> ClosedRows for SessionAggregate<K, V, A> {
+    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
+        let rows = self
+            .store
+            .find_kept(from, to)
+            .map_err(|e| faults::store(&self.node, e))?;
+        let rows = rows.into_iter().map(|row| ClosedRow {
+            time: row.end,
+            key: row.key,
+            window: Window {
                 start: row.start,
                 end: row.end,
-            };
-            self.send(cx, &row.key, window, Some(&value), None, record.headers)?;
-        }
-        self.clock.emitted(closed);
-        Ok(())
+            },
+            value: row.value,
+            timestamp: row.end,
+        });
+        Ok(rows.collect())
+    }
+
+    fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
+        self.send(cx, &row.key, row.window, Some(&self.read(&row.value)?), None, headers)
+    }
+}
+
+impl<K: 'static, V: 'static, A: 'static> TimedOperator for SessionAggregate<K, V, A> {
+    fn clock(&self) -> &Clock {
+        &self.closed.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        (self.store.observed_time(), self.store.observed_time())
+    }
+    fn is_due(&self) -> bool {
+        self.closed.is_due()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.closed.emit_due(cx, self, has_time)
+    }
+    fn emitted(&self) -> Option<&Emitted> {
+        Some(&self.closed.emitted)
     }
 }

@@ -12,14 +12,16 @@ use millstream_state::{ListedRow, WindowList};
 use crate::{
     engine::{
         DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port,
+        time::{Clock, Emitted, HasTime, TimedOperator},
     },
     serde::SharedSerde,
     stream::factory,
     table::{faults, output::WindowPlan},
-    window::{Emission, EmitStrategy, SlidingWindows, Window},
+    window::{Emission, SlidingWindows, Window},
 };
 
 use super::{
+    closed_windows::timing,
     fold::Fold,
     window_results::{Base, WindowResults},
 };
@@ -40,14 +42,16 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
     plan: WindowPlan<K, A>,
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
-        Ok(port(SlidingAggregate {
+    let span_ms = windows.difference_ms.saturating_add(windows.grace_ms).saturating_add(1);
+    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+        let operator = SlidingAggregate {
             windows,
             value: value.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission)?,
+            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, windows.difference_ms))?,
             windows_around: RefCell::default(),
-        }))
-    })
+        };
+        Ok(port(scope.on_time(operator)))
+    }))
 }
 
 /// One record on its way through the windows of its key.
@@ -102,7 +106,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let closed = self.results.observed_time.get().saturating_sub(self.windows.grace_ms);
+        let closed = self.results.closed.clock.now().saturating_sub(self.windows.grace_ms);
         let last = self.window(record.timestamp);
         if last.end < closed {
             self.results.drop_late(cx, record.timestamp, last, closed);
@@ -119,14 +123,16 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             // Kafka Streams looks for closed windows only at later records.
             return self.add_early(cx, &step, found, buffer);
         }
+        let results = &self.results;
+        if results.closed.is_due() {
+            let kept_from = results.store.readable_from(results.closed.clock.now());
+            results.closed.before_expiry(cx, results, kept_from, record.headers)?;
+        }
         self.find_around(&step, found)?;
         if let Some(around) = self.update_around(cx, &step, found, buffer)? {
             self.make(cx, &step, &around, found, buffer)?;
         }
-        if self.results.emission.strategy == EmitStrategy::OnWindowClose {
-            self.emit_closed(cx, record, closed)?;
-        }
-        Ok(())
+        results.closed.after_record(cx, results, record.headers)
     }
 
     /// Reads the windows that hold the record, newest first, and the newest one that ends before it.
@@ -275,23 +281,23 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         }
         self.results.update(cx, step.record, (step.key, window), base, buffer)
     }
+}
 
-    /// Emits the windows that have closed since the last round.
-    fn emit_closed(&self, cx: &TaskContext, record: &Record<'_, K, V>, closed: i64) -> ProcessResult {
-        let Some(last) = self.results.clock.due(cx, closed) else {
-            return Ok(());
-        };
-        // Both ends of a window are inclusive.
-        let upper = closed.saturating_sub(self.windows.difference_ms).saturating_sub(1);
-        if upper < 0 {
-            return Ok(());
-        }
-        let lower = if last == -1 {
-            0
-        } else {
-            last.saturating_sub(self.windows.difference_ms).max(0)
-        };
-        self.results.emit(cx, record, (lower, upper), closed)
+impl<K: 'static, V: 'static, A: 'static> TimedOperator for SlidingAggregate<K, V, A> {
+    fn clock(&self) -> &Clock {
+        &self.results.closed.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        self.results.stored_time(self.windows.difference_ms)
+    }
+    fn is_due(&self) -> bool {
+        self.results.closed.is_due()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.results.closed.emit_due(cx, &self.results, has_time)
+    }
+    fn emitted(&self) -> Option<&Emitted> {
+        Some(&self.results.closed.emitted)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::{
 };
 
 use super::{
+    late::connect_late,
     merge::PassThrough,
     stream_join_outer::JoinSide,
     stream_join_side::{Joiner, SidePlan, remember_factory, side_factory},
@@ -323,12 +324,25 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         // Bytes of a record's key are those of its own stream's serde.
         let reuse = |own: &Option<SharedSerde<K>>| joined.key.is_none() && own.is_some();
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
-        let remember = remember_factory(key.clone(), reuse_this, value.clone(), names.this_store.clone());
-        builder.add(
+        let time = |windows| (names.this_store.clone(), windows);
+        let remember = remember_factory(
+            key.clone(),
+            reuse_this,
+            value.clone(),
+            names.this_store.clone(),
+            time(windows),
+        );
+        let this_windowed = builder.add(
             &[this.node],
             GraphNode::new(names.this_windowed.clone(), processor(remember)),
         );
-        let remember = remember_factory(key.clone(), reuse_other, other_value.clone(), names.other_store.clone());
+        let remember = remember_factory(
+            key.clone(),
+            reuse_other,
+            other_value.clone(),
+            names.other_store.clone(),
+            time(windows.reversed()),
+        );
         let other_windowed = builder.add(
             &[other.node],
             GraphNode::new(names.other_windowed.clone(), processor(remember)),
@@ -348,6 +362,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let this_side = side_factory(SidePlan {
             side: JoinSide::Left,
             outer: kind.left_outer,
+            other_is_outer: kind.right_outer,
             windows,
             key: key.clone(),
             reuse_key_bytes: reuse_this,
@@ -355,12 +370,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             other_value: other_value.clone(),
             other_store: names.other_store.clone(),
             waiting_store: names.waiting_store.clone(),
-            join: names.merge.clone(),
+            join: names.this_store.clone(),
             joiner,
         });
         let other_side = side_factory(SidePlan {
             side: JoinSide::Right,
             outer: kind.right_outer,
+            other_is_outer: kind.left_outer,
             windows: windows.reversed(),
             key,
             reuse_key_bytes: reuse_other,
@@ -368,7 +384,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             other_value: value,
             other_store: names.this_store.clone(),
             waiting_store: names.waiting_store.clone(),
-            join: names.merge.clone(),
+            join: names.this_store.clone(),
             joiner: mirrored,
         });
         let merge = factory(|scope| {
@@ -398,7 +414,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         };
         let mut node = GraphNode::new(name, write);
         node.joins_null_keys = kind.left_outer || kind.right_outer;
-        node.role = Role::StreamJoin { other_windowed };
+        if let Some((left, right)) = joined.late {
+            connect_late(&mut builder, this_windowed, left, &this.sources);
+            connect_late(&mut builder, other_windowed, right, &other.sources);
+        } else {
+            // Late records need both sides, which the optimization of a self-join would make one.
+            node.role = Role::StreamJoin { other_windowed };
+        }
         let node = builder.add(&[this.node, other.node], node);
         KStream { node, ..stream }
     }

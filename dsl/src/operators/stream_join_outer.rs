@@ -7,7 +7,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 use millstream_state::{KeyValueStore, RowList, UpdateContext};
 
 use crate::{
-    engine::ProcessError,
+    engine::{ProcessError, time::Clock},
     serde::{Serde, SerdeError},
     table::faults,
 };
@@ -32,7 +32,11 @@ impl JoinSide {
 
 /// Time that both sides of a join see.
 pub(crate) struct JoinTime {
-    pub(crate) stream_time: Cell<i64>,
+    pub(crate) clock: Clock,
+    /// No waiting record is due until the clock has passed this time.
+    pub(crate) open_until: Cell<i64>,
+    /// Like `rows_from`, for the side with the shorter window.
+    pub(crate) short_rows_from: Cell<u64>,
     /// Not later than the earliest waiting record; `i64::MAX`: none is known.
     pub(crate) earliest: Cell<i64>,
     /// Whether the store was seen to be empty. Unknown at the start: rows may have survived a restart.
@@ -45,7 +49,9 @@ pub(crate) struct JoinTime {
 impl Default for JoinTime {
     fn default() -> Self {
         Self {
-            stream_time: Cell::new(-1),
+            clock: Clock::default(),
+            open_until: Cell::new(-1),
+            short_rows_from: Cell::new(0),
             earliest: Cell::new(i64::MAX),
             empty: Cell::new(false),
             next_emission: Cell::new(i64::MIN),
@@ -59,6 +65,8 @@ impl JoinTime {
     fn waits(&self, timestamp: i64) {
         self.earliest.set(self.earliest.get().min(timestamp));
         self.empty.set(false);
+        self.short_rows_from
+            .set(self.short_rows_from.get().min(in_key_order(timestamp)));
         self.rows_from.set(self.rows_from.get().min(in_key_order(timestamp)));
     }
 }

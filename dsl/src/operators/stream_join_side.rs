@@ -5,11 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{RowList, WindowList, WindowStore};
+use millstream_state::{Headers, RowList, WindowList, WindowStore};
 
 use crate::{
     engine::{
         BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port,
+        receiver::settle,
+        time::{Clock, HasTime, TimedOperator, Timing},
     },
     serde::{SharedSerde, read_into, write},
     stream::factory,
@@ -27,6 +29,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) side: JoinSide,
     /// Whether a record of this side without a partner has a result.
     pub(crate) outer: bool,
+    pub(crate) other_is_outer: bool,
     /// As seen from this side.
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
@@ -35,7 +38,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) other_value: SharedSerde<VO>,
     pub(crate) other_store: Arc<str>,
     pub(crate) waiting_store: Option<Arc<str>>,
-    /// Name under which both sides find their common time.
+    /// The store of the left side. Both sides find their common time under its name.
     pub(crate) join: Arc<str>,
     pub(crate) joiner: Joiner<K, V, VO, VR>,
 }
@@ -44,7 +47,19 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     plan: SidePlan<K, V, VO, VR>,
 ) -> Arc<dyn NodeFactory> {
     let plan = Arc::new(plan);
-    factory(move |scope| {
+    let JoinWindows {
+        before_ms,
+        after_ms,
+        grace_ms,
+        ..
+    } = plan.windows;
+    let timing = Timing {
+        store: plan.join.clone(),
+        span_ms: Some(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
+        holds: plan.waiting_store.is_some(),
+        is_window: false,
+    };
+    timing.of(factory(move |scope| {
         let waiting = match &plan.waiting_store {
             Some(name) => Some(Waiting {
                 node: scope.name().clone(),
@@ -52,7 +67,8 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             }),
             None => None,
         };
-        Ok(port(Side {
+        let side = Side {
+            left: getter::window(scope, &plan.join)?,
             node: scope.name().clone(),
             plan: plan.clone(),
             other: getter::window(scope, &plan.other_store)?,
@@ -60,8 +76,12 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             time: scope.context().shared::<JoinTime>(&plan.join),
             children: scope.children()?,
             buffers: Cell::default(),
-        }))
-    })
+        };
+        Ok(match plan.side {
+            JoinSide::Left => port(scope.on_time(side)),
+            JoinSide::Right => port(side),
+        })
+    }))
 }
 
 /// How many waiting rows are read at first, and at most at once.
@@ -101,6 +121,7 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
 struct Side<K, V, VO, VR> {
     node: Arc<str>,
     plan: Arc<SidePlan<K, V, VO, VR>>,
+    left: Rc<WindowStore>,
     other: Rc<WindowStore>,
     waiting: Option<Waiting>,
     time: Rc<JoinTime>,
@@ -124,9 +145,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for Side<K
 impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
     fn join(&self, cx: &TaskContext, record: &Record<'_, K, V>, buffers: &mut Buffers<K, V, VO>) -> ProcessResult {
         let plan = &*self.plan;
-        self.time
-            .stream_time
-            .set(self.time.stream_time.get().max(record.timestamp));
+        self.time.clock.observe(record.timestamp);
         let (null_key, null_value) = (plan.key.is_null(record.key), plan.value.is_null(record.value));
         if plan.outer && null_key && !null_value {
             return self.forward(cx, record, None, record.timestamp);
@@ -135,9 +154,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
-        if record.timestamp == self.time.stream_time.get() {
-            self.emit_unmatched(cx, record, buffers)?;
-        }
+        self.emit_unmatched(cx, record, buffers)?;
         let Buffers {
             key: key_buffer,
             met,
@@ -172,9 +189,13 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         if !(alone && plan.outer) {
             return Ok(());
         }
+        let open_until = to.saturating_add(plan.windows.grace_ms);
+        // Kafka Streams leaves the grace period out here.
+        let waits_until = if cx.time.exact.get() { open_until } else { to };
         match &waiting {
             // A partner can still come.
-            Some((waiting, context)) if to >= self.time.stream_time.get() => {
+            Some((waiting, context)) if waits_until >= self.time.clock.now() => {
+                self.time.open_until.set(self.time.open_until.get().min(open_until));
                 let value = (record.value, &*plan.value);
                 Ok(waiting.add(&self.time, (plan.side, key), value, context, met)?)
             }
@@ -197,7 +218,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
     /// Whether a record of this time can still meet a partner that is so much later. The sum wraps as in Kafka Streams: with no
     /// record known (`i64::MAX`) it looks into the store all the same, and that look counts for the throttle.
     fn is_open(&self, time: i64, ahead: i64) -> bool {
-        time.wrapping_add(ahead).wrapping_add(self.plan.windows.grace_ms) >= self.time.stream_time.get()
+        time.wrapping_add(ahead).wrapping_add(self.plan.windows.grace_ms) >= self.time.clock.now()
     }
 
     /// Results of records whose window has closed without a partner, earliest first.
@@ -208,7 +229,13 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
         let Some(waiting) = &self.waiting else { return Ok(()) };
-        if self.is_open(self.time.earliest.get(), self.plan.windows.after_ms) {
+        if cx.time.exact.get() {
+            return self.emit_closed(cx, record.headers, buffers, &mut cx.inline_budget());
+        }
+        // What follows chooses the moment as Kafka Streams does. The time hook emits what that leaves behind.
+        if record.timestamp < self.time.clock.now()
+            || self.is_open(self.time.earliest.get(), self.plan.windows.after_ms)
+        {
             return Ok(());
         }
         if cx.wall_clock_ms() < self.time.next_emission.get() {
@@ -246,7 +273,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             JoinSide::Right => (windows.before_ms, windows.after_ms),
         };
         let (mut left_open, mut right_open) = (false, false);
-        let mut rows_from = None;
+        let (mut rows_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
         from.extend_from_slice(&self.time.rows_from.get().to_be_bytes());
         let (mut rows, most) = ROWS;
@@ -275,9 +302,12 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     continue;
                 }
-                self.emit_row(cx, record, &place, row, read)?;
+                self.emit_row(cx, record.headers, (&place, row), read, &Err)?;
                 // Only when all its values are out: a failure before repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
+                if !has_time() {
+                    return Ok(());
+                }
             }
             let Some(last) = last else { break };
             from.clear();
@@ -290,14 +320,75 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         Ok(())
     }
 
-    /// The results of a row without a partner.
+    /// Emits exactly the waiting records whose window has closed, and reads few others.
+    fn emit_closed(
+        &self,
+        cx: &TaskContext,
+        headers: &Headers,
+        buffers: &mut Buffers<K, V, VO>,
+        has_time: HasTime<'_>,
+    ) -> ProcessResult {
+        let Some(waiting) = self.waiting.as_ref().filter(|_| self.is_due()) else {
+            return Ok(());
+        };
+        let (plan, time) = (&*self.plan, &*self.time);
+        let own = plan.outer.then_some(plan.windows.after_ms);
+        let other = plan.other_is_outer.then_some(plan.windows.before_ms);
+        let end = |start: i64, ahead: Option<i64>| {
+            start
+                .saturating_add(ahead.unwrap_or(0))
+                .saturating_add(plan.windows.grace_ms)
+        };
+        let mut open_until = i64::MAX;
+        // First the times at which both sides have closed, then those at which only the shorter window has.
+        for (cursor, ahead) in [
+            (&time.rows_from, own.max(other)),
+            (&time.short_rows_from, own.or(other).min(other.or(own))),
+        ] {
+            let mut from = cursor.get().max(time.rows_from.get()).to_be_bytes().to_vec();
+            'pass: loop {
+                waiting.list(&from, ROWS.0, &mut buffers.waiting)?;
+                from.clear();
+                for (row_key, row) in buffers.waiting.iter() {
+                    let place =
+                        split_row(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
+                    cursor.set(in_key_order(place.time));
+                    if end(place.time, ahead) >= time.clock.now() {
+                        open_until = open_until.min(end(place.time, ahead));
+                        break 'pass;
+                    }
+                    row_key.clone_into(&mut from);
+                    if end(place.time, if place.side == plan.side { own } else { other }) < time.clock.now() {
+                        let failed = |error| {
+                            let result = cx.operator_failed(error, place.time, headers);
+                            result.or_else(|error| settle(cx, error, place.time, headers))
+                        };
+                        self.emit_row(cx, headers, (&place, row), &mut buffers.read, &failed)?;
+                        waiting.remove(row_key, &cx.update_context(place.time, headers))?;
+                        if !has_time() {
+                            return Ok(());
+                        }
+                    }
+                }
+                if from.is_empty() {
+                    cursor.set(u64::MAX);
+                    break;
+                }
+                from.push(0);
+            }
+        }
+        time.open_until.set(open_until);
+        Ok(())
+    }
+
+    /// The results of a row without a partner. `failed` gets the error of a single result.
     fn emit_row(
         &self,
         cx: &TaskContext,
-        record: &Record<'_, K, V>,
-        place: &WaitingRow<'_>,
-        row: &[u8],
+        headers: &Headers,
+        (place, row): (&WaitingRow<'_>, &[u8]),
         Read { key, own, other }: &mut Read<K, V, VO>,
+        failed: &dyn Fn(Box<ProcessError>) -> ProcessResult,
     ) -> ProcessResult {
         let plan = &*self.plan;
         let store = plan.waiting_store.as_deref().unwrap_or_default();
@@ -313,18 +404,40 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 read_into(&*plan.other_value, value, other).map_err(|e| faults::row::<VO>(&self.node, store, e))?;
                 (None, other.as_ref())
             };
-            let result = cx.try_call(&self.node, || (plan.joiner)(key, alone.0, alone.1))?;
-            let unmatched = Record {
-                key: &*key,
-                value: &result,
-                timestamp: place.time,
-                headers: record.headers,
-                key_bytes: plan.reuse_key_bytes.then_some(place.key),
-                is_copy: true,
-            };
-            self.children.forward(cx, unmatched)?;
+            let result = cx.try_call(&self.node, || (plan.joiner)(key, alone.0, alone.1));
+            let sent = result.and_then(|result| {
+                let unmatched = Record {
+                    key: &*key,
+                    value: &result,
+                    timestamp: place.time,
+                    headers,
+                    key_bytes: plan.reuse_key_bytes.then_some(place.key),
+                    is_copy: true,
+                };
+                self.children.forward(cx, unmatched)
+            });
+            sent.or_else(failed)?;
         }
         Ok(())
+    }
+}
+
+impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K, V, VO, VR> {
+    fn clock(&self) -> &Clock {
+        &self.time.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        let newest = self.left.observed_time().max(self.other.observed_time());
+        (newest, newest)
+    }
+    fn is_due(&self) -> bool {
+        self.waiting.is_some() && self.time.open_until.get() < self.time.clock.now()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        let mut buffers = self.buffers.take().unwrap_or_default();
+        let result = self.emit_closed(cx, cx.no_headers(), &mut buffers, has_time);
+        self.buffers.set(Some(buffers));
+        result
     }
 }
 
@@ -335,6 +448,10 @@ struct Remember<K, V> {
     reuse_key_bytes: bool,
     value: SharedSerde<V>,
     store: Rc<WindowStore>,
+    late: Option<Children<K, V>>,
+    time: Rc<JoinTime>,
+    /// How long after its timestamp a record is on time.
+    open_ms: i64,
     children: Children<K, V>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
@@ -344,6 +461,7 @@ pub(crate) fn remember_factory<K: 'static, V: 'static>(
     reuse_key_bytes: bool,
     value: SharedSerde<V>,
     store: Arc<str>,
+    (join, windows): (Arc<str>, JoinWindows),
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
         Ok(port(Remember {
@@ -352,6 +470,9 @@ pub(crate) fn remember_factory<K: 'static, V: 'static>(
             reuse_key_bytes,
             value: value.clone(),
             store: getter::window(scope, &store)?,
+            late: scope.take_late(),
+            time: scope.context().shared(&join),
+            open_ms: windows.after_ms.saturating_add(windows.grace_ms).max(0),
             children: scope.children()?,
             buffers: RefCell::default(),
         }))
@@ -386,6 +507,11 @@ impl<K, V> Remember<K, V> {
 
 impl<K, V> Receiver<K, V> for Remember<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        if let Some(late) = &self.late
+            && record.timestamp.saturating_add(self.open_ms) < self.time.clock.now()
+        {
+            return late.forward(cx, record);
+        }
         self.children.forward(cx, record)?;
         if self.key.is_null(record.key) {
             return Ok(());

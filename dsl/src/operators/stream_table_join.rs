@@ -250,11 +250,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     children: scope.children()?,
                 };
                 match &waiting {
-                    Some(waiting) => Ok(port(waiting.open(scope, join)?)),
+                    Some(waiting) => waiting.open(scope, join).map(|join| port(scope.on_time(join))),
                     None => Ok(port(join)),
                 }
             });
-            writer.add_processor(name, parents, Arc::new(crate::engine::factory::ObservesOrder(factory)));
+            let factory: Arc<dyn crate::engine::NodeFactory> = Arc::new(crate::engine::factory::ObservesOrder(factory));
+            let timed = in_buffer.as_ref().map(|waiting| waiting.timing().of(factory.clone()));
+            writer.add_processor(name, parents, timed.unwrap_or(factory));
             if let Some(waiting) = &in_buffer {
                 waiting.write(name, &view.stores, writer);
             }

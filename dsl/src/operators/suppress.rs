@@ -13,7 +13,9 @@ use millstream_state::{BufferTotals, Evicted, LoggedHeaders, StoreBackend, Store
 
 use crate::{
     engine::{
-        Change, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver, TaskContext, table_port,
+        Change, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver, TaskContext,
+        table_port,
+        time::{Clock, HasTime, TimedOperator, Timing},
     },
     options::{Bounds, Suppressed, Until, WhenFull},
     serde::{SharedSerde, write},
@@ -78,13 +80,17 @@ struct Suppress<K, V> {
     serdes: Serdes<K, V>,
     buffer: Rc<SuppressBuffer>,
     children: TableChildren<K, V>,
-    observed_time: Cell<i64>,
+    clock: Clock,
+    /// The time at which nothing was left to release.
+    released_at: Cell<i64>,
+    /// The timestamp of a buffered update when the task was opened.
+    stored_time: i64,
     buffers: RefCell<Buffers>,
 }
 
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        self.observed_time.set(self.observed_time.get().max(change.timestamp));
+        self.clock.observe(change.timestamp);
         let mut buffers = self.buffers.take();
         let kept = self.keep(cx, &change, &mut buffers);
         self.buffers.replace(buffers);
@@ -120,9 +126,13 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
 
     /// Forwards what is due, and what is too much.
     fn release(&self, cx: &TaskContext) -> ProcessResult {
-        let due = self.observed_time.get().saturating_sub(self.rule.wait_ms);
-        self.evict(cx, |time, _| time <= due)?;
-        let totals = self.buffer.totals().map_err(|e| faults::store(&self.node, e))?;
+        self.emit_due(cx, &mut cx.inline_budget())?;
+        let count = || self.buffer.totals().map_err(|e| faults::store(&self.node, e));
+        let mut totals = count()?;
+        if self.is_due() && self.rule.is_over(totals) {
+            self.emit_due(cx, &mut || count().is_ok_and(|totals| self.rule.is_over(totals)))?;
+            totals = count()?;
+        }
         if !self.rule.is_over(totals) {
             return Ok(());
         }
@@ -178,6 +188,32 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             key_bytes: Some(row.key),
         };
         cx.with_context(row.context, || self.children.forward(cx, change))
+    }
+}
+
+impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
+    fn clock(&self) -> &Clock {
+        &self.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        (self.stored_time, self.stored_time)
+    }
+    fn is_due(&self) -> bool {
+        self.released_at.get() < self.clock.now()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        let (due, goes_on) = (self.clock.now().saturating_sub(self.rule.wait_ms), Cell::new(true));
+        let result = self.buffer.evict_while(
+            |time, _| time <= due && goes_on.get(),
+            |row| {
+                self.emit(cx, &row)
+                    .map(|()| goes_on.set(has_time()))
+                    .map_err(Failed::Taker)
+            },
+        );
+        self.released_at
+            .set(if goes_on.get() { self.clock.now() } else { i64::MIN });
+        result.map_err(|failed| failed.in_node(&self.node))
     }
 }
 
@@ -316,24 +352,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(serdes) = serdes.clone() else { return };
-            let (store, rule) = (store.clone(), rule.clone());
             let built = store_builder(&store, &rule.bounds);
-            let factory = factory(move |scope| {
-                let buffer = getter::suppress(scope, &store)?;
-                let logged = buffer.clone();
-                let node = scope.name().clone();
-                scope.on_flush(move |_| logged.log_changes().map_err(|e| faults::store(&node, e)));
-                Ok(table_port(Suppress {
-                    node: scope.name().clone(),
-                    rule: rule.clone(),
-                    serdes: serdes.clone(),
-                    buffer,
-                    children: scope.table_children()?,
-                    observed_time: Cell::new(-1),
-                    buffers: RefCell::default(),
-                }))
-            });
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, suppress_factory(store.clone(), rule.clone(), serdes));
             writer.add_store(built, std::slice::from_ref(name));
         };
         let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
@@ -353,6 +373,38 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             view: Rc::new(view),
         }
     }
+}
+
+fn suppress_factory<K: 'static, V: 'static>(
+    store: Arc<str>,
+    rule: Rule<K>,
+    serdes: Serdes<K, V>,
+) -> Arc<dyn NodeFactory> {
+    let span_ms = matches!(rule.until, Until::TimeLimit(_)).then_some(rule.wait_ms);
+    let timing = Timing {
+        store: store.clone(),
+        span_ms,
+        holds: true,
+        is_window: false,
+    };
+    timing.of(factory(move |scope| {
+        let buffer = getter::suppress(scope, &store)?;
+        let logged = buffer.clone();
+        let node = scope.name().clone();
+        scope.on_flush(move |_| logged.log_changes().map_err(|e| faults::store(&node, e)));
+        let operator = Suppress {
+            node: scope.name().clone(),
+            rule: rule.clone(),
+            serdes: serdes.clone(),
+            stored_time: buffer.last_timestamp().map_err(|e| faults::store(scope.name(), e))?,
+            buffer,
+            children: scope.table_children()?,
+            clock: Clock::default(),
+            released_at: Cell::new(-1),
+            buffers: RefCell::default(),
+        };
+        Ok(table_port(scope.on_time(operator)))
+    }))
 }
 
 /// Names of operator and store. A given name burns no index, as in Kafka Streams.

@@ -4,14 +4,20 @@
 //! takes no record any more: each such window counts one dropped record.
 use std::{cell::RefCell, sync::Arc};
 
+use millstream_state::Headers;
+
 use crate::{
-    engine::{DropReason, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    engine::{
+        DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port,
+        time::{Clock, Emitted, HasTime, TimedOperator},
+    },
     stream::factory,
     table::{faults, output::WindowPlan},
-    window::{Emission, EmitStrategy, SharedWindows, Window},
+    window::{Emission, SharedWindows, Window},
 };
 
 use super::{
+    closed_windows::{ClosedRow, ClosedRows, timing},
     fold::Fold,
     window_results::{Base, WindowResults},
 };
@@ -28,13 +34,20 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     plan: WindowPlan<K, A>,
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
-        Ok(port(WindowAggregate {
+    let size_ms = windows.size_ms();
+    let span_ms = if windows.closes() {
+        size_ms.saturating_add(windows.grace_ms())
+    } else {
+        0
+    };
+    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+        let operator = WindowAggregate {
             windows: windows.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission)?,
+            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, size_ms.saturating_sub(1)))?,
             stored: RefCell::default(),
-        }))
-    })
+        };
+        Ok(port(scope.on_time(operator)))
+    }))
 }
 
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for WindowAggregate<K, V, A> {
@@ -71,18 +84,19 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let results = &self.results;
-        let closed = results.observed_time.get().saturating_sub(self.windows.grace_ms());
+        let closed = results.closed.clock.now().saturating_sub(self.windows.grace_ms());
         // The windows may be the user's.
         let updated = cx.call(&results.node, || {
             self.windows.each(record.timestamp, |window| {
+                if results.closed.is_due() {
+                    let kept_from = results.store.readable_from(window.start);
+                    results.closed.before_expiry(cx, self, kept_from, record.headers)?;
+                }
                 self.update_window(cx, record, (key, window), closed, (stored, buffer))
             })
         });
         updated??;
-        if results.emission.strategy == EmitStrategy::OnWindowClose {
-            self.emit_closed(cx, record, closed)?;
-        }
-        Ok(())
+        results.closed.after_record(cx, self, record.headers)
     }
 
     fn update_window(
@@ -105,35 +119,43 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         let base = timestamp.map_or(Base::Initial, |timestamp| Base::Result(stored, timestamp));
         results.update(cx, record, (key, window), base, buffer)
     }
+}
 
-    /// Emits the windows that have closed since the last round.
-    fn emit_closed(&self, cx: &TaskContext, record: &Record<'_, K, V>, closed: i64) -> ProcessResult {
-        let Some(last) = self.results.clock.due(cx, closed) else {
-            return Ok(());
-        };
-        let size = self.windows.size_ms();
-        let upper = closed.saturating_sub(size);
-        if upper < 0 {
-            return Ok(());
+impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowAggregate<K, V, A> {
+    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
+        let mut last_start = None;
+        cx.call(&self.results.node, || {
+            self.windows.each(to, |window| -> ProcessResult {
+                last_start = Some(window.start);
+                Ok(())
+            })
+        })??;
+        // Most of the time no window starts in the range.
+        if last_start.is_some_and(|start| start < from) {
+            return Ok(Vec::new());
         }
-        let lower = if last == -1 {
-            0
-        } else {
-            last.saturating_sub(size).max(0).saturating_add(1)
-        };
-        // A round that would see the same windows as the last one is not worth a scan, nor a new position.
-        let nothing_new = || last != -1 && self.windows_at(upper) == self.windows_at(lower - 1);
-        if cx.call(&self.results.node, nothing_new)? {
-            return Ok(());
-        }
-        self.results.emit(cx, record, (lower, upper), closed)
+        self.results.fetch(cx, from, to)
     }
-    fn windows_at(&self, timestamp: i64) -> Vec<Window> {
-        let mut found = Vec::new();
-        let _ = self.windows.each::<()>(timestamp, |window| {
-            found.push(window);
-            Ok(())
-        });
-        found
+
+    fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
+        self.results.emit(cx, row, headers)
+    }
+}
+
+impl<K: 'static, V: 'static, A: 'static> TimedOperator for WindowAggregate<K, V, A> {
+    fn clock(&self) -> &Clock {
+        &self.results.closed.clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        self.results.stored_time(self.windows.size_ms().saturating_sub(1))
+    }
+    fn is_due(&self) -> bool {
+        self.results.closed.is_due()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.results.closed.emit_due(cx, self, has_time)
+    }
+    fn emitted(&self) -> Option<&Emitted> {
+        Some(&self.results.closed.emitted)
     }
 }

@@ -1,11 +1,14 @@
 //! What aggregations in windows of time have in common: one result per key and window, and how results leave.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::WindowStore;
+use millstream_state::{Headers, WindowStore};
 
-use super::fold::Fold;
+use super::{
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows},
+    fold::Fold,
+};
 use crate::{
-    engine::{Change, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
+    engine::{Change, Children, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
     serde::write,
     table::{
         faults,
@@ -13,39 +16,6 @@ use crate::{
     },
     window::{Emission, EmitStrategy, Window, Windowed},
 };
-
-/// When closed windows were emitted last, and when they may be looked for again.
-pub(crate) struct EmissionClock {
-    /// -1: never. Kept in the committed metadata.
-    emitted_until: Rc<Cell<i64>>,
-    next: Cell<i64>,
-}
-impl EmissionClock {
-    /// Keeps the position under the name of the store, if results are emitted on close.
-    pub(crate) fn open(scope: &mut NodeScope<'_>, store: &str, strategy: EmitStrategy) -> Self {
-        let emitted_until = Rc::new(Cell::new(-1));
-        if strategy == EmitStrategy::OnWindowClose {
-            let (get, set) = (emitted_until.clone(), emitted_until.clone());
-            scope.keep_metadata(store, move || get.get(), move |time| set.set(time));
-        }
-        Self {
-            emitted_until,
-            next: Cell::new(i64::MIN),
-        }
-    }
-    /// Until when windows have been emitted (-1: none yet), if it is time to look and time has moved on.
-    pub(crate) fn due(&self, cx: &TaskContext, closed: i64) -> Option<i64> {
-        let now = cx.wall_clock_ms();
-        if now < self.next.get() {
-            return None;
-        }
-        self.next.set(now.saturating_add(cx.emit_interval_ms()));
-        Some(self.emitted_until.get()).filter(|last| *last == -1 || *last < closed)
-    }
-    pub(crate) fn emitted(&self, closed: i64) {
-        self.emitted_until.set(closed);
-    }
-}
 
 /// What a record is added to.
 #[derive(Clone, Copy)]
@@ -61,9 +31,12 @@ pub(crate) struct WindowResults<K, V, A> {
     pub(crate) node: Arc<str>,
     pub(crate) plan: WindowPlan<K, A>,
     pub(crate) store: Rc<WindowStore>,
-    pub(crate) emission: Emission,
-    pub(crate) clock: EmissionClock,
-    pub(crate) observed_time: Cell<i64>,
+    emission: Emission,
+    pub(crate) closed: ClosedWindows,
+    late: Option<Children<K, V>>,
+    /// With a stream of late records: how many closed windows the current record has missed, and whether one took it.
+    missed: Cell<u32>,
+    taken: Cell<bool>,
     fold: Fold<K, V, A>,
     output: Rc<Forwarder<Windowed<K>, A>>,
     scratch: ScratchCell,
@@ -79,15 +52,19 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         fold: &Fold<K, V, A>,
         plan: &WindowPlan<K, A>,
         emission: Emission,
+        (span_ms, offset_ms): (i64, i64),
     ) -> Result<Self, Box<ProcessError>> {
+        let late = scope.take_late();
         let (store, output) = plan.open(scope, emission)?;
         Ok(Self {
             node: scope.name().clone(),
             plan: plan.clone(),
             store,
             emission,
-            clock: EmissionClock::open(scope, &plan.store, emission.strategy),
-            observed_time: Cell::new(-1),
+            closed: ClosedWindows::open(scope, &plan.store, emission, span_ms, offset_ms),
+            late,
+            missed: Cell::new(0),
+            taken: Cell::new(false),
             fold: fold.clone(),
             output,
             scratch: ScratchCell::default(),
@@ -106,11 +83,18 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let mut scratch = self.scratch.take();
         let Scratch { key, value } = &mut *scratch;
         self.last_is_current.set(false);
-        let result = self.key_bytes(record, key).and_then(|key| {
-            self.observed_time.set(self.observed_time.get().max(record.timestamp));
+        self.taken.set(false);
+        let mut result = self.key_bytes(record, key).and_then(|key| {
+            self.closed.clock.observe(record.timestamp);
             f(key, value)
         });
         self.scratch.replace(scratch);
+        if let Some(late) = &self.late {
+            match self.missed.take() {
+                1.. if !self.taken.get() => result = result.and_then(|()| late.forward(cx, *record)),
+                missed => (0..missed).for_each(|_| cx.drop_record(&self.node, DropReason::Late)),
+            }
+        }
         result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
     fn key_bytes<'a>(&self, record: &Record<'a, K, V>, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Box<ProcessError>> {
@@ -125,6 +109,9 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
 
     /// A window that has closed takes no record any more.
     pub(crate) fn drop_late(&self, cx: &TaskContext, timestamp: i64, window: Window, closed: i64) {
+        if self.late.is_some() {
+            return self.missed.set(self.missed.get().saturating_add(1));
+        }
         tracing::debug!(
             node = &*self.node,
             timestamp,
@@ -156,6 +143,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         base: Base<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
+        self.taken.set(true);
         let (old, timestamp) = match base {
             Base::Initial => (None, record.timestamp),
             Base::Result(bytes, time) => (Some(self.read(bytes)?), time.max(record.timestamp)),
@@ -233,7 +221,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
         let (key, window) = place;
         let windowed = self.last_windowed(key, window)?;
-        let result = self.forward(cx, record, &windowed, values, timestamp);
+        let result = self.forward(cx, record.headers, &windowed, values, timestamp);
         self.last.set(Some(windowed));
         self.last_is_current.set(true);
         result
@@ -259,7 +247,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     fn forward(
         &self,
         cx: &TaskContext,
-        record: &Record<'_, K, V>,
+        headers: &Headers,
         key: &Windowed<K>,
         (new, old): (Option<&A>, Option<&A>),
         timestamp: i64,
@@ -270,34 +258,41 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             old,
             is_latest: true,
             timestamp,
-            headers: record.headers,
+            headers,
             key_bytes: None,
         };
         self.output.children.forward(cx, change)
     }
 
-    /// Emits the windows that start in a range, which have closed, in the order of their start, however the store keeps
-    /// them.
-    pub(crate) fn emit(
-        &self,
-        cx: &TaskContext,
-        record: &Record<'_, K, V>,
-        starts: (i64, i64),
-        closed: i64,
-    ) -> ProcessResult {
-        let rows = self.store.fetch_closed(starts.0, starts.1);
-        let mut rows = rows.map_err(|e| faults::store(&self.node, e))?;
+    /// The newest record lies in the newest window of the store.
+    pub(crate) fn stored_time(&self, last_offset_ms: i64) -> (i64, i64) {
+        let start = self.store.observed_time();
+        (start, start.saturating_add(last_offset_ms))
+    }
+}
+
+impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowResults<K, V, A> {
+    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
+        let mut rows = self
+            .store
+            .fetch_closed(from, to)
+            .map_err(|e| faults::store(&self.node, e))?;
         rows.sort_by(|a, b| (a.start, &a.key).cmp(&(b.start, &b.key)));
-        for row in rows {
-            let value = self.read(&row.value)?;
-            let window = Window {
+        let rows = rows.into_iter().map(|row| ClosedRow {
+            time: row.start,
+            key: row.key,
+            window: Window {
                 start: row.start,
                 end: row.start.saturating_add(self.plan.size_ms),
-            };
-            let windowed = self.windowed(&row.key, window)?;
-            self.forward(cx, record, &windowed, (Some(&value), None), row.timestamp)?;
-        }
-        self.clock.emitted(closed);
-        Ok(())
+            },
+            value: row.value,
+            timestamp: row.timestamp,
+        });
+        Ok(rows.collect())
+    }
+
+    fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
+        let (value, windowed) = (self.read(&row.value)?, self.windowed(&row.key, row.window)?);
+        self.forward(cx, headers, &windowed, (Some(&value), None), row.timestamp)
     }
 }

@@ -135,6 +135,8 @@ pub struct StreamJoined<K, V1, V2> {
     pub(crate) backend: Option<StoreBackend>,
     pub(crate) logging: bool,
     pub(crate) topic_config: Vec<(String, String)>,
+    /// The nodes that take the late records of each side.
+    pub(crate) late: Option<(crate::topology::GraphId, crate::topology::GraphId)>,
 }
 impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {
     fn default() -> Self {
@@ -147,6 +149,7 @@ impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {
             backend: None,
             logging: true,
             topic_config: Vec::new(),
+            late: None,
         }
     }
 }

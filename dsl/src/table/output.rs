@@ -393,7 +393,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         scope: &mut NodeScope<'_>,
         emission: Emission,
     ) -> Result<OpenWindow<K, V>, Box<ProcessError>> {
-        let Emission { strategy, send_old } = emission;
+        let Emission { strategy, send_old, .. } = emission;
         let store = getter::window(scope, &self.store)?;
         if strategy == EmitStrategy::OnWindowClose {
             store.set_order(self.order_on_close);

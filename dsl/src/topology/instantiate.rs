@@ -67,6 +67,7 @@ pub(super) fn build(
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let application_id = environment.application_id.clone();
     let context = Rc::new(TaskContext::new(environment));
+    context.time.exact.set(data.event_time != super::EventTime::default());
     let mut hooks: Vec<Hooks> = data.nodes.iter().map(|_| Hooks::default()).collect();
     let mut ports: Vec<Option<AnyPort>> = data.nodes.iter().map(|_| None).collect();
     let mut entries: Vec<(TopicRef, Rc<dyn SourcePort>, bool)> = Vec::new();
@@ -115,18 +116,10 @@ pub(super) fn build(
     }
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
+    let timed = super::time_flow::timed_nodes(data, &hooks, &source_topics, &sink_topics);
     let mut all = in_order(hooks);
-    let entries = source_topics
-        .iter()
-        .filter_map(|topic| {
-            let (_, port, global) = entries.iter().find(|(t, ..)| t == topic)?;
-            Some(Entry {
-                port: port.clone(),
-                topic: topic.full_name(&application_id).into(),
-                global: *global,
-            })
-        })
-        .collect();
+    let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
+    let entries = entries.collect();
     all.init.drain(..).try_for_each(|init| init(&context))?;
     Ok(TaskGraph {
         context,
@@ -134,7 +127,17 @@ pub(super) fn build(
         sink_topics,
         entries,
         hooks: all,
+        timed,
         headers: RefCell::new(Headers::new()),
+    })
+}
+
+fn entry(topic: &TopicRef, ports: &[(TopicRef, Rc<dyn SourcePort>, bool)], application_id: &str) -> Option<Entry> {
+    let (_, port, global) = ports.iter().find(|(t, ..)| t == topic)?;
+    Some(Entry {
+        port: port.clone(),
+        topic: topic.full_name(application_id).into(),
+        global: *global,
     })
 }
 

@@ -118,7 +118,7 @@ impl Builder {
         self.join_topics.insert(stream, Box::new(topic));
     }
     /// An edge, once.
-    pub(super) fn link(&mut self, parent: GraphId, child: GraphId) {
+    pub(crate) fn link(&mut self, parent: GraphId, child: GraphId) {
         if let Some(node) = self.nodes.get_mut(parent.0)
             && !node.children.contains(&child)
         {
@@ -131,7 +131,7 @@ impl Builder {
         }
     }
     /// Takes an edge away.
-    pub(super) fn unlink(&mut self, parent: GraphId, child: GraphId) {
+    pub(crate) fn unlink(&mut self, parent: GraphId, child: GraphId) {
         if let Some(node) = self.nodes.get_mut(parent.0) {
             node.children.retain(|c| *c != child);
         }

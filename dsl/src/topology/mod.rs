@@ -20,6 +20,7 @@ mod serdes;
 mod source_table;
 mod store;
 mod time_dependence;
+mod time_flow;
 mod writer;
 
 use std::sync::Arc;

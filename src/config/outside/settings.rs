@@ -94,6 +94,9 @@ settings! { |c, v|
         /// Changelog records applied per batch during restoration.
         restore_batch_records ["restore.consumer.max.poll.records"] = "`1000`", NUMBER
             => c.restore_batch_records = v.number()?;
+        /// Epoch milliseconds to which tasks return [after a timestamp from the
+        /// future](event-time.md#recover-from-a-bad-timestamp).
+        rewind_stream_time [] = "none", NUMBER => c.rewind_stream_time = Some(v.number()?);
         /// Longest sleep of an idle thread.
         poll_interval ["poll.ms"] = "`100ms`", DURATION => c.poll_interval = v.duration()?;
         /// How long the state of a task that has moved stays on disk.

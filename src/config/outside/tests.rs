@@ -36,7 +36,7 @@ pub(super) fn shown(c: &StreamsConfig) -> String {
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
         c.startup_timeout,
         c.missing_topic_timeout,
-        c.restore_batch_records,
+        (c.restore_batch_records, c.rewind_stream_time),
         c.poll_interval,
         c.repartition_purge_interval,
         c.metadata_max_age,

@@ -381,6 +381,7 @@ impl StreamThread {
         });
         task.adopt(opened.identified.logs, opened.identified.sources);
         task.logs.coverage = self.expiry.coverage().logs;
+        super::time::start(&mut task, &self.cx, now)?;
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
         }

@@ -12,6 +12,7 @@ mod round;
 mod slot;
 mod starts;
 mod stop;
+mod time;
 mod work;
 
 use std::{

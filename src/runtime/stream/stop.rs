@@ -1,7 +1,7 @@
 //! How a stream thread ends: asked to, by an error, or at once.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+    sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
     time::Duration,
 };
 
@@ -46,6 +46,8 @@ pub(crate) struct StopFlags {
     paused: AtomicBool,
     /// How many stream threads there are to be; those with higher numbers leave. 0: nobody has changed it.
     threads: AtomicUsize,
+    /// The operators of so many stages close all their windows.
+    finished_stages: AtomicU32,
 }
 
 impl StopFlags {
@@ -68,6 +70,14 @@ impl StopFlags {
 
     pub(super) fn commits_wanted(&self) -> u64 {
         self.commits_wanted.load(SeqCst)
+    }
+
+    pub(crate) fn finish_stages(&self, stages: u32) {
+        self.finished_stages.store(stages, SeqCst);
+    }
+
+    pub(super) fn finished_stages(&self) -> u32 {
+        self.finished_stages.load(SeqCst)
     }
 
     pub(crate) fn pause(&self, yes: bool) {

@@ -50,6 +50,7 @@ impl StreamThread {
         let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
+        let tasks = self.slots.len();
         for part in order(self.worked_last.take()) {
             for (id, slot) in self.slots.range_mut::<TaskId, _>(part) {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
@@ -77,6 +78,7 @@ impl StreamThread {
                 if let Some(at) = wake_at {
                     work.wake_by(at);
                 }
+                work.any |= super::time::advance(task, self.consumer.as_mut(), &self.cx, (now, tasks), &mut round)?;
                 task.punctuate(now.wall_ms, || round.has_time())?;
                 self.caches.relieve(task, &mut round)?;
                 self.commit_requested |= task.graph().take_commit_request();

@@ -323,6 +323,17 @@ impl Core {
         observed
     }
 
+    /// Sets the time back. Nothing may have expired since the store was opened.
+    pub(crate) fn set_observed(&self, time: i64) -> Result<()> {
+        self.observed.set(time);
+        match &self.of_one_use {
+            OneUse::AppendOnly(rows) => self
+                .database
+                .with(self.index, |database| rows.borrow_mut().open_at(database, time)),
+            _ => Ok(()),
+        }
+    }
+
     /// Hears the hashes of the next row keys, in their order. False: it makes no use of that.
     pub(crate) fn expect(&self, hashes: impl Iterator<Item = u64>) -> bool {
         let is_table = matches!(self.of_one_use, OneUse::No);

@@ -57,6 +57,12 @@ impl RecordBuffer {
         self.core.index
     }
 
+    /// Returns the highest timestamp that was written, or -1.
+    #[doc(hidden)]
+    pub fn observed_time(&self) -> i64 {
+        self.core.observed()
+    }
+
     /// Name of the store.
     pub fn name(&self) -> &str {
         &self.core.spec.name
@@ -105,13 +111,26 @@ impl RecordBuffer {
         mut f: impl FnMut(Waited<'_>) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let until = self.core.observed().saturating_sub(grace_ms);
+        self.release_until(until, |row| f(row).map(|()| true)).map(|_| ())
+    }
+
+    /// The same for the records up to a time, as long as `f` returns true. Returns false if `f` has ended it.
+    ///
+    /// # Errors
+    /// Those of `release`.
+    #[doc(hidden)]
+    pub fn release_until<E: From<StateError>>(
+        &self,
+        until: i64,
+        mut f: impl FnMut(Waited<'_>) -> std::result::Result<bool, E>,
+    ) -> std::result::Result<bool, E> {
         let mut page: VecDeque<Found> = VecDeque::new();
         // One to leave and one to see what comes next: the usual case.
         let mut page_rows = 2;
         loop {
             let earliest = self.earliest()?;
             if earliest > until {
-                return Ok(());
+                return Ok(true);
             }
             if page.is_empty() {
                 page.extend(self.page(earliest, page_rows)?);
@@ -119,7 +138,7 @@ impl RecordBuffer {
             }
             let Some(first) = page.front() else {
                 self.set_earliest(i64::MAX);
-                return Ok(());
+                return Ok(true);
             };
             let (time, key) = self.split(&first.key)?;
             if time > earliest {
@@ -129,7 +148,7 @@ impl RecordBuffer {
             }
             let row = BufferValue::parse(&first.value).ok_or_else(|| self.core.malformed())?;
             let value = row.values.new.ok_or_else(|| self.core.malformed())?;
-            f(Waited {
+            let goes_on = f(Waited {
                 key,
                 value,
                 context: &row.origin.context(),
@@ -137,6 +156,9 @@ impl RecordBuffer {
             self.core.put(&first.key, None, -1)?;
             self.core.log_untimed(&first.key, None, None)?;
             page.pop_front();
+            if !goes_on {
+                return Ok(false);
+            }
         }
     }
 

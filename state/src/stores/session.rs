@@ -40,6 +40,24 @@ impl SessionStore {
         self.core.index
     }
 
+    /// Returns the highest session end that was written, or -1.
+    #[doc(hidden)]
+    pub fn observed_time(&self) -> i64 {
+        self.core.observed()
+    }
+
+    /// Returns the lowest session end that can be read once `observed` was written.
+    #[doc(hidden)]
+    pub fn readable_from(&self, observed: i64) -> i64 {
+        self.segments.readable_from(observed)
+    }
+
+    /// The same for [`find_kept`](Self::find_kept).
+    #[doc(hidden)]
+    pub fn kept_from(&self, observed: i64) -> i64 {
+        self.segments.kept_from(observed)
+    }
+
     /// Name of the store.
     pub fn name(&self) -> &str {
         &self.core.spec.name
@@ -112,7 +130,7 @@ impl SessionStore {
         Ok(())
     }
 
-    /// All sessions that end between two times (inclusive) and are still there, which on disk includes expired ones of
+    /// All sessions that end between two times (inclusive) and are still there, which includes expired ones of
     /// segments that have not been dropped: an operator that emits sessions when they close may come late. It goes on from
     /// `latest_end`; a read costs what it gives, once a segment was read for the first time. They come in the order of
     /// their ends; those that end together as in Kafka Streams: on disk by start, in memory by key.
@@ -129,11 +147,7 @@ impl SessionStore {
     }
 
     fn kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
-        let observed = self.core.observed();
-        let kept = match self.core.spec.backend {
-            StoreBackend::InMemory => self.segments.readable_from(observed),
-            StoreBackend::Persistent => self.segments.kept_from(observed),
-        };
+        let kept = self.kept_from(self.core.observed());
         let ends = (earliest_end.max(0), latest_end);
         let Some(found) = self.segments.by_time(&self.core, ends, kept)? else {
             return self

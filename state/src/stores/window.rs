@@ -75,6 +75,18 @@ impl WindowStore {
         self.core.index
     }
 
+    /// Returns the highest window start that was written, or -1.
+    #[doc(hidden)]
+    pub fn observed_time(&self) -> i64 {
+        self.core.observed()
+    }
+
+    /// Returns the lowest window start that can be read once `observed` was written.
+    #[doc(hidden)]
+    pub fn readable_from(&self, observed: i64) -> i64 {
+        self.segments.readable_from(observed)
+    }
+
     /// Name of the store.
     pub fn name(&self) -> &str {
         &self.core.spec.name

@@ -13,6 +13,7 @@ use crate::rows::row_headers::keep_headers;
 use crate::rows::segments::Segments;
 use crate::rows::table::Table;
 use crate::stores::lru::Recency;
+use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
 use crate::stores::versioned::{Retention, Rows};
 use crate::stores::{record_buffer, suppress};
@@ -167,6 +168,11 @@ impl TaskDatabase {
     /// # Errors
     /// When the database refuses the batch, or a key is too short for its store.
     pub fn restore(&mut self, store: StoreIndex, records: &[ChangelogRecord<'_>], next_offset: i64) -> Result<()> {
+        // What had expired before a rewind is deleted first, as it was in the store that wrote the changelog.
+        if let Some(at) = records.iter().rposition(is_marker).filter(|at| *at > 0) {
+            self.restore(store, &records[..at], records[at].offset)?;
+            return self.restore(store, &records[at..], next_offset);
+        }
         self.write_load(store, true)?;
         if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
             return restored;
@@ -227,7 +233,7 @@ impl TaskDatabase {
         if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
             return restored;
         }
-        if self.is_in_memory(store) {
+        if self.is_in_memory(store) || records.iter().any(is_marker) {
             return self.restore(store, records, next_offset);
         }
         let family = store.0 as usize;
@@ -463,6 +469,10 @@ fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i6
         match &segments {
             Some(segments) => {
                 let time = segments.time_of(record.key).ok_or_else(|| malformed(spec))?;
+                if is_marker(record) {
+                    *observed = time;
+                    continue;
+                }
                 if may_be_chunk && !append_only::is_row(record.key) {
                     return Err(malformed(spec));
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::database::MakeReader;
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
+use crate::stores::rewind::rewind;
 use crate::task::age::Written;
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
@@ -272,6 +273,16 @@ impl TaskState {
         self.inner.notes.clear();
         cores.iter().for_each(|core| core.committed());
         Ok(())
+    }
+
+    /// Sets window and session stores whose time is beyond `limit` back to `to`, and deletes their rows beyond `limit`. Only
+    /// before the first write.
+    ///
+    /// # Errors
+    /// Of the database or the changelog.
+    #[doc(hidden)]
+    pub fn rewind(&self, limit: i64, to: i64) -> Result<()> {
+        self.inner.cores.iter().try_for_each(|core| rewind(core, limit, to))
     }
 
     /// Forgets everything since the last commit.

@@ -106,8 +106,13 @@ impl Appended {
         if self.is_open {
             return Ok(());
         }
+        self.open_at(database, database.mark(self.committed.family()).observed)
+    }
+
+    /// The same with another time than the database has. Uncommitted rows are dropped.
+    pub(crate) fn open_at(&mut self, database: &dyn Database, observed: i64) -> Result<()> {
         self.forget();
-        self.observed = database.mark(self.committed.family()).observed;
+        self.observed = observed;
         self.readable_from = self.segments().readable_from(self.observed);
         self.remember(database)?;
         let (runs, left, budget) = (&mut self.runs, &mut self.left, self.clean_budget_bytes);

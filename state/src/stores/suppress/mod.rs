@@ -315,6 +315,20 @@ impl SuppressBuffer {
         }
     }
 
+    /// Returns the timestamp of the update that is due last, or -1.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    #[doc(hidden)]
+    pub fn last_timestamp(&self) -> Result<i64> {
+        let (lo, hi) = ([ROW], [ROW + 1]);
+        let last = self
+            .core
+            .page((Bound::Included(&lo[..]), Bound::Excluded(&hi[..])), true, 1)?;
+        last.first()
+            .map_or(Ok(-1), |row| Ok(self.parse(&row.value)?.origin.context().timestamp))
+    }
+
     /// Writes the newest state of each key that changed to the changelog. Part of every commit.
     ///
     /// # Errors

@@ -1,0 +1,288 @@
+//! The time hook: advances the clocks of a task's operators without a record, and emits what is due in interruptible steps.
+use std::{cell::Cell, rc::Rc, sync::Arc};
+
+use super::{
+    AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
+    TaskContext, TaskGraph, Upcoming,
+};
+
+/// How long a record may spend on the results that it makes due. The rest is emitted between commits.
+const INLINE_MS: u64 = 200;
+
+/// Called after each emitted result. False: stop, and keep the rest for the next call.
+pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
+
+/// The event time of one operator. Both times are -1 at first.
+pub(crate) struct Clock {
+    pub(super) now: Cell<i64>,
+    /// The highest timestamp of a record.
+    pub(super) newest: Cell<i64>,
+}
+
+impl Default for Clock {
+    fn default() -> Self {
+        Self {
+            now: Cell::new(-1),
+            newest: Cell::new(-1),
+        }
+    }
+}
+
+impl Clock {
+    #[inline]
+    pub(crate) fn now(&self) -> i64 {
+        self.now.get()
+    }
+
+    #[inline]
+    pub(crate) fn observe(&self, timestamp: i64) {
+        if timestamp > self.newest.get() {
+            self.newest.set(timestamp);
+            self.now.set(self.now().max(timestamp));
+        }
+    }
+
+    /// Whether the time hook has moved it beyond all records.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.now() > self.newest.get()
+    }
+}
+
+/// How far the rows of a store have been emitted, in the order of their time.
+#[derive(Default)]
+pub(crate) struct Emitted {
+    /// All rows before this time are out.
+    pub(crate) next: Cell<i64>,
+    /// So many rows of that time are out as well.
+    pub(crate) rows: Cell<i64>,
+}
+
+/// An operator whose results depend on a clock.
+pub(crate) trait TimedOperator {
+    fn clock(&self) -> &Clock;
+    /// The bounds that its stores put on the highest timestamp it has received. Empty stores give -1.
+    fn stored_time(&self) -> (i64, i64);
+    /// Whether results may be waiting although their time has come.
+    fn is_due(&self) -> bool;
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult;
+    fn emitted(&self) -> Option<&Emitted> {
+        None
+    }
+}
+
+/// What the topology knows about an operator with a clock.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Timing {
+    /// Identifies the clock across deployments. The parts of a join or cogroup give the same store.
+    pub(crate) store: Arc<str>,
+    /// So long after a record, all its windows have closed. None: as in the aggregation upstream.
+    pub(crate) span_ms: Option<i64>,
+    /// Results wait that long, and keep their old timestamps.
+    pub(crate) holds: bool,
+    /// It is a windowed aggregation.
+    pub(crate) is_window: bool,
+}
+
+impl Timing {
+    /// Attaches it to the factory of its operator.
+    pub(crate) fn of(self, factory: Arc<dyn NodeFactory>) -> Arc<dyn NodeFactory> {
+        Arc::new(TimedFactory(self, factory))
+    }
+}
+
+struct TimedFactory(Timing, Arc<dyn NodeFactory>);
+
+impl NodeFactory for TimedFactory {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+        self.1.instantiate(scope)
+    }
+    fn observes_order(&self) -> bool {
+        self.1.observes_order()
+    }
+    fn timing(&self) -> Option<&Timing> {
+        Some(&self.0)
+    }
+}
+
+/// An operator that is reached both by records and by the time hook.
+pub(crate) struct Hooked<T>(Rc<T>);
+
+impl<K, V, T: Receiver<K, V>> Receiver<K, V> for Hooked<T> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        self.0.receive(cx, record)
+    }
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.0.expect(next)
+    }
+}
+
+impl<K, V, T: TableReceiver<K, V>> TableReceiver<K, V> for Hooked<T> {
+    fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
+        self.0.receive_change(cx, change)
+    }
+}
+
+impl NodeScope<'_> {
+    /// Connects an operator to the time hook. Its factory must have a [`Timing`].
+    pub(crate) fn on_time<T: TimedOperator + 'static>(&mut self, operator: T) -> Hooked<T> {
+        let operator = Rc::new(operator);
+        self.hooks.timed = Some(operator.clone());
+        Hooked(operator)
+    }
+}
+
+/// A timed operator with its place in the topology.
+pub(crate) struct TimedNode {
+    pub(crate) operator: Rc<dyn TimedOperator>,
+    /// Names its clock in the offset metadata.
+    pub(crate) id: String,
+    pub(crate) span_ms: i64,
+    /// How long operators upstream hold records back. Its clock stays behind by as much, or their results would be late.
+    pub(crate) lag_ms: i64,
+    /// The number of topics between the application's input and the operator.
+    pub(crate) stage: u32,
+    /// Indices of the sources that feed it.
+    pub(crate) sources: Vec<usize>,
+    /// Indices of the sinks that get results which it holds back.
+    pub(crate) sinks: Vec<usize>,
+    /// The number of record caches before it in topology order.
+    pub(crate) caches: usize,
+}
+
+impl TimedNode {
+    /// The time at which all its windows have closed.
+    pub(super) fn end(&self) -> i64 {
+        match self.operator.clock().newest.get() {
+            ..0 => -1,
+            newest => newest.saturating_add(self.span_ms),
+        }
+    }
+
+    /// The time of the input that its clock corresponds to.
+    fn input_time(&self) -> i64 {
+        self.operator.clock().now().saturating_add(self.lag_ms)
+    }
+}
+
+/// What the timed operators of a task share.
+#[derive(Default)]
+pub(crate) struct TaskTime {
+    /// The topology has event-time settings: each result is emitted as soon as it is due.
+    pub(crate) exact: Cell<bool>,
+    /// An emission was interrupted. The task takes no input until it is complete.
+    pub(crate) interrupted: Cell<bool>,
+    /// The stream time, if the time hook has set it.
+    pub(super) advanced: Cell<Option<i64>>,
+}
+
+impl TaskContext {
+    /// The time limit of an emission that a record causes.
+    pub(crate) fn inline_budget(&self) -> impl FnMut() -> bool + '_ {
+        let mut start = None;
+        move || {
+            let now = self.timer.now_ms();
+            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_MS {
+                self.time.interrupted.set(true);
+            }
+            !self.time.interrupted.get()
+        }
+    }
+}
+
+impl TaskGraph {
+    /// Emits what is due, in topology order, as long as `has_time`. `times` has the time that each source has reached without
+    /// records, and may be empty. Operators of the first `finished` stages close all their windows. Returns whether there is
+    /// something to commit. If it [was interrupted](Self::is_emitting), call it again before the next record.
+    #[doc(hidden)]
+    pub fn advance_time(
+        &self,
+        times: &[i64],
+        finished: u32,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
+        self.advance_stages(u32::MAX, times, finished, has_time)
+    }
+
+    /// The same for the operators of the first `stages` stages.
+    pub(crate) fn advance_stages(
+        &self,
+        stages: u32,
+        times: &[i64],
+        finished: u32,
+        has_time: HasTime<'_>,
+    ) -> Result<bool, Box<ProcessError>> {
+        let cx = &*self.context;
+        cx.time.interrupted.set(false);
+        cx.leave_global();
+        let mut worked = false;
+        if let Some(time) = times.iter().copied().min().filter(|time| *time > cx.stream_time()) {
+            cx.advance_stream_time(time);
+            cx.time.advanced.set(Some(time));
+            // First, because a punctuation may forward records for windows that are about to close.
+            worked = cx.punctuate_stream_time()?;
+        }
+        for node in self.timed.iter().filter(|node| node.stage < stages) {
+            let (clock, finishes) = (node.operator.clock(), node.stage < finished);
+            let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
+            let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
+            if time > clock.now() || finishes {
+                let caches = self.hooks.caches.iter().take(node.caches);
+                for cache in caches.filter(|cache| cache.updates() > 0) {
+                    cache.flush(usize::MAX)?;
+                }
+                let end = if finishes { node.end() } else { -1 };
+                worked |= end > clock.now();
+                clock.now.set(clock.now().max(time).max(end));
+            }
+            if node.operator.is_due() {
+                let after_result = &mut || {
+                    worked = true;
+                    has_time()
+                };
+                cx.punctuating(clock.now(), || node.operator.emit_due(cx, after_result))?;
+                if node.operator.is_due() {
+                    cx.time.interrupted.set(true);
+                    break;
+                }
+            }
+        }
+        Ok(worked)
+    }
+
+    /// The number of stages up to the last timed operator, and at least one.
+    pub(crate) fn stages(&self) -> u32 {
+        self.timed.iter().map(|node| node.stage + 1).max().unwrap_or(1)
+    }
+
+    /// Whether an emission was interrupted, so that [`advance_time`](Self::advance_time) has to come before the next record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_emitting(&self) -> bool {
+        self.context.time.interrupted.get()
+    }
+
+    /// Whether advancing to `time` would move the clock of an operator or of a stream-time punctuation.
+    #[doc(hidden)]
+    pub fn is_behind(&self, time: i64) -> bool {
+        self.timed.iter().any(|node| node.input_time() < time)
+            || self
+                .context
+                .next_stream_time_punctuation()
+                .is_some_and(|due| due <= time)
+    }
+
+    /// The input time up to which the operators in front of a sink have emitted what they held back.
+    #[doc(hidden)]
+    pub fn emitted_until(&self, sink: SinkIndex) -> i64 {
+        let holders = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));
+        let times = holders.map(|node| {
+            if node.operator.is_due() {
+                i64::MIN
+            } else {
+                node.input_time()
+            }
+        });
+        times.min().unwrap_or(i64::MAX)
+    }
+}

@@ -1,0 +1,178 @@
+//! Emits each window or session once, after it has closed and before its store expires it.
+//!
+//! The time of a row is the start of a window or the end of a session.
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    rc::Rc,
+    sync::Arc,
+};
+
+use millstream_state::Headers;
+
+use crate::{
+    engine::{
+        NodeScope, ProcessError, ProcessResult, TaskContext,
+        time::{Clock, Emitted, HasTime, Timing},
+    },
+    window::{Emission, EmitStrategy, Window},
+};
+
+/// The final result of a window, as it is stored.
+pub(crate) struct ClosedRow {
+    pub(crate) time: i64,
+    pub(crate) key: Rc<[u8]>,
+    pub(crate) window: Window,
+    pub(crate) value: Rc<[u8]>,
+    pub(crate) timestamp: i64,
+}
+
+/// The store and the output of an aggregation.
+pub(crate) trait ClosedRows {
+    /// Returns the rows of these times (inclusive), by time and always in the same order.
+    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>>;
+    fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult;
+}
+
+/// Describes an aggregation whose rows close `span_ms` after their time.
+pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission) -> Timing {
+    Timing {
+        store: store.clone(),
+        span_ms: Some(span_ms),
+        holds: emission.strategy == EmitStrategy::OnWindowClose,
+        is_window: true,
+    }
+}
+
+/// The clock of an aggregation, and the progress of its final results.
+pub(crate) struct ClosedWindows {
+    pub(crate) clock: Rc<Clock>,
+    pub(crate) emitted: Rc<Emitted>,
+    /// False: the aggregation emits updates instead.
+    on_close: bool,
+    /// A row closes so long after its time.
+    span_ms: i64,
+    /// The wall-clock time before which a record emits only what would expire.
+    throttled_until: Cell<i64>,
+    /// What is left of the last fetch, and the time up to which that went.
+    fetched: RefCell<VecDeque<ClosedRow>>,
+    fetched_to: Cell<i64>,
+}
+
+impl ClosedWindows {
+    /// The position is committed as in Kafka Streams: under the name of the store, `offset_ms` after the next row time.
+    pub(crate) fn open(
+        scope: &mut NodeScope<'_>,
+        store: &str,
+        emission: Emission,
+        span_ms: i64,
+        offset_ms: i64,
+    ) -> Self {
+        let emitted = Rc::new(Emitted::default());
+        let on_close = emission.strategy == EmitStrategy::OnWindowClose;
+        if on_close {
+            let (get, set) = (emitted.clone(), emitted.clone());
+            scope.keep_metadata(
+                store,
+                move || match get.next.get() {
+                    0 => -1,
+                    next => next.saturating_add(offset_ms),
+                },
+                move |time| set.next.set(time.saturating_sub(offset_ms).max(0)),
+            );
+        }
+        // In Kafka Streams each stream of a cogroup has its own clock, so one can update a window that another has closed.
+        let shares_clock = emission.shares_clock || scope.context().time.exact.get();
+        Self {
+            clock: if shares_clock {
+                scope.context().shared(store)
+            } else {
+                Rc::default()
+            },
+            emitted,
+            on_close,
+            span_ms,
+            throttled_until: Cell::new(i64::MIN),
+            fetched: RefCell::default(),
+            fetched_to: Cell::new(-1),
+        }
+    }
+
+    fn last_closed(&self) -> i64 {
+        self.clock.now().saturating_sub(self.span_ms.max(1))
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.on_close && self.emitted.next.get() <= self.last_closed()
+    }
+
+    /// Must precede a write after which the store keeps only the rows from `kept_from` on.
+    pub(crate) fn before_expiry(
+        &self,
+        cx: &TaskContext,
+        rows: &dyn ClosedRows,
+        kept_from: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        let to = self.last_closed().min(kept_from.saturating_sub(1));
+        self.emit_until(cx, rows, to, headers, &mut || {
+            // The other closed rows follow with this record, so that the next ones need no fetch.
+            self.throttled_until.set(i64::MIN);
+            true
+        })
+    }
+
+    /// Emits the closed windows after a record, at most once per emit interval.
+    pub(crate) fn after_record(&self, cx: &TaskContext, rows: &dyn ClosedRows, headers: &Headers) -> ProcessResult {
+        if !self.on_close || cx.wall_clock_ms() < self.throttled_until.get() {
+            return Ok(());
+        }
+        self.throttled_until
+            .set(cx.wall_clock_ms().saturating_add(cx.emit_interval_ms()));
+        self.emit_until(cx, rows, self.last_closed(), headers, &mut cx.inline_budget())
+    }
+
+    pub(crate) fn emit_due(&self, cx: &TaskContext, rows: &dyn ClosedRows, has_time: HasTime<'_>) -> ProcessResult {
+        self.emit_until(cx, rows, self.last_closed(), cx.no_headers(), has_time)
+    }
+
+    fn emit_until(
+        &self,
+        cx: &TaskContext,
+        rows: &dyn ClosedRows,
+        to: i64,
+        headers: &Headers,
+        has_time: HasTime<'_>,
+    ) -> ProcessResult {
+        let Emitted { next, rows: count } = &*self.emitted;
+        if next.get() > to {
+            return Ok(());
+        }
+        // After an error the rows are fetched again.
+        let mut fetched = self.fetched.take();
+        let mut goes_on = true;
+        while goes_on && next.get() <= to {
+            if let Some(row) = fetched.pop_front() {
+                rows.emit(cx, &row, headers)?;
+                count.set(count.get() + 1);
+                goes_on = has_time();
+            } else {
+                fetched = rows.fetch(cx, next.get(), to)?.into();
+                self.fetched_to.set(to);
+                let emitted = fetched.iter().zip(0..count.get());
+                let emitted = emitted.take_while(|(row, _)| row.time == next.get()).count();
+                fetched.drain(..emitted);
+            }
+            let following = fetched
+                .front()
+                .map_or(self.fetched_to.get().saturating_add(1), |row| row.time);
+            if next.replace(following) != following {
+                count.set(0);
+            }
+        }
+        if !fetched.is_empty() {
+            self.fetched.replace(fetched);
+        }
+        Ok(())
+    }
+}

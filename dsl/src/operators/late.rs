@@ -1,0 +1,87 @@
+//! The stream of the records that came too late for a windowed aggregation or a stream-stream join.
+//!
+//! Its node exists before the operator does, and becomes a child of it.
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::merge::PassThrough;
+use crate::{
+    engine::port,
+    options::StreamJoined,
+    stream::{KStream, factory},
+    topology::{Builder, GraphId, GraphNode, TopologyWriter},
+};
+
+impl<K: 'static, V: 'static> KStream<K, V> {
+    /// Returns a stream of this type that [`connect_late`] is to connect to an operator.
+    pub(crate) fn late_stream(&self, name: Arc<str>) -> Self {
+        let write = |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            if parents.is_empty() {
+                let message =
+                    "no windowed aggregation or join feeds this stream of late records; call late() once, before it";
+                writer.violation(name, message);
+            }
+            let pass = factory(|scope| {
+                let mut port = port(PassThrough::<K, V> {
+                    children: scope.children()?,
+                });
+                port.takes_late = true;
+                Ok(port)
+            });
+            writer.add_processor(name, parents, pass);
+        };
+        let mut builder = self.builder.borrow_mut();
+        builder.check_name(&name);
+        Self {
+            node: builder.add(&[Builder::ROOT], GraphNode::new(name.clone(), write)),
+            sources: Arc::new(BTreeSet::from([name.clone()])),
+            name,
+            repartition_required: false,
+            ..self.clone()
+        }
+    }
+}
+
+/// Makes `operator`, which reads from `sources`, the parent of a stream of late records.
+pub(crate) fn connect_late(builder: &mut Builder, operator: GraphId, late: GraphId, sources: &BTreeSet<Arc<str>>) {
+    let Some(name) = builder.nodes.get(late.0).map(|node| node.name.clone()) else {
+        return;
+    };
+    let (mut open, mut seen) = (vec![late], BTreeSet::new());
+    while let Some(id) = open.pop() {
+        if let Some(node) = builder.nodes.get(id.0).filter(|_| seen.insert(id)) {
+            open.extend(&node.children);
+        }
+    }
+    if seen.contains(&operator) || sources.contains(&name) {
+        return builder.violation(
+            &name,
+            "late records cannot be an input of the operator that rejects them",
+        );
+    }
+    builder.unlink(Builder::ROOT, late);
+    builder.link(operator, late);
+    builder.stand_ins.insert(name, sources.iter().cloned().collect());
+}
+
+impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
+    /// Returns the late records of the left and the right stream of the join that gets these options.
+    ///
+    /// A record is late if its join window and the grace period have passed. It then goes to this stream unchanged, and is
+    /// neither joined nor counted as dropped. The two operators are called `<name>-left` and `<name>-right`.
+    #[must_use]
+    pub fn late(
+        &mut self,
+        name: &str,
+        left: &KStream<K, V1>,
+        right: &KStream<K, V2>,
+    ) -> (KStream<K, V1>, KStream<K, V2>) {
+        let mut left = left.late_stream(format!("{name}-left").into());
+        let mut right = right.late_stream(format!("{name}-right").into());
+        // A repartition for the join uses its serdes, so the key bytes that come with a record may be of either.
+        if self.key.is_some() {
+            (left.key_serde, right.key_serde) = (None, None);
+        }
+        self.late = Some((left.node, right.node));
+        (left, right)
+    }
+}

@@ -1,0 +1,60 @@
+//! Runs the time hook of a task in each round, and confirms with the brokers that its input is idle.
+
+use std::time::Duration;
+
+use super::{ThreadContext, round::Round};
+use crate::{
+    clock::Now,
+    cluster::Consumer,
+    error::{Error, ErrorKind, Result},
+    task::Task,
+};
+
+/// The shortest and the longest interval between two lookups of a task's end offsets.
+const LOOKUP_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+/// Lookups block the thread, so they take about one part in so many of its time.
+const LOOKUP_SHARE: u32 = 10;
+
+/// Applies the settings to a task that was just opened.
+pub(super) fn start(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
+    let parts = cx.topology.subtopologies();
+    task.start_time(cx.topology.event_time().idle_delay(), |topic| {
+        parts.iter().any(|s| s.sinks.contains(topic))
+    });
+    cx.config
+        .rewind_stream_time
+        .map_or(Ok(()), |to| task.rewind_time(to, now.wall_ms))
+}
+
+/// `tasks` is the number of tasks of the thread. Returns whether work is left.
+pub(super) fn advance(
+    task: &mut Task,
+    consumer: &mut dyn Consumer,
+    cx: &ThreadContext,
+    (now, tasks): (Now, usize),
+    round: &mut Round<'_>,
+) -> Result<bool> {
+    // A consumer that is cut off also receives nothing, and neither does one behind an open transaction.
+    if now.elapsed >= task.time.look_at
+        && let Some(partitions) = task.ends_wanted(now.wall_ms)
+    {
+        let start = cx.pace.now();
+        let bounds: std::result::Result<Option<Vec<_>>, _> = partitions.iter().map(|p| consumer.bounds(p)).collect();
+        match bounds {
+            Ok(Some(bounds)) => task.found_ends(now.wall_ms, bounds.into_iter().map(|(_, end)| end).collect()),
+            Ok(None) => {
+                let message = "close_when_idle needs a consumer that implements Consumer::bounds";
+                return Err(Error::new(ErrorKind::Configuration, message));
+            }
+            Err(error) => {
+                tracing::debug!(task = &**task.name(), %error, "could not look up end offsets; time does not advance")
+            }
+        }
+        let share = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+        let pause = cx.pace.now().saturating_sub(start).saturating_mul(share);
+        task.time.look_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
+        round.has_time();
+    }
+    task.advance_time(now.wall_ms, cx.stop.finished_stages(), || round.goes_on())?;
+    Ok(task.graph().is_emitting())
+}

@@ -1,0 +1,53 @@
+//! Ends a bounded run. Windows close stage by stage, because the results of one stage are input of the next.
+
+use std::time::{Duration, Instant};
+
+use super::KafkaStreams;
+use crate::{
+    error::{Error, ErrorKind, Result},
+    runtime::spawn::{Reins, blocking},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Stops the closing of windows, also when the future is dropped.
+struct Finishing<'a>(&'a Reins);
+
+impl Drop for Finishing<'_> {
+    fn drop(&mut self) {
+        self.0.finish_stages(0);
+    }
+}
+
+impl KafkaStreams {
+    /// Processes all input, then closes every open window and waits until the results are committed. This also releases
+    /// suppressed updates, unmatched records of outer joins and records in the grace period of a join.
+    ///
+    /// Call it after the input has ended, and on every instance of the application. The instance keeps running. Records that
+    /// arrive later for the closed windows are late, also after a restart. No punctuation runs because of it.
+    ///
+    /// # Errors
+    /// The error that stopped the application, or `Timeout`.
+    pub async fn finish(&self, timeout: Duration) -> Result<()> {
+        let (start, running) = (Instant::now(), self.handle.running()?);
+        let finishing = Finishing(&running.reins);
+        let mut before = None;
+        loop {
+            self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
+            let progress = running.progress.clone();
+            let left = blocking(move || progress.remaining()).await?;
+            let stage = (left.records == 0).then_some(left.open_stage);
+            // Twice in a row, because offsets can become visible before the results of their transaction.
+            match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
+                Some(u32::MAX) => return Ok(()),
+                Some(stage) => finishing.0.finish_stages(stage + 1),
+                None => {}
+            }
+            if start.elapsed() > timeout {
+                let error = Error::new(ErrorKind::Timeout, format!("windows are still open after {timeout:?}"));
+                return Err(error.advised("call finish() on every instance, after the input has ended, and pause none"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Sets the time of a window or session store back after a timestamp from the future.
+//!
+//! Restoration derives that time from the keys of the changelog, so the changelog gets a marker: a tombstone for a reserved key,
+//! with the new time as its window. Readers that do not know it delete a row that does not exist.
+use std::ops::Bound;
+
+use crate::rows::append_only;
+use crate::rows::segments::{PREFIX_BYTES, Segments, suffix_bytes};
+use crate::stores::core::Core;
+use crate::{ChangelogRecord, Headers, Result};
+
+const MARKER: &[u8] = b"\xff\0millstream-rewind\0";
+const PAGE_ROWS: usize = 1_024;
+
+pub(crate) fn is_marker(record: &ChangelogRecord<'_>) -> bool {
+    record.value.is_none() && record.key.starts_with(MARKER)
+}
+
+/// Deletes the rows beyond `limit`. The time of the store becomes `to`, or that of its newest remaining row.
+pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
+    let Some(segments) = Segments::of(&core.spec.kind).filter(|_| core.observed() > limit) else {
+        return Ok(());
+    };
+    let (mut newest, mut future) = (to, Vec::new());
+    let mut from = Bound::Included(segments.id(to).to_be_bytes().to_vec());
+    loop {
+        let page = core.page((from.as_ref().map(Vec::as_slice), Bound::Unbounded), false, PAGE_ROWS)?;
+        let Some(last) = page.last() else { break };
+        from = Bound::Excluded(last.key.to_vec());
+        for row in page {
+            match segments.time_of(&row.key) {
+                Some(time) if time <= limit => newest = newest.max(time),
+                _ => future.push(row.key),
+            }
+        }
+    }
+    let headers = Headers::new();
+    // The records of a join cannot be deleted. They are out of reach until their time comes.
+    if !append_only::suits(&core.spec.kind) {
+        for key in future {
+            core.put(&key, None, -1)?;
+            core.log(key.get(PREFIX_BYTES..).unwrap_or_default(), None, limit, &headers)?;
+        }
+    }
+    let mut marker = [MARKER, &newest.to_be_bytes()].concat();
+    marker.resize(MARKER.len() + suffix_bytes(&core.spec.kind), 0);
+    core.log(&marker, None, limit, &headers)?;
+    core.set_observed(newest)
+}
