@@ -5,6 +5,7 @@ mod bad_state;
 mod client;
 mod closing;
 mod failures;
+mod final_results;
 mod global_tables;
 mod http;
 mod internal_topics;

@@ -1,0 +1,282 @@
+//! Every closed window is emitted, and stays closed: on a backlog, after a gap and across restarts.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use millstream::{
+    UncaughtAction,
+    cluster::{
+        Cluster,
+        memory::{MemoryClusterConfig, SystemClock},
+    },
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::PATIENCE;
+
+pub(crate) type Input = KStream<String, i64>;
+
+pub(crate) fn cluster(partitions: i32) -> MemoryCluster {
+    let config = MemoryClusterConfig {
+        heartbeat_interval_ms: 100,
+        ..MemoryClusterConfig::default()
+    };
+    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
+    cluster
+        .create_topics(&["in", "other", "out", "late"], partitions)
+        .unwrap();
+    cluster
+}
+
+pub(crate) fn app(dir: &TempDir) -> KafkaStreamsBuilder {
+    KafkaStreams::builder("shop")
+        .state_dir(dir.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+}
+
+pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology {
+    let builder = StreamsBuilder::new();
+    define(&builder, builder.stream("in"));
+    builder.build().unwrap()
+}
+
+pub(crate) async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: &Topology) {
+    let app = app.start_on(cluster.clone(), topology.clone()).await.unwrap();
+    app.until_caught_up(PATIENCE).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+/// Writes keys with their timestamps. Each value is 1.
+pub(crate) fn write<K: Into<String>>(
+    cluster: &MemoryCluster,
+    topic: &str,
+    records: impl IntoIterator<Item = (K, i64)>,
+) {
+    let mut writer = cluster.writer(topic, StringSerde, I64Serde).unwrap();
+    for (key, time) in records {
+        writer.send_at(key, 1i64, time).unwrap();
+    }
+    writer.flush().unwrap();
+}
+
+/// The values in `out` whose keys begin with `prefix`.
+pub(crate) fn values(cluster: &MemoryCluster, prefix: &str) -> Vec<i64> {
+    let all: Vec<(String, i64)> = cluster.read("out", StringSerde, I64Serde).unwrap();
+    all.into_iter()
+        .filter(|(key, _)| key.starts_with(prefix))
+        .map(|(_, value)| value)
+        .collect()
+}
+
+/// The results, with `key@start` as key.
+pub(crate) fn named(windows: &KTable<Windowed<String>, i64>) -> Input {
+    windows
+        .to_stream()
+        .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(-1)))
+}
+
+pub(crate) type Finals = fn(&StreamsBuilder, Input) -> Input;
+
+/// Operators that emit 1 for a lone record, about a minute after it.
+pub(crate) const FINALS: [Finals; 5] = [
+    |_, input| {
+        named(
+            &input
+                .group_by_key()
+                .windowed_by(TimeWindows::of(minutes(1)))
+                .emit(EmitStrategy::OnWindowClose)
+                .count(),
+        )
+    },
+    |_, input| {
+        named(
+            &input
+                .group_by_key()
+                .windowed_by(SlidingWindows::of(minutes(1)))
+                .emit(EmitStrategy::OnWindowClose)
+                .count(),
+        )
+    },
+    |_, input| {
+        named(
+            &input
+                .group_by_key()
+                .windowed_by(SessionWindows::of(minutes(1)))
+                .emit(EmitStrategy::OnWindowClose)
+                .count(),
+        )
+    },
+    suppressed,
+    |builder, input| {
+        let other = builder.stream::<String, i64>("other");
+        input.left_join_stream(
+            &other,
+            |left, right| left + right.unwrap_or(&0),
+            JoinWindows::of(minutes(1)),
+        )
+    },
+];
+
+pub(crate) fn suppressed(_: &StreamsBuilder, input: Input) -> Input {
+    let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
+    named(&counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())))
+}
+
+#[tokio::test]
+async fn a_backlog_loses_no_window_that_is_emitted_on_close() {
+    let topology = topology(|_, input| {
+        let windows = input
+            .group_by_key()
+            .windowed_by(TimeWindows::of(minutes(1)).grace(seconds(10)));
+        named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+    });
+    for cache in [0, 1 << 20] {
+        let (cluster, dir) = (cluster(1), tempdir().unwrap());
+        write(&cluster, "in", (0..603).map(|n| ("ann", n * 10_000)));
+        run(app(&dir).record_cache_bytes(cache), &cluster, &topology).await;
+        assert_eq!(values(&cluster, "ann"), [6; 100], "cache of {cache}");
+    }
+}
+
+#[tokio::test]
+async fn all_results_before_a_gap_are_out_when_the_application_has_caught_up() {
+    let mut emitted = Vec::new();
+    for finals in FINALS {
+        let (cluster, dir) = (cluster(4), tempdir().unwrap());
+        write(&cluster, "in", (0..300).map(|n| (format!("key {n}"), n * 7_000)));
+        write(&cluster, "in", (0..40).map(|n| (format!("end {n}"), 86_400_000)));
+        run(
+            app(&dir).record_cache_bytes(0),
+            &cluster,
+            &topology(|b, input| finals(b, input).to("out")),
+        )
+        .await;
+        emitted.push(values(&cluster, "key").len());
+    }
+    assert_eq!(emitted, [300; 5]);
+}
+
+/// Leaves the partition time as the only metadata, as earlier versions and Kafka Streams commit it.
+pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
+    let mut offsets = cluster.committed_offsets("shop");
+    for offset in &mut offsets {
+        offset.metadata = STANDARD.encode(&STANDARD.decode(&offset.metadata).unwrap()[..9]);
+    }
+    let mut admin = cluster.group_admin("operator").unwrap().unwrap();
+    admin.commit("shop", &offsets, PATIENCE).unwrap();
+}
+
+#[tokio::test]
+async fn a_final_result_stays_final_after_a_restart_a_move_and_an_upgrade() {
+    let topology = topology(|b, input| suppressed(b, input).to("out"));
+    for (moves, upgrades) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (cluster, dirs) = (cluster(1), [tempdir().unwrap(), tempdir().unwrap()]);
+        write(
+            &cluster,
+            "in",
+            [("ann", 1_000), ("ann", 2_000), ("ann", 3_000), ("ben", 70_000)],
+        );
+        run(app(&dirs[0]), &cluster, &topology).await;
+        if upgrades {
+            forget_clocks(&cluster);
+        }
+        write(&cluster, "in", [("ann", 4_000), ("ben", 61_000), ("cat", 120_000)]);
+        run(app(&dirs[usize::from(moves)]), &cluster, &topology).await;
+        assert_eq!(values(&cluster, ""), [3, 2], "moves: {moves}, upgrades: {upgrades}");
+    }
+}
+
+#[tokio::test]
+async fn a_restart_does_not_move_a_window_to_the_time_of_records_that_it_never_saw() {
+    let topology = topology(|b, input| suppressed(b, input.filter(|key, _| key != "ignored")).to("out"));
+    for upgrades in [false, true] {
+        let (cluster, dir) = (cluster(1), tempdir().unwrap());
+        write(&cluster, "in", [("ann", 1_000), ("ignored", 900_000)]);
+        run(app(&dir), &cluster, &topology).await;
+        if upgrades {
+            forget_clocks(&cluster);
+        }
+        write(&cluster, "in", [("ann", 2_000), ("ben", 60_000)]);
+        run(app(&dir), &cluster, &topology).await;
+        assert_eq!(values(&cluster, "ann"), [2]);
+    }
+}
+
+#[tokio::test]
+async fn no_result_is_written_for_a_record_that_the_window_store_has_dropped() {
+    let topology =
+        topology(|_, input| named(&input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count()).to("out"));
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    write(&cluster, "in", [("fast clock", 3_000_000)]);
+    run(app(&dir).record_cache_bytes(0), &cluster, &topology).await;
+    write(&cluster, "in", [("ann", 1_000), ("ann", 2_000), ("ann", 3_000)]);
+    run(app(&dir).record_cache_bytes(0), &cluster, &topology).await;
+    assert_eq!(values(&cluster, "ann"), [0; 0]);
+}
+
+/// The results take 1.5 s. The last one fails once, so the task resumes from a commit in the middle of them.
+#[tokio::test]
+async fn a_long_emission_is_committed_in_parts_and_resumes_after_an_abort() {
+    let check = |finals: Finals| async move {
+        let (cluster, dir) = (cluster(1), tempdir().unwrap());
+        let (failed, saw_commit) = (AtomicBool::new(false), Arc::new(AtomicBool::new(false)));
+        let (reader, saw) = (cluster.clone(), saw_commit.clone());
+        let slow = move |key: &String, _: &i64| {
+            std::thread::sleep(millis(10));
+            let fails = key.starts_with("key 249") && !failed.swap(true, SeqCst);
+            saw.fetch_or(fails && !values(&reader, "key").is_empty(), SeqCst);
+            assert!(!fails, "planned failure");
+        };
+        write(&cluster, "in", (100..250).map(|n| (format!("key {n}"), 1_000)));
+        write(&cluster, "in", [("end", 62_000)]);
+        let app = app(&dir).on_uncaught_error(|_| UncaughtAction::ReplaceThread);
+        run(
+            app,
+            &cluster,
+            &topology(|b, input| finals(b, input).peek(slow).to("out")),
+        )
+        .await;
+        let all: Vec<(String, i64)> = cluster.read("out", StringSerde, I64Serde).unwrap();
+        let results: Vec<_> = all.iter().filter(|(key, _)| key.starts_with("key")).collect();
+        (
+            results.len(),
+            BTreeSet::from_iter(results).len(),
+            saw_commit.load(SeqCst),
+        )
+    };
+    assert_eq!(
+        futures::future::join_all(FINALS.map(check)).await,
+        [(150, 150, true); 5]
+    );
+}
+
+#[tokio::test]
+async fn a_skipped_record_leaves_the_sessions_that_it_would_have_merged() {
+    let topology = topology(|_, input| {
+        let calls = std::sync::atomic::AtomicU32::new(0);
+        let add = move |_: &String, n: &i64, sum: i64| {
+            assert_ne!(calls.fetch_add(1, SeqCst), 2, "planned failure");
+            sum + n
+        };
+        let sessions = input
+            .group_by_key()
+            .windowed_by(SessionWindows::of(millis(10)).grace(minutes(1)));
+        named(&sessions.aggregate(|| 0, add, |_, a, b| a + b)).to("out");
+    });
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    write(&cluster, "in", [0, 20, 10, 10].map(|time| ("ann", time)));
+    let handlers = Handlers {
+        processing: Arc::new(LogAndContinue),
+        ..Handlers::default()
+    };
+    run(app(&dir).handlers(handlers), &cluster, &topology).await;
+    assert_eq!(values(&cluster, "ann@0").last(), Some(&3));
+}
