@@ -30,6 +30,7 @@ mod startup;
 mod state_directory;
 mod store_faults;
 mod stream_threads;
+mod stream_time;
 #[path = "../support/mod.rs"]
 mod support;
 mod time_warnings;

@@ -10,6 +10,7 @@ mod optimization;
 mod own_serdes;
 mod processors;
 mod stores;
+mod stream_time;
 mod suppress;
 mod table_joins;
 mod transform_values;

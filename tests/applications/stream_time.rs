@@ -1,0 +1,212 @@
+//! Time that moves without records: idle input, the end of a bounded run, and a rewind.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    sync::Arc,
+    time::{Instant, SystemTime, UNIX_EPOCH},
+};
+
+use millstream::{
+    ErrorKind,
+    cluster::{Cluster, GroupIdentity, ProducerConfig, ProducerRecord, Step},
+    prelude::*,
+};
+use tempfile::tempdir;
+
+use crate::{
+    final_results::{
+        FINALS, Finals, Input, app, cluster, forget_clocks, named, run, suppressed, topology, values, write,
+    },
+    support::{NoWaker, PATIENCE},
+};
+
+const MINUTE: i64 = 60_000;
+
+fn now_ms() -> i64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_millis()
+        .try_into()
+        .unwrap()
+}
+
+async fn until_sum(cluster: &MemoryCluster, sum: i64) {
+    let start = Instant::now();
+    while values(cluster, "").iter().sum::<i64>() != sum {
+        assert!(
+            start.elapsed() < PATIENCE,
+            "{:?} do not add up to {sum}",
+            values(cluster, "")
+        );
+        tokio::time::sleep(millis(30)).await;
+    }
+}
+
+fn idle(finals: Finals) -> Topology {
+    topology(|builder, input| {
+        builder.event_time(EventTime::default().close_when_idle(minutes(10)));
+        finals(builder, input).to("out");
+    })
+}
+
+#[tokio::test]
+async fn idle_input_closes_the_windows_that_are_older_than_the_delay() {
+    for finals in FINALS {
+        let (cluster, dir) = (cluster(4), tempdir().unwrap());
+        write(&cluster, "in", (0..400).map(|n| (format!("key {n}"), n * 1_000)));
+        let app = app(&dir)
+            .buffered_records_per_partition(10)
+            .start_on(cluster.clone(), idle(finals))
+            .await
+            .unwrap();
+        until_sum(&cluster, 400).await;
+        write(&cluster, "in", [("recent", now_ms() - 5 * MINUTE)]);
+        app.until_caught_up(PATIENCE).await.unwrap();
+        assert_eq!((values(&cluster, "").len(), app.metrics().records_dropped), (400, 0));
+        app.finish(PATIENCE).await.unwrap();
+        assert_eq!(values(&cluster, "recent"), [1]);
+    }
+}
+
+#[tokio::test]
+async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    write(&cluster, "in", [("ann", 1_000)]);
+    let config = ProducerConfig {
+        client_id: "slow".into(),
+        transactional_id: Some("slow".into()),
+        transaction_timeout: minutes(5),
+    };
+    let mut producer = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
+    while matches!(producer.poll_init_transactions().unwrap(), Step::Pending) {}
+    producer.begin_transaction().unwrap();
+    let topic = producer.topic("in").unwrap();
+    let value = 1i64.to_be_bytes();
+    let record = ProducerRecord {
+        topic,
+        partition: 0,
+        key: Some(b"ann"),
+        value: Some(&value),
+        timestamp: Some(2_000),
+        headers: None,
+    };
+    producer.send(&record).unwrap();
+    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+
+    let running = app(&dir).start_on(cluster.clone(), idle(suppressed)).await.unwrap();
+    running.until_caught_up(PATIENCE).await.unwrap();
+    tokio::time::sleep(millis(500)).await;
+    while matches!(producer.poll_commit(&[], &GroupIdentity::nobody("slow")).unwrap(), Step::Pending) {}
+    until_sum(&cluster, 2).await;
+    running.close(CloseOptions::default()).await.unwrap();
+
+    write(&cluster, "in", [("ann", 3_000), ("ben", now_ms())]);
+    run(app(&dir), &cluster, &idle(suppressed)).await;
+    assert_eq!(values(&cluster, "ann"), [2]);
+}
+
+/// Final counts per key and minute, added up per hour after a repartition.
+fn two_stages(builder: &StreamsBuilder, input: Input) {
+    let hourly = suppressed(builder, input)
+        .group_by(|_, _| "all".to_owned())
+        .windowed_by(TimeWindows::of(hours(1)));
+    hourly.late("too-late").to("late");
+    named(&hourly.emit(EmitStrategy::OnWindowClose).reduce(|sum, n| sum + n)).to("out");
+}
+
+#[tokio::test]
+async fn finish_closes_stage_after_stage_on_all_instances_and_a_later_run_continues() {
+    let (cluster, dirs) = (cluster(4), [tempdir().unwrap(), tempdir().unwrap()]);
+    let records = |hour: i64| (0..500).map(move |n| (format!("key {}", n % 50), hour * 60 * MINUTE + n * 7_200));
+    write(&cluster, "in", records(0));
+    let start = |n: usize| app(&dirs[n]).start_on(cluster.clone(), topology(two_stages));
+    let (one, two) = (start(0).await.unwrap(), start(1).await.unwrap());
+    futures::future::try_join(one.finish(PATIENCE), two.finish(PATIENCE))
+        .await
+        .unwrap();
+    assert_eq!(values(&cluster, ""), [500]);
+    one.close(CloseOptions::default()).await.unwrap();
+    two.close(CloseOptions::default()).await.unwrap();
+
+    let again = start(0).await.unwrap();
+    again.finish(PATIENCE).await.unwrap();
+    write(&cluster, "in", records(1));
+    again.finish(PATIENCE).await.unwrap();
+    assert_eq!(values(&cluster, ""), [500, 500]);
+}
+
+#[tokio::test]
+async fn finish_closes_the_windows_of_an_earlier_version() {
+    for finals in FINALS {
+        let (cluster, dir) = (cluster(1), tempdir().unwrap());
+        let topology = topology(|b, input| finals(b, input).to("out"));
+        write(&cluster, "in", [("ann", 100_000)]);
+        run(app(&dir), &cluster, &topology).await;
+        forget_clocks(&cluster);
+        let app = KafkaStreams::builder("shop")
+            .state_dir(dir.path())
+            .start_on(cluster.clone(), topology)
+            .await
+            .unwrap();
+        app.finish(PATIENCE).await.unwrap();
+        assert_eq!(values(&cluster, ""), [1]);
+    }
+}
+
+#[tokio::test]
+async fn a_rewind_recovers_from_a_future_timestamp_and_survives_a_restore() {
+    let past = (now_ms() / MINUTE - 30) * MINUTE;
+    for (n, finals) in FINALS.into_iter().enumerate() {
+        let (cluster, dirs) = (cluster(1), [tempdir().unwrap(), tempdir().unwrap()]);
+        let topology = topology(|b, input| finals(b, input).to("out"));
+        write(
+            &cluster,
+            "in",
+            [("before", past - 5 * MINUTE), ("fast clock", past + 80 * MINUTE)],
+        );
+        run(app(&dirs[0]), &cluster, &topology).await;
+        write(&cluster, "in", [("ann", past + 1_000), ("ben", past + 1_000)]);
+        run(app(&dirs[0]).rewind_stream_time(past), &cluster, &topology).await;
+
+        let second = if n == 4 { "other" } else { "in" };
+        write(&cluster, second, [("ann", past + 1_000)]);
+        run(app(&dirs[0]).rewind_stream_time(past), &cluster, &topology).await;
+        write(&cluster, second, [("ben", past + 1_000)]);
+        write(&cluster, "in", [("end", past + 5 * MINUTE)]);
+        run(app(&dirs[1]), &cluster, &topology).await;
+        assert_eq!(values(&cluster, ""), [1, 2, 2], "operator {n}");
+    }
+}
+
+#[tokio::test]
+async fn a_rewind_repairs_deduplication() {
+    let (cluster, dir, now) = (cluster(1), tempdir().unwrap(), now_ms());
+    let topology = topology(|_, input| input.deduplicate(|key, _| key.clone(), minutes(10)).to("out"));
+    write(&cluster, "in", [("fast clock", now + 50 * MINUTE)]);
+    run(app(&dir), &cluster, &topology).await;
+    write(&cluster, "in", [("ann", now); 3]);
+    run(app(&dir).rewind_stream_time(now - MINUTE), &cluster, &topology).await;
+    assert_eq!(values(&cluster, "ann"), [1]);
+}
+
+#[tokio::test]
+async fn a_rewind_leaves_healthy_tasks_alone_and_rejects_a_future_time() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    let topology = topology(|b, input| suppressed(b, input).to("out"));
+    for _ in 0..2 {
+        write(&cluster, "in", [("ann", 1_000), ("ben", 70_000)]);
+        let to = i64::try_from(values(&cluster, "").len()).unwrap();
+        run(app(&dir).rewind_stream_time(to), &cluster, &topology).await;
+    }
+    assert_eq!(values(&cluster, "ann"), [1]);
+    let error = match app(&dir)
+        .rewind_stream_time(now_ms() * 1_000)
+        .start_on(cluster, topology)
+        .await
+    {
+        Ok(app) => app.until_stopped().await.unwrap_err(),
+        Err(error) => error,
+    };
+    assert_eq!(error.kind(), ErrorKind::Configuration);
+}
