@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{CommittedMetadata, Task, input::Input};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{SinkIndex, SourceIndex, TopicRef},
+    dsl::engine::{SourceIndex, TopicRef},
     error::{Error, ErrorKind, Result},
 };
 
@@ -164,12 +164,6 @@ impl Task {
         if let (Some(delay), Some(time)) = (self.time.delay_ms, self.time.sources.get_mut(source.0 as usize)) {
             *time = promise.saturating_sub(delay).max(*time);
         }
-    }
-
-    /// Returns the highest promise to a sink's readers that does not close their windows on results held back here.
-    pub(crate) fn promise_limit(&self, sink: SinkIndex) -> i64 {
-        let limit = |delay| self.graph().emitted_until(sink).saturating_add(delay);
-        self.time.delay_ms.map_or(i64::MAX, limit)
     }
 
     /// Emits what is due, as long as `has_time`, and closes all windows of the first `finished` stages.
