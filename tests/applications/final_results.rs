@@ -164,6 +164,22 @@ async fn all_results_before_a_gap_are_out_when_the_application_has_caught_up() {
     assert_eq!(emitted, [300; 5]);
 }
 
+#[tokio::test]
+async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time() {
+    for (n, finals) in FINALS.into_iter().enumerate() {
+        let topology = topology(|b, input| {
+            let all = finals(b, input).group_by(|_, _| "all".to_owned());
+            let windows = all.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(5)));
+            named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+        });
+        let (cluster, dir) = (cluster(4), tempdir().unwrap());
+        write(&cluster, "in", (0..1_000).map(|n| (format!("key {n}"), n * 5_000)));
+        let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+        app.finish(PATIENCE).await.unwrap();
+        assert_eq!(values(&cluster, "").iter().sum::<i64>(), 1_000, "operator {n}");
+    }
+}
+
 /// Leaves the partition time as the only metadata, as earlier versions and Kafka Streams commit it.
 pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
     let mut offsets = cluster.committed_offsets("shop");

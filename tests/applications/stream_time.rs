@@ -97,7 +97,10 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     let running = app(&dir).start_on(cluster.clone(), idle(suppressed)).await.unwrap();
     running.until_caught_up(PATIENCE).await.unwrap();
     tokio::time::sleep(millis(500)).await;
-    while matches!(producer.poll_commit(&[], &GroupIdentity::nobody("slow")).unwrap(), Step::Pending) {}
+    while matches!(
+        producer.poll_commit(&[], &GroupIdentity::nobody("slow")).unwrap(),
+        Step::Pending
+    ) {}
     until_sum(&cluster, 2).await;
     running.close(CloseOptions::default()).await.unwrap();
 

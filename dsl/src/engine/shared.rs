@@ -34,7 +34,7 @@ impl TaskContext {
     }
     /// Least time between two looks for results that wait for time to pass, in milliseconds of the wall clock.
     pub(crate) fn emit_interval_ms(&self) -> i64 {
-        if self.time.exact.get() {
+        if self.time.prompt.get() {
             0
         } else {
             self.shared.emit_interval_ms.get()

@@ -3,7 +3,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
     AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
-    TaskContext, TaskGraph, Upcoming,
+    TaskContext, TaskGraph, TopicRef, Upcoming,
 };
 
 /// How long a record may spend on the results that it makes due. The rest is emitted between commits.
@@ -168,8 +168,10 @@ impl TimedNode {
 /// What the timed operators of a task share.
 #[derive(Default)]
 pub(crate) struct TaskTime {
-    /// The topology has event-time settings: each result is emitted as soon as it is due.
+    /// The topology has event-time settings: no rule of Kafka Streams that contradicts a final result applies.
     pub(crate) exact: Cell<bool>,
+    /// Each result is emitted with the record that makes it due, whatever the emit interval.
+    pub(crate) prompt: Cell<bool>,
     /// An emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
@@ -248,6 +250,15 @@ impl TaskGraph {
             }
         }
         Ok(worked)
+    }
+
+    /// Ignores the emit interval if held results go to a repartition topic, where other tasks would overtake them.
+    #[doc(hidden)]
+    pub fn emit_promptly_to_repartitions(&self) {
+        let mut sinks = self.timed.iter().flat_map(|node| &node.sinks);
+        if sinks.any(|sink| matches!(self.sink_topics.get(*sink), Some(TopicRef::Internal(_)))) {
+            self.context.time.prompt.set(true);
+        }
     }
 
     /// The number of stages up to the last timed operator, and at least one.

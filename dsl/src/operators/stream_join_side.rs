@@ -229,7 +229,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
         let Some(waiting) = &self.waiting else { return Ok(()) };
-        if cx.time.exact.get() {
+        if cx.time.prompt.get() {
             return self.emit_closed(cx, record.headers, buffers, &mut cx.inline_budget());
         }
         // What follows chooses the moment as Kafka Streams does. The time hook emits what that leaves behind.

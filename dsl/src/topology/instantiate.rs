@@ -68,6 +68,7 @@ pub(super) fn build(
     let application_id = environment.application_id.clone();
     let context = Rc::new(TaskContext::new(environment));
     context.time.exact.set(data.event_time != super::EventTime::default());
+    context.time.prompt.set(context.time.exact.get());
     let mut hooks: Vec<Hooks> = data.nodes.iter().map(|_| Hooks::default()).collect();
     let mut ports: Vec<Option<AnyPort>> = data.nodes.iter().map(|_| None).collect();
     let mut entries: Vec<(TopicRef, Rc<dyn SourcePort>, bool)> = Vec::new();

@@ -66,13 +66,20 @@ impl<'a> Flows<'a> {
         let is_source = matches!(node.kind, NodeKind::Source { .. });
         let upstream: Vec<usize> = if is_source {
             // Ends the recursion in a cycle through this topic.
-            self.known[index] = Some(Flow { sources: [index].into(), hops: [index].into(), ..Flow::default() });
+            self.known[index] = Some(Flow {
+                sources: [index].into(),
+                hops: [index].into(),
+                ..Flow::default()
+            });
             let read = topics(node);
             let writes = |n: &usize| is_sink(&nodes[*n]) && topics(&nodes[*n]).iter().any(|t| read.contains(t));
             (0..nodes.len()).filter(writes).collect()
         } else if let Some(own) = timing(node) {
             let parts = nodes.iter().filter(|n| timing(n).is_some_and(|t| t.store == own.store));
-            parts.flat_map(|part| part.parents.iter().copied()).filter(|parent| *parent < index).collect()
+            parts
+                .flat_map(|part| part.parents.iter().copied())
+                .filter(|parent| *parent < index)
+                .collect()
         } else {
             node.parents.clone()
         };

@@ -32,9 +32,10 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let paths: Vec<PathBuf> = paths.into_iter().map(PathBuf::from).collect();
-    let cases = match files::load(&paths) {
-        Ok(cases) => cases,
-        Err(error) => {
+    let corrections = quirks::corrections().map_err(|e| format!("corrections.jsonl: {e}"));
+    let (cases, corrections) = match (files::load(&paths), corrections) {
+        (Ok(cases), Ok(corrections)) => (cases, corrections),
+        (Err(error), _) | (_, Err(error)) => {
             eprintln!("{error}");
             return ExitCode::from(2);
         }
@@ -48,13 +49,15 @@ fn main() -> ExitCode {
             print_result(&case.name, result, lines);
             continue;
         }
+        let is_listed = known.contains(&case.name.as_str());
+        let corrected = quirks::corrected(&case.json, &corrections).filter(|_| is_listed);
         let differences = match result {
-            Ok(result) => compare::compare(&case.json, &result),
+            Ok(result) => compare::compare(corrected.as_ref().unwrap_or(&case.json), &result),
             Err(why) => vec![("unsupported", why)],
         };
-        if differences.is_empty() {
+        if differences.is_empty() && corrected.is_none() {
             passed += 1;
-        } else if case.json["quirk"] == true && known.contains(&case.name.as_str()) {
+        } else if differences.is_empty() || (case.json["quirk"] == true && is_listed && corrected.is_none()) {
             deviating += 1;
         } else {
             failed += 1;

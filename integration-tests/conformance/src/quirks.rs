@@ -1,5 +1,7 @@
 //! Which cases may differ? Quirks of Kafka Streams for which `docs/from-kafka-streams.md` says why Millstream does otherwise.
+use serde_json::Value as Json;
 
+const CORRECTIONS: &str = include_str!("../corrections.jsonl");
 const MANUAL: &str = include_str!("../../../docs/from-kafka-streams.md");
 const HEADING: &str = "## Quirks that Millstream does not share";
 
@@ -12,6 +14,21 @@ pub(crate) fn deviating() -> Vec<&'static str> {
         .filter_map(|line| line.strip_prefix("| `")?.split_once('`'))
         .map(|(name, _)| name)
         .collect()
+}
+
+/// The correct results of the cases in which Kafka Streams loses data.
+pub(crate) fn corrections() -> Result<Vec<Json>, serde_json::Error> {
+    CORRECTIONS.lines().map(serde_json::from_str).collect()
+}
+
+/// Returns the case with the sections of its correction as the expected result, if it has one.
+pub(crate) fn corrected(case: &Json, corrections: &[Json]) -> Option<Json> {
+    let correction = corrections.iter().find(|c| c["name"] == case["name"])?;
+    let mut case = case.clone();
+    for (section, value) in correction.as_object()? {
+        case["expected"][section] = value.clone();
+    }
+    Some(case)
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ const LOOKUP_SHARE: u32 = 10;
 
 /// Applies the settings to a task that was just opened.
 pub(super) fn start(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
+    task.graph().emit_promptly_to_repartitions();
     let parts = cx.topology.subtopologies();
     task.start_time(cx.topology.event_time().idle_delay(), |topic| {
         parts.iter().any(|s| s.sinks.contains(topic))

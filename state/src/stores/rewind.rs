@@ -4,8 +4,9 @@
 //! with the new time as its window. Readers that do not know it delete a row that does not exist.
 use std::ops::Bound;
 
+use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::append_only;
-use crate::rows::segments::{PREFIX_BYTES, Segments, suffix_bytes};
+use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::{ChangelogRecord, Headers, Result};
 

@@ -229,15 +229,7 @@ impl Windows {
         self.emitted = Some(closed);
         let is_session = matches!(self.cut, Cut::Session { .. });
         let in_range = |place: &Place| (from..=to).contains(if is_session { &place.end } else { &place.start });
-        // Sessions are shown as long as they are kept.
-        let shown = |place: &Place| {
-            if is_session {
-                self.keeps(place)
-            } else {
-                self.shows(place)
-            }
-        };
-        let mut rows: Vec<_> = self.rows.iter().filter(|(p, _)| in_range(p) && shown(p)).collect();
+        let mut rows: Vec<_> = self.rows.iter().filter(|(p, _)| in_range(p)).collect();
         rows.sort_by(|(a, _), (b, _)| {
             let order = |place: &Place| (if is_session { place.end } else { place.start }, place.start);
             (order(a), &a.key).cmp(&(order(b), &b.key))
