@@ -167,6 +167,20 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ///
     /// A record goes there once and unchanged if no window takes it, and does not count as dropped. `name` names the
     /// operator, so the generated names of others stay the same. `build()` fails if no such aggregation follows.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let grouped = builder.stream::<String, i64>("in").group_by_key();
+    /// grouped.late("too-late").to("late");
+    /// let _counts = grouped.windowed_by(TimeWindows::of(millis(10))).count();
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("in", "a".to_owned(), 1i64, 100)?;
+    /// driver.pipe_at("in", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("late")?, [("a".to_owned(), 2)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn late(&self, name: &str) -> KStream<K, V> {
         let mut late = self.stream.late_stream(name.into());

@@ -79,6 +79,21 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     }
 
     /// Returns the records that are too late for the next aggregation. See [`KGroupedStream::late`].
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let grouped = builder.stream::<String, i64>("in").group_by_key();
+    /// let windows = grouped.windowed_by(TimeWindows::of(millis(10)));
+    /// windows.late("too-late").to("late");
+    /// let _counts = windows.count();
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("in", "a".to_owned(), 1i64, 100)?;
+    /// driver.pipe_at("in", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("late")?, [("a".to_owned(), 2)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn late(&self, name: &str) -> KStream<K, V> {
         self.grouped.late(name)

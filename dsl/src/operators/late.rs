@@ -68,6 +68,22 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     ///
     /// A record is late if its join window and the grace period have passed. It then goes to this stream unchanged, and is
     /// neither joined nor counted as dropped. The two operators are called `<name>-left` and `<name>-right`.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let (left, right) = (builder.stream::<String, i64>("in"), builder.stream::<String, i64>("other"));
+    /// let mut joined = StreamJoined::new();
+    /// let (late_left, late_right) = joined.late("too-late", &left, &right);
+    /// late_left.merge(&late_right).to("late");
+    /// left.try_join_stream_with(&right, |_, l, r| Ok::<_, BoxError>(l + r), JoinWindows::of(millis(10)), joined).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("in", "a".to_owned(), 1i64, 100)?;
+    /// driver.pipe_at("in", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("late")?, [("a".to_owned(), 2)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn late(
         &mut self,
