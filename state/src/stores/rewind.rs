@@ -4,8 +4,7 @@
 //! with the new time as its window. Readers that do not know it delete a row that does not exist.
 use std::ops::Bound;
 
-use crate::format::{PREFIX_BYTES, suffix_bytes};
-use crate::rows::append_only;
+use crate::format::{PREFIX_BYTES, is_append_only, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::{ChangelogRecord, Headers, Result};
@@ -37,7 +36,7 @@ pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
     }
     let headers = Headers::new();
     // The records of a join cannot be deleted. They are out of reach until their time comes.
-    if !append_only::suits(&core.spec.kind) {
+    if !is_append_only(&core.spec.kind) {
         for key in future {
             core.put(&key, None, -1)?;
             core.log(key.get(PREFIX_BYTES..).unwrap_or_default(), None, limit, &headers)?;
