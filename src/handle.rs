@@ -134,7 +134,8 @@ impl StreamsHandle {
         let commits = running
             .state
             .standstill(running.clock.now().elapsed, running.commit_interval);
-        Standstill::of(commits, running.metrics.unreadable()).filter(|_| !self.state().is_final())
+        let still = Standstill::of(commits, running.metrics.unreadable());
+        Standstill::with_holdups(still, running.metrics.holdups()).filter(|_| !self.state().is_final())
     }
 
     /// Its counters.

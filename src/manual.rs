@@ -17,6 +17,8 @@ mod queries {}
 mod metrics {}
 #[doc = include_str!("../docs/event-time.md")]
 mod event_time {}
+#[doc = include_str!("../docs/ordered-repartition.md")]
+mod ordered_repartition {}
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../docs/security.md")]

@@ -64,11 +64,17 @@ pub enum Mutant {
     CopyIsNotUsed,
     /// Of repartition topics one record is deleted that has not been processed.
     PurgedTooMuch,
+    /// The reader of an ordered topic goes by the highest promise of its writers instead of the lowest.
+    HighestPromiseTaken,
+    /// A task passes a promise on while it still holds earlier records.
+    PromiseBeforeHeldRecords,
+    /// After a restart, the reader of an ordered topic processes everything after the committed offset again.
+    NothingSkippedAfterRestart,
 }
 
 #[cfg(feature = "mutants")]
 impl Mutant {
-    /// All of them.
+    /// Those that affect any topology.
     pub const ALL: [Self; 24] = [
         Self::ReuseProducer,
         Self::OffsetsAskedAgain,
@@ -95,6 +101,12 @@ impl Mutant {
         Self::CopyIsNotUsed,
         Self::PurgedTooMuch,
     ];
+    /// Those that affect only ordered repartition.
+    pub const ORDERING: [Self; 3] = [
+        Self::HighestPromiseTaken,
+        Self::PromiseBeforeHeldRecords,
+        Self::NothingSkippedAfterRestart,
+    ];
 }
 
 #[cfg(feature = "mutants")]
@@ -114,7 +126,10 @@ fn of_the_process() -> Option<Mutant> {
     static NAMED: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
     *NAMED.get_or_init(|| {
         let name = std::env::var("MILLSTREAM_MUTANT").ok()?;
-        Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}") == name)
+        Mutant::ALL
+            .into_iter()
+            .chain(Mutant::ORDERING)
+            .find(|mutant| format!("{mutant:?}") == name)
     })
 }
 

@@ -15,7 +15,7 @@ use millstream::testing::{Faults, Simulator};
 use millstream_integration_tests::applications::{Application, topology};
 use millstream_integration_tests::history::{About, Event, History, Record, Tampering, check};
 use millstream_integration_tests::simulation::{
-    Batch, CLASSIC_SEEDS, Tally, history, lifecycle, run_batch, run_seed, scenario,
+    Batch, CLASSIC_SEEDS, Tally, event_time, history, lifecycle, run_batch, run_seed, scenario,
 };
 
 /// Runs before everything else: otherwise no seed means anything.
@@ -380,4 +380,14 @@ fn a_topology_that_fails_ends_the_run() {
         .run(0)
         .unwrap_err();
     assert!(failure.violation().contains("stopped because of an error"), "{failure}");
+}
+
+#[test]
+fn ordered_topologies_give_the_results_of_the_driver_on_sorted_input() {
+    for seed in (event_time::FIRST_SEED..).take(12) {
+        event_time::simulator(seed)
+            .unwrap()
+            .run(seed)
+            .unwrap_or_else(|failure| panic!("{failure}"));
+    }
 }

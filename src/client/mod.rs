@@ -18,6 +18,7 @@
 //! They block while the cluster works: milliseconds on the one in memory, up to 30 s on one that does not answer. That is no harm
 //! to an application in the same process, which has threads of its own; in an async program much input is better written from
 //! `tokio::task::spawn_blocking`.
+mod markers;
 mod progress;
 mod reader;
 mod writer;

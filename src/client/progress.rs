@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use super::{LOOK, PATIENCE, silent};
+use super::{LOOK, PATIENCE, markers::MarkerReader, silent};
 use crate::{
     clock::before,
     cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
@@ -17,7 +17,7 @@ use crate::{
         topology::repartition_topics,
         wake::{Park, ThreadWaker},
     },
-    task::{KnownCounts, Lineage, LogId, Pending},
+    task::{KnownCounts, Lineage, LogId, Pending, order::processed_below},
 };
 
 /// Asks the cluster about the application's input topics, the repartition topics among them.
@@ -29,6 +29,8 @@ pub(crate) struct Progress {
     repartition_topics: BTreeSet<String>,
     /// The sub-topologies that have operators with a clock, and the topics that they read by name.
     timed: BTreeMap<u32, Vec<String>>,
+    /// The repartition topics contain markers.
+    is_ordered: bool,
     /// More topics, as they come and go.
     patterns: Arc<Patterns>,
     /// What the topology is known to write.
@@ -42,6 +44,7 @@ pub(crate) struct Progress {
 }
 
 struct Clients {
+    markers: MarkerReader,
     admin: Box<dyn Admin>,
     group: Box<dyn GroupClient>,
     waker: Arc<ThreadWaker>,
@@ -78,6 +81,7 @@ impl Progress {
             application_id: application_id.to_owned(),
             topics: resets.into_keys().collect(),
             repartition_topics: repartition_topics(topology, application_id).collect(),
+            is_ordered: topology.event_time().ordering_slack().is_some(),
             patterns,
             outputs,
             written,
@@ -142,14 +146,24 @@ impl Progress {
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .into_iter()
             .partition(|p| self.repartition_topics.contains(&*p.topic));
-        let mut lag = 0;
+        let (mut lag, mut unread) = (0, Vec::new());
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
             let bounds = clients.admin.offsets(&partitions, isolation, PATIENCE)?;
             for (partition, (first, end)) in partitions.iter().zip(bounds) {
                 let done = committed.get(partition).or_else(|| self.begin.get(partition));
                 let done = done.copied().unwrap_or(first).max(first);
                 lag += u64::try_from(end - done).unwrap_or(0);
+                unread.extend((done < end).then(|| (partition.clone(), done..end)));
             }
+        }
+        let may_be_markers =
+            lag > 0 && self.is_ordered && unread.iter().all(|(p, _)| self.repartition_topics.contains(&*p.topic));
+        if may_be_markers
+            && clients
+                .markers
+                .only_markers(self.cluster.as_ref(), &self.application_id, &unread)?
+        {
+            lag = 0;
         }
         Ok(Remaining {
             records: lag.max(pending.iter().any(|pending| pending.is_due).into()),
@@ -227,6 +241,7 @@ impl Clients {
         let client_id = format!("{application_id}-progress");
         let waker = Arc::new(ThreadWaker::default());
         Ok(Self {
+            markers: MarkerReader::default(),
             admin: cluster.admin(&client_id)?,
             group: cluster.group(&client_id, application_id, waker.clone())?,
             waker,
@@ -246,7 +261,14 @@ impl Clients {
             let topic = &o.partition.topic;
             let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
             let is_recreated = LogId::differ(id, ids.of(topic));
-            (o.partition, if is_recreated { 0 } else { o.offset })
+            (
+                o.partition,
+                if is_recreated {
+                    0
+                } else {
+                    processed_below(o.offset, &o.metadata)
+                },
+            )
         };
         Ok(offsets.into_iter().map(position).collect())
     }

@@ -45,6 +45,15 @@ impl Metrics {
         }
     }
 
+    pub(crate) fn holdups(&self) -> Vec<super::Holdup> {
+        let tasks = self
+            .board
+            .threads()
+            .into_iter()
+            .flat_map(|(_, thread)| thread.tasks.into_values());
+        tasks.filter_map(|task| task.holdup).collect()
+    }
+
     pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
         self.board.read_failures.unreadable(Instant::now())
     }
@@ -83,6 +92,7 @@ fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> Task
         thread,
         is_running: note.is_running,
         stream_time_ms: note.stream_time_ms,
+        holdup: note.holdup.clone(),
         dropped: note.dropped,
         uncommitted_bytes: note.uncommitted_bytes,
         partitions: note

@@ -19,6 +19,7 @@ pub(crate) mod thread;
 
 pub use crate::cluster::UnreadablePartition;
 pub use crate::dsl::engine::{DropReason, DroppedRecords};
+pub use crate::task::order::Holdup;
 pub use counters::{MetricsHandle, MetricsSnapshot};
 pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};
 pub use histogram::Histogram;

@@ -63,6 +63,8 @@ pub struct TaskReport {
     pub uncommitted_bytes: u64,
     /// The partitions it reads.
     pub partitions: Vec<PartitionReport>,
+    /// What its records wait for, in a topology with ordered repartition.
+    pub holdup: Option<super::Holdup>,
 }
 
 /// A partition that a task reads.

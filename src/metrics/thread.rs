@@ -45,6 +45,7 @@ pub(crate) struct TaskNote {
     pub(super) dropped: DroppedRecords,
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputNote>,
+    pub(super) holdup: Option<super::Holdup>,
 }
 
 #[derive(Clone, Debug)]
@@ -172,6 +173,7 @@ impl Notes {
         for (id, task) in tasks {
             let mut known = before.remove(&id).unwrap_or_default();
             known.see(task, consumer);
+            known.holdup = task.and_then(|task| task.holdup(now.elapsed));
             note.tasks.insert(id, known);
         }
     }

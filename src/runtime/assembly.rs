@@ -18,6 +18,7 @@ use super::{
         Topologies, arrangements,
     },
     globals::{GlobalMaker, Globals},
+    horizon::HorizonTracker,
     link::{ControlHandle, Joining, MemberLink, MemberShared, ToControl},
     outdated::DeletionsKept,
     pace::Pace,
@@ -277,7 +278,9 @@ fn make_updater(
 ) -> Result<(UpdaterHandle, StateUpdater)> {
     let (sender, commands) = channel();
     let processed = Arc::new(Processed::of(&b.topology, &b.config.application_id));
+    let handle = UpdaterHandle::new(sender, waker.clone(), processed.clone());
     let parts = UpdaterParts {
+        horizon: HorizonTracker::new(b, client_id, handle.horizon.clone(), waker.clone())?,
         application_id: b.config.application_id.clone(),
         topology: b.topology.clone(),
         config: b.config.clone(),
@@ -303,7 +306,7 @@ fn make_updater(
         views: b.views.clone(),
     };
     let updater = StateUpdater::new(parts, b.config.state_cleanup_delay);
-    Ok((UpdaterHandle::new(sender, waker, processed), updater))
+    Ok((handle, updater))
 }
 
 fn restore_consumer_config(b: &Blueprint, client_id: &str) -> ConsumerConfig {

@@ -232,7 +232,8 @@ fn tell_of_standstill(b: &Blueprint, now: Duration, look_at: &mut Duration) {
     }
     *look_at = now + Duration::from_secs(1);
     let commits = b.state.standstill(now, b.config.effective_commit_interval());
-    if let Some(still) = super::Standstill::of(commits, b.metrics.unreadable())
+    let still = super::Standstill::of(commits, b.metrics.unreadable());
+    if let Some(still) = super::Standstill::with_holdups(still, b.metrics.holdups())
         && repeated::left_out(&still.to_string()).is_some()
     {
         tracing::warn!("{still}");

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::cluster::UnreadablePartition;
+use crate::{cluster::UnreadablePartition, metrics::Holdup};
 
 /// How much longer than a commit interval work may stay uncommitted before that is a standstill, and for how long a partition
 /// may be unreadable.
@@ -27,9 +27,12 @@ pub struct Standstill {
     pub waits_for: &'static str,
     /// The partitions that cannot be read, the longest failure first.
     pub unreadable: Vec<UnreadablePartition>,
+    /// The tasks whose records wait for a stalled writer of an ordered topic, the longest wait first.
+    pub holdups: Vec<Holdup>,
 }
 
 const PARTITION: &str = "a partition to become readable";
+const WRITER: &str = "the slowest input of an ordered topology";
 
 impl Standstill {
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
@@ -44,17 +47,36 @@ impl Standstill {
             lasting,
             waits_for,
             unreadable,
+            holdups: Vec::new(),
+        })
+    }
+
+    /// Adds the holdups that have lasted too long.
+    pub(crate) fn with_holdups(other: Option<Self>, mut holdups: Vec<Holdup>) -> Option<Self> {
+        holdups.retain(|holdup| holdup.lasting > PATIENCE);
+        holdups.sort_by_key(|holdup| std::cmp::Reverse(holdup.lasting));
+        Some(match other {
+            Some(other) => Self { holdups, ..other },
+            None => Self {
+                lasting: holdups.first()?.lasting,
+                waits_for: WRITER,
+                unreadable: Vec::new(),
+                holdups,
+            },
         })
     }
 
     /// Only stalled commits fail the liveness probe. A restart does not repair a partition, and would interrupt all others.
     pub(crate) fn blocks_commits(&self) -> bool {
-        self.waits_for != PARTITION
+        ![PARTITION, WRITER].contains(&self.waits_for)
     }
 }
 
 impl fmt::Display for Standstill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(longest) = self.holdups.first() {
+            write!(f, "{longest}{}", if self.waits_for == WRITER { "" } else { "; " })?;
+        }
         if self.blocks_commits() {
             let (seconds, what) = (self.lasting.as_secs(), self.waits_for);
             let separator = if self.unreadable.is_empty() { "" } else { "; " };
@@ -112,6 +134,7 @@ impl Pulse {
             lasting,
             waits_for: *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
             unreadable: Vec::new(),
+            holdups: Vec::new(),
         })
     }
 }
@@ -145,6 +168,25 @@ mod tests {
         pulse.got_on(Duration::ZERO);
         let both = Standstill::of(pulse.standstill(PATIENCE * 2, Duration::ZERO), still.unreadable).unwrap();
         assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{WORK}; {expected}")));
+    }
+
+    #[test]
+    fn a_stalled_writer_is_named_and_does_not_block_commits() {
+        let holdup = |seconds| Holdup {
+            task: "1_0".into(),
+            topic: "t".into(),
+            writer: Some("0_3".into()),
+            records: 7,
+            lasting: Duration::from_secs(seconds),
+        };
+        assert_eq!(Standstill::with_holdups(None, vec![holdup(20)]), None);
+        let still = Standstill::with_holdups(None, vec![holdup(40)]).unwrap();
+        assert!(
+            still
+                .to_string()
+                .starts_with("task 1_0 holds 7 records and has waited 40 s for task 0_3")
+        );
+        assert!(!still.blocks_commits());
     }
 
     #[test]

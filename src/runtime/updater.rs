@@ -15,6 +15,7 @@ use std::{
 use super::{
     Next,
     globals::Globals,
+    horizon::{HorizonTracker, SharedHorizon},
     identity::{Identified, Survey},
     leftovers::Leftovers,
     outdated::DeletionsKept,
@@ -91,6 +92,7 @@ pub(crate) struct UpdaterHandle {
     waker: Arc<dyn Waker>,
     tickets: Arc<AtomicU64>,
     pub(crate) processed: Arc<Processed>,
+    pub(crate) horizon: Arc<SharedHorizon>,
 }
 
 impl UpdaterHandle {
@@ -100,6 +102,7 @@ impl UpdaterHandle {
             waker,
             processed,
             tickets: Arc::default(),
+            horizon: Arc::default(),
         }
     }
 
@@ -136,6 +139,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) batch_records: usize,
     pub(crate) upkeep: Upkeep,
+    pub(crate) horizon: Option<HorizonTracker>,
     /// The hash of the cluster ID, once it is known.
     pub(crate) cluster_hash: Option<u32>,
     pub(crate) deletions_kept: DeletionsKept,
@@ -227,6 +231,9 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
+        if let Some(horizon) = parts.horizon.as_mut().filter(|_| self.opened) {
+            next = sooner(next, horizon.step(parts.admin.as_mut(), now));
+        }
         next = sooner(next, parts.upkeep.step(parts.admin.as_mut(), self.opened, now.elapsed));
         let tasks = std::mem::take(&mut self.tasks);
         for (request, stage) in tasks {

@@ -10,6 +10,7 @@ use rustc_hash::FxHashMap;
 
 use super::{
     interleave::Written,
+    order::Stamper,
     output::{Output, Resolved},
     partitioner::{Sticky, partition_of},
     retention::{RetentionGuard, tombstone_key},
@@ -46,6 +47,7 @@ pub(crate) struct TaskCollector {
     output: Rc<Output>,
     task: TaskId,
     sinks: Vec<Target>,
+    pub(super) stamper: Stamper,
     /// By store; None: not logged to a topic of its own.
     changelogs: Vec<Option<Target>>,
     /// Topics chosen record by record.
@@ -59,15 +61,34 @@ impl TaskCollector {
         task: TaskId,
         sinks: Vec<Arc<str>>,
         changelogs: Vec<Option<Arc<str>>>,
+        stamper: Stamper,
     ) -> Self {
         let target = |name| Target::new(name, task.partition);
         Self {
             output,
+            stamper,
             sinks: sinks.into_iter().map(target).collect(),
             changelogs: changelogs.into_iter().map(|c| c.map(target)).collect(),
             dynamic: RefCell::default(),
             task,
         }
+    }
+
+    /// Writes a value to every partition of a sink.
+    pub(super) fn broadcast(&self, sink: usize, value: &[u8]) -> Result<(), ClusterError> {
+        let target = &self.sinks[sink];
+        let topic = self.output.resolve(&target.resolved, &target.name)?;
+        (0..topic.partitions).try_for_each(|partition| {
+            let record = ProducerRecord {
+                topic: topic.handle,
+                partition,
+                key: None,
+                value: Some(value),
+                timestamp: None,
+                headers: None,
+            };
+            self.output.send(&target.name, &record)
+        })
     }
 
     fn with_target<T>(
@@ -117,11 +138,12 @@ impl Collector for TaskCollector {
                         partition
                     }
                 });
+            let stamped = self.stamper.stamp(record.topic, record.value);
             let outgoing = ProducerRecord {
                 topic: topic.handle,
                 partition,
                 key: record.key,
-                value: record.value,
+                value: stamped.as_deref().map(Vec::as_slice).or(record.value),
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };

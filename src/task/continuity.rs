@@ -240,9 +240,16 @@ impl Task {
 
     /// Continues at the offset from which the log has other records than those that were read.
     pub(crate) fn truncated(&mut self, index: usize, end: i64) -> Result<()> {
-        let Some(input) = self.inputs.get(index) else {
+        let Some(input) = self.inputs.get_mut(index) else {
             return Ok(());
         };
+        if input.order.truncate(end) {
+            warn(
+                &input.partition,
+                "an ordered topic was truncated, and held records may be lost",
+                end,
+            );
+        }
         let Some(position) = input.position.filter(|position| *position > end) else {
             return Ok(());
         };
@@ -253,7 +260,8 @@ impl Task {
         }
         warn(&input.partition, &message, end);
         // The epoch below `end` is at most this one, which is enough to detect a further truncation.
-        self.jump(index, end, input.log.epoch_at(position));
+        let epoch = input.log.epoch_at(position);
+        self.jump(index, end, epoch);
         Ok(())
     }
 

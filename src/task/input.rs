@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{CommittedMetadata, Origin, SourceLog};
+use super::{CommittedMetadata, Origin, SourceLog, order::InputOrder};
 use crate::{
     cluster::{RecordBatch, TopicPartition},
     dsl::engine::{OffsetReset, RawRecord, SourceIndex, TaskGraph, Upcoming},
@@ -53,7 +53,7 @@ pub(super) struct Input {
     batches: VecDeque<Batch>,
     buffered: usize,
     /// Records that have arrived, without those that were forgotten.
-    arrived: u64,
+    pub(super) arrived: u64,
     /// Timestamp of the head record, once it has been looked at.
     pub(super) head_timestamp: Option<i64>,
     /// Highest timestamp processed, -1 if none.
@@ -65,12 +65,13 @@ pub(super) struct Input {
     pub(super) committed: Option<(i64, String)>,
     pub(super) log: SourceLog,
     pub(super) pacing: super::interleave::Pacing,
+    pub(super) order: InputOrder,
     /// The offset is to be committed even if it has not moved.
     pub(super) recommit: bool,
     /// What a commit under way says, to become `committed`.
     pub(super) attempted: Option<(i64, String)>,
     /// The consumer has seen the end, and nothing has come since.
-    end: Option<i64>,
+    pub(super) end: Option<i64>,
     /// Until when an empty partition without lag is waited for.
     pub(super) idle_until: Option<Duration>,
     pub(super) absence: Option<Absence>,
@@ -105,6 +106,7 @@ impl Input {
             committed,
             log: SourceLog::default(),
             pacing: super::interleave::Pacing::default(),
+            order: InputOrder::Unordered,
             recommit: false,
             attempted: None,
             end: None,
@@ -250,6 +252,7 @@ impl Input {
     /// Forgets what was fetched: the partition is read again from somewhere else.
     pub(super) fn clear_buffer(&mut self) {
         self.arrived = self.processed();
+        self.order.rewind(self.position);
         self.batches.clear();
         self.buffered = 0;
         self.head_timestamp = None;

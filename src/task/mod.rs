@@ -16,6 +16,7 @@ mod lifecycle;
 mod lineage;
 mod logged;
 mod metadata;
+pub(crate) mod order;
 mod output;
 mod partitioner;
 mod placement;

@@ -8,6 +8,7 @@ use super::{
     input::{Absence, Input, InputProgress},
     logged::{self, LoggedStore, is_mark},
     metadata::SIGNATURE,
+    order::{TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
     table_marker::{TableMarker, TableMarkers},
@@ -51,18 +52,19 @@ pub(crate) fn task_name(id: TaskId) -> String {
 /// A running task, on its stream thread.
 pub(crate) struct Task {
     id: TaskId,
-    name: Arc<str>,
-    graph: TaskGraph,
+    pub(super) name: Arc<str>,
+    pub(super) graph: TaskGraph,
     pub(super) inputs: Vec<Input>,
     pub(crate) logs: TaskLogs,
     pub(crate) time: super::time::TaskTime,
     heads: Heads,
+    pub(super) order: Option<Box<TaskOrder>>,
     tables: TableMarkers,
     source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
     /// Something happened since the last commit.
-    dirty: bool,
+    pub(super) dirty: bool,
     dropped_seen: DroppedRecords,
     placement: Placement,
 }
@@ -108,6 +110,7 @@ impl Task {
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
             heads: Heads::default(),
+            order: None,
             tables: TableMarkers::default(),
             source_changelogs: parts.source_changelogs,
             logged: parts.logged,
@@ -149,7 +152,7 @@ impl Task {
     pub(crate) fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
-            .filter(|i| i.buffered() < limit)
+            .filter(|i| i.has_room(limit))
             .map(|i| &i.partition)
     }
 
@@ -196,16 +199,24 @@ impl Task {
     }
 
     /// Returns two joined sources if records with the same key turn out not to meet.
-    pub(crate) fn add_records(&mut self, input: usize, records: Box<dyn RecordBatch>) -> Option<(usize, usize)> {
-        let input = self.inputs.get_mut(input)?;
+    pub(crate) fn add_records(
+        &mut self,
+        input: usize,
+        records: Box<dyn RecordBatch>,
+    ) -> Result<Option<(usize, usize)>> {
+        let Some(input) = self.inputs.get_mut(input) else {
+            return Ok(None);
+        };
         let misplaced = self.placement.look(input.source, &*records);
-        input.add(records);
-        misplaced
+        input
+            .receive(records, &self.graph)
+            .map_err(|e| buffer_failed(e, &self.name))?;
+        Ok(misplaced)
     }
 
     pub(crate) fn reached_end(&mut self, input: usize, position: i64) {
         if let Some(input) = self.inputs.get_mut(input) {
-            input.reached_end(position);
+            input.receive_end(position);
         }
     }
 
@@ -267,6 +278,7 @@ impl Task {
         let goes_on = |graph: &TaskGraph| goes_on(graph) && !graph.is_emitting();
         match self.inputs.len() {
             0 => Ok((0, None)),
+            _ if self.order.is_some() => self.process_in_order(max, goes_on).map(|n| (n, None)),
             1 if self.inputs[0].pacing.until.is_none() => self.process_single(max, goes_on).map(|n| (n, None)),
             _ => self.process_by_time(max, now, goes_on),
         }
@@ -392,7 +404,9 @@ impl Task {
             let Some(offset) = input.processed_to() else { continue };
             let metadata = CommittedMetadata {
                 partition_time: input.partition_time,
-                processors: self.tables.added_to(&input.partition, &processors),
+                processors: input
+                    .order
+                    .added_to(self.tables.added_to(&input.partition, &processors)),
             };
             let wanted = (offset, metadata.encode());
             let has_news = input.committed.as_ref() != Some(&wanted) && input.absence.is_none();
@@ -409,7 +423,9 @@ impl Task {
         {
             let metadata = CommittedMetadata {
                 partition_time: input.partition_time,
-                processors: self.tables.added_to(&input.partition, &processors),
+                processors: input
+                    .order
+                    .added_to(self.tables.added_to(&input.partition, &processors)),
             };
             input.attempted = Some((offset, metadata.encode()));
         }
@@ -519,7 +535,7 @@ impl Task {
 }
 
 /// Timestamp of the head record of an input; the extractor is asked once.
-fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Result<Option<i64>> {
+pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Result<Option<i64>> {
     if let Some(known) = input.head_timestamp {
         return Ok(Some(known));
     }
@@ -536,7 +552,7 @@ fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Resu
 
 /// One record of one input through the graph; false when there is none.
 #[inline]
-fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
+pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
     let Some(input) = inputs.get_mut(n) else {
         return Ok(false);
     };
@@ -573,7 +589,7 @@ pub(crate) fn at_record(error: ProcessError, partition: &TopicPartition, offset:
         .offset(offset)
 }
 
-fn process_error(error: ProcessError) -> Error {
+pub(super) fn process_error(error: ProcessError) -> Error {
     let kind = match error.kind {
         ProcessErrorKind::Store => ErrorKind::State,
         ProcessErrorKind::Production => ErrorKind::Production,

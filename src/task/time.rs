@@ -60,6 +60,15 @@ pub(crate) struct TaskTime {
     rewound: Option<i64>,
 }
 
+impl TaskTime {
+    /// States that a source of an ordered topology has reached `time`, from which the idle delay is already subtracted.
+    pub(super) fn reach(&mut self, source: SourceIndex, time: i64) {
+        if let Some(reached) = self.sources.get_mut(source.0 as usize) {
+            *reached = time.max(*reached);
+        }
+    }
+}
+
 impl Task {
     /// Applies the event-time settings to a task that was just opened. `is_written`: whether the application writes a topic.
     pub(crate) fn start_time(&mut self, idle_delay: Option<Duration>, is_written: impl Fn(&TopicRef) -> bool) {

@@ -16,6 +16,7 @@ use crate::{
     },
     dsl::engine::TopicRef,
     runtime::topology::repartition_topics,
+    task::order::{is_marker, processed_below},
 };
 
 const NO_WAIT: Duration = Duration::ZERO;
@@ -198,13 +199,23 @@ impl Checker {
                 for partition in self.partitions(&source.full_name(&self.application_id))? {
                     let known = committed.get(&partition).copied();
                     let from = known.unwrap_or(0);
-                    let left = read(&self.cluster, &partition, self.isolation, from)?.len();
+                    let is_ordered =
+                        matches!(source, TopicRef::Internal(_)) && !plan.topology.order_plan().lanes.is_empty();
+                    let mut left = read(&self.cluster, &partition, self.isolation, from)?;
+                    if is_ordered && !left.is_empty() {
+                        let mut offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
+                        let done = offsets
+                            .find(|o| o.partition == partition)
+                            .map_or(from, |o| processed_below(o.offset, &o.metadata));
+                        left.retain(|record| record.offset >= done && !is_marker(record.value.as_deref()));
+                    }
+                    let left = left.len();
                     if left > 0 {
                         let TopicPartition { topic, partition } = partition;
                         return Ok(Some(format!("{left} records of {topic}-{partition} are not processed")));
                     }
                     let end = self.bounds(&partition, self.isolation)?.1;
-                    if to_the_end && known.is_some_and(|known| known < end) {
+                    if to_the_end && !is_ordered && known.is_some_and(|known| known < end) {
                         let TopicPartition { topic, partition } = partition;
                         return Ok(Some(format!(
                             "{topic}-{partition} ends at {end}, only {from} is committed"

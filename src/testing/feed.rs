@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{random::Random, report::SeenRecord, simulator::Input};
+use super::{
+    random::Random,
+    report::SeenRecord,
+    simulator::{Input, Plan},
+};
 use crate::{
     cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Result, Step, Waker, memory::MemoryCluster},
     task::partition_of,
@@ -26,7 +30,7 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn new(
         cluster: &MemoryCluster,
-        input: &[Input],
+        plan: &Plan,
         lasting_us: u64,
         aborts_per_mille: u32,
         random: &mut Random,
@@ -38,9 +42,17 @@ impl Feed {
         };
         let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(Awake))?;
         let _at_once: Step<()> = aborting.poll_init_transactions()?;
+        let mut input = plan.input.clone();
         let mut times = when(input.len(), lasting_us, random);
         times.sort_unstable();
-        let ahead = times.into_iter().zip(input.iter().cloned()).rev().collect();
+        if plan.sorted {
+            input.sort_by_key(|record| record.timestamp);
+            // Records of one timestamp are written together: none of them is late.
+            for n in (1..input.len()).filter(|n| input[*n].timestamp == input[n - 1].timestamp) {
+                times[n] = times[n - 1];
+            }
+        }
+        let ahead = times.into_iter().zip(input).rev().collect();
         Ok(Self {
             plain: cluster.producer(&config(None), Arc::new(Awake))?,
             aborting,

@@ -50,6 +50,7 @@ mod report;
 mod rest;
 mod run;
 mod simulator;
+mod sorted;
 mod strike;
 mod world;
 

@@ -73,7 +73,7 @@ impl<'a> Simulation<'a> {
                 .map_err(|e| e.to_string())?;
         }
         let aborts = if plan.config.exactly_once() { 50 } else { 0 };
-        let feed = Feed::new(&cluster, &plan.input, micros(plan.lasting), aborts, &mut random);
+        let feed = Feed::new(&cluster, plan, micros(plan.lasting), aborts, &mut random);
         let feed = feed.map_err(|e| e.to_string())?;
         let strikes = kinds(faults);
         let mut world = World::new(random, plan.instances, keep_trace);
@@ -182,6 +182,12 @@ impl<'a> Simulation<'a> {
         let disks = self.instances.iter().map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(self.plan, disks, self.compacted)?;
         self.count(rows)?;
+        if self.plan.sorted {
+            let compared = super::sorted::compare(self.plan, &records)?;
+            lock(&self.world)
+                .happened
+                .insert("result compared with the test driver", compared);
+        }
         Ok((records, recovery_ms))
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Plan {
     pub(super) denials: bool,
     /// An instance is cut off in the middle of a commit.
     pub(super) cut_off_commits: bool,
+    /// Input is fed in timestamp order, and results are compared with the test driver's.
+    pub(super) sorted: bool,
     /// A setting that cannot be.
     refused: Option<String>,
     #[cfg(feature = "mutants")]
@@ -85,6 +87,7 @@ impl Simulator {
                 growing: Vec::new(),
                 denials: false,
                 cut_off_commits: false,
+                sorted: false,
                 refused: None,
                 #[cfg(feature = "mutants")]
                 mutant: None,
@@ -233,6 +236,18 @@ impl Simulator {
         self
     }
 
+    /// Checks that each output topic ends up with the records that the test driver produces from the time-sorted input. Where a
+    /// record cache combines updates, the last value of each key is compared. The input of all topics is fed in timestamp order.
+    ///
+    /// Requires exactly-once and [`timed_records`](Self::timed_records). A topology with repartition topics or joins generally
+    /// passes only with [`EventTime::ordered`](crate::dsl::topology::EventTime::ordered). The driver has one stream time for all
+    /// keys, so end the input with a record for each key if results are emitted when windows close.
+    #[must_use]
+    pub fn check_event_time_order(mut self) -> Self {
+        self.plan.sorted = true;
+        self
+    }
+
     /// Plants a mistake: the simulation should find it.
     #[cfg(feature = "mutants")]
     #[must_use]
@@ -320,6 +335,9 @@ impl Plan {
     fn check(&self) -> Result<(), String> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
+        }
+        if self.sorted && (!self.config.exactly_once() || self.newest_record_ms().is_none()) {
+            return Err("check_event_time_order requires exactly-once, and all input from timed_records".into());
         }
         if self.instances == 0 {
             return Err("a simulation needs at least one instance".into());

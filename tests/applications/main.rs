@@ -19,6 +19,7 @@ mod mixed_versions;
 mod more_partitions;
 mod offset_reset;
 mod old_state;
+mod ordered;
 mod queries;
 mod query_completeness;
 mod refused_records;

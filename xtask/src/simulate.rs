@@ -20,6 +20,9 @@ pub(crate) struct Options {
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
     #[arg(long, conflicts_with_all = ["classic", "history"])]
     lifecycle: bool,
+    /// Simulate random topologies with ordered repartition, and compare their results with the test driver's.
+    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
+    event_time: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -62,6 +65,7 @@ pub(crate) fn run(options: &Options) -> Result {
     simulate.args(["--from", &options.from.to_string()]);
     simulate.args(options.classic.then_some("--classic"));
     simulate.args(options.lifecycle.then_some("--lifecycle"));
+    simulate.args(options.event_time.then_some("--event-time"));
     simulate.args(["--threads", &options.threads.to_string()]);
     let switches = [(options.keep_going, "--keep-going"), (options.trace, "--trace")];
     simulate.args(switches.iter().filter(|(on, _)| *on).map(|(_, name)| name));

@@ -83,3 +83,22 @@ fn a_file_that_is_no_topology_is_a_mistake_of_the_caller() {
     assert_eq!(failure.exit, Exit::Usage);
     assert!(failure.message.contains("Topology::describe()"), "{failure}");
 }
+
+#[test]
+fn enabling_ordering_keeps_the_state_and_asks_to_drain_the_repartition_topics() {
+    let [old, new] = [EventTime::default(), EventTime::ordered()].map(|event_time| {
+        described(|builder| {
+            builder.event_time(event_time);
+            builder
+                .stream::<String, String>("lines")
+                .group_by(|_, word| word.clone())
+                .count_with("words");
+        })
+    });
+    let (outcome, text) = diff(&old, &new);
+    assert_eq!(outcome, Ok(Exit::Done), "{text}");
+    assert!(
+        text.contains("millstream lag") && text.ends_with("  words-repartition\n"),
+        "{text}"
+    );
+}

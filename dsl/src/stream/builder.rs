@@ -256,8 +256,8 @@ impl StreamsBuilder {
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// builder.event_time(EventTime::ordered().close_when_idle(seconds(30)));
-    /// builder.stream::<String, String>("payments").group_by(|_, merchant| merchant.clone()).count();
-    /// builder.build()?;
+    /// builder.stream::<String, String>("payments").group_by(|_, merchant| merchant.clone()).count_with("sales");
+    /// assert!(builder.build()?.describe().contains("ordered-sales-repartition"));
     /// # Ok::<(), BuildError>(())
     /// ```
     pub fn event_time(&self, event_time: EventTime) {

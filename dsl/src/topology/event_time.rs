@@ -11,6 +11,7 @@ use super::Topology;
 pub struct EventTime {
     pub(super) ordered: bool,
     pub(super) slack: Duration,
+    pub(super) max_delay: Option<Duration>,
     close_when_idle: Option<Duration>,
 }
 
@@ -31,6 +32,13 @@ impl EventTime {
         self
     }
 
+    /// Sets how long after a newer record an older one may still be written to another source partition. Records wait this
+    /// long for an idle partition. Requires [`ordered`](Self::ordered). Default: 1 s.
+    pub fn max_delay(mut self, delay: Duration) -> Self {
+        self.max_delay = Some(delay);
+        self
+    }
+
     /// Advances stream time to the wall clock minus `delay` while all input has been read, so that the last windows close.
     pub fn close_when_idle(mut self, delay: Duration) -> Self {
         self.close_when_idle = Some(delay);
@@ -41,6 +49,12 @@ impl EventTime {
     #[doc(hidden)]
     pub fn ordering_slack(&self) -> Option<Duration> {
         self.ordered.then_some(self.slack)
+    }
+
+    /// Returns the [`max_delay`](Self::max_delay).
+    #[doc(hidden)]
+    pub fn producer_delay(&self) -> Duration {
+        self.max_delay.unwrap_or(Duration::from_secs(1))
     }
 
     /// Returns the argument of [`close_when_idle`](Self::close_when_idle).

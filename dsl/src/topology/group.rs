@@ -8,7 +8,7 @@ use super::{
     writer::Copartition,
 };
 
-pub(super) fn topology(writer: TopologyWriter) -> Topology {
+pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     let groups = components(&writer.nodes);
     let mut subtopologies = Vec::new();
     let mut globals = Vec::new();
@@ -30,6 +30,7 @@ pub(super) fn topology(writer: TopologyWriter) -> Topology {
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),
+            order_plan: super::ordering::plan(&mut writer, &subtopologies),
             nodes: writer.nodes,
             stores: writer.stores,
             warnings: writer.warnings,

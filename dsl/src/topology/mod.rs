@@ -15,6 +15,7 @@ mod java_tree;
 mod naming;
 mod node;
 mod optimize;
+mod ordering;
 mod origin;
 mod serdes;
 mod source_table;
@@ -34,6 +35,8 @@ pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 pub use node::{SinkTarget, SourceTopics};
+#[doc(hidden)]
+pub use ordering::{Lane, OrderPlan, Writer};
 pub use origin::StoreOrigin;
 pub(crate) use source_table::StoreSource;
 pub(crate) use store::StoreBuilder;
@@ -78,6 +81,7 @@ pub(crate) struct TopologyData {
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
+    pub(crate) order_plan: OrderPlan,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 

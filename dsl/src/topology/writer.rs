@@ -350,6 +350,7 @@ impl TopologyWriter {
         if self.config.require_explicit_names {
             self.check_explicit_names();
         }
+        super::ordering::prepare(&mut self);
         if self.violations.is_empty() && !self.nodes.iter().any(|n| matches!(n.kind, NodeKind::Source { .. })) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
         }

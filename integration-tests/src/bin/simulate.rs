@@ -8,7 +8,9 @@ use std::time::Instant;
 use clap::Parser;
 use millstream_integration_tests::applications::Application;
 use millstream_integration_tests::history::{History, Invariant, check};
-use millstream_integration_tests::simulation::{Batch, CLASSIC_SEEDS, Tally, history, lifecycle, run_batch, scenario};
+use millstream_integration_tests::simulation::{
+    Batch, CLASSIC_SEEDS, Tally, event_time, history, lifecycle, run_batch, scenario,
+};
 
 /// From how many seeds on every kind of event must have happened.
 const LARGE: u64 = 1_000;
@@ -27,6 +29,9 @@ struct Arguments {
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
     #[arg(long, conflicts_with_all = ["classic", "history"])]
     lifecycle: bool,
+    /// Simulate random topologies with ordered repartition, and compare their results with the test driver's.
+    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
+    event_time: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -49,6 +54,9 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.classic {
         arguments.from += CLASSIC_SEEDS;
+    }
+    if arguments.event_time {
+        arguments.from += event_time::FIRST_SEED;
     }
     if arguments.lifecycle {
         arguments.from += lifecycle::FIRST_SEED;
@@ -149,6 +157,7 @@ fn trace(seed: u64, file: Option<&Path>) -> bool {
 /// Returns the trace of a seed, and whether the simulation passed.
 fn traced(seed: u64) -> (String, bool) {
     let run = match seed {
+        event_time::FIRST_SEED.. => event_time::simulator(seed).map(|simulator| simulator.trace(seed)),
         lifecycle::FIRST_SEED.. => lifecycle::run(seed, true),
         _ => scenario(seed).map(|scenario| scenario.simulator.trace(seed)),
     };

@@ -6,10 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::{MUST_HAPPEN, Scenario, history, lifecycle, orderly, scenario};
+use millstream::testing::{Failure, Run};
+
+use super::{MUST_HAPPEN, Scenario, event_time, history, lifecycle, orderly, scenario};
 use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
+const EVENT_TIME: &str = "event time";
 
 /// Which seeds, and on how many threads.
 #[derive(Clone, Debug)]
@@ -76,6 +79,8 @@ impl Tally {
         let happened = |what: &&&str| self.happened.get(**what).is_some_and(|n| *n > 0);
         let expected: &[&str] = if self.is_lifecycle() {
             &lifecycle::MUST_HAPPEN
+        } else if self.scenarios.contains_key(EVENT_TIME) {
+            &event_time::MUST_HAPPEN
         } else {
             &MUST_HAPPEN[..]
         };
@@ -84,7 +89,7 @@ impl Tally {
 
     /// Invariants for which nothing was compared.
     pub fn never_checked(&self) -> Vec<Invariant> {
-        if self.is_lifecycle() {
+        if self.is_lifecycle() || self.scenarios.contains_key(EVENT_TIME) {
             // These have a model of their own, whose checks are counted as events.
             return Vec::new();
         }
@@ -104,18 +109,19 @@ impl Tally {
         self.scenarios.contains_key(LIFECYCLE)
     }
 
-    fn add_lifecycle(&mut self, seed: u64) -> bool {
-        *self.scenarios.entry(LIFECYCLE.to_owned()).or_default() += 1;
-        match lifecycle::run(seed, false).and_then(|run| run.map_err(|failure| failure.to_string())) {
+    /// Adds a simulation that checks its own results, and counts them as the event `checked`.
+    fn add_checked(&mut self, seed: u64, name: &str, checked: &str, run: Result<Result<Run, Failure>, String>) -> bool {
+        *self.scenarios.entry(name.to_owned()).or_default() += 1;
+        match run.and_then(|run| run.map_err(|failure| failure.to_string())) {
             Ok(run) => {
                 self.steps += run.steps();
                 self.virtual_ms += run.virtual_ms();
-                self.compared += run.happened().get(lifecycle::RESULT_CHECKED).unwrap_or(&0);
+                self.compared += run.happened().get(checked).unwrap_or(&0);
                 merge_counts(&mut self.happened, run.happened().clone());
                 true
             }
             Err(violation) => {
-                self.failures.insert(seed, (LIFECYCLE.to_owned(), violation));
+                self.failures.insert(seed, (name.to_owned(), violation));
                 false
             }
         }
@@ -123,8 +129,12 @@ impl Tally {
 
     fn add(&mut self, seed: u64) -> bool {
         self.runs += 1;
+        if seed >= event_time::FIRST_SEED {
+            let run = event_time::simulator(seed).map(|simulator| simulator.run(seed));
+            return self.add_checked(seed, EVENT_TIME, event_time::RESULT_CHECKED, run);
+        }
         if seed >= lifecycle::FIRST_SEED {
-            return self.add_lifecycle(seed);
+            return self.add_checked(seed, LIFECYCLE, lifecycle::RESULT_CHECKED, lifecycle::run(seed, false));
         }
         let (name, outcome) = match scenario(seed) {
             Ok(scenario) => {

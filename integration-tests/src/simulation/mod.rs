@@ -3,6 +3,7 @@
 //! Kafka.
 
 mod batch;
+pub mod event_time;
 mod events;
 mod input;
 pub mod lifecycle;

@@ -9,7 +9,7 @@ use millstream::prelude::OptionSerde;
 use millstream::testing::{Faults, Mutant};
 
 use super::scenarios::scenario_with;
-use super::{Scenario, Tally, history, run_seed, scenario};
+use super::{Scenario, Tally, event_time, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
@@ -77,6 +77,11 @@ pub struct Bite {
 pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
     let start = Instant::now();
     let found = seeds.clone().find_map(|seed| {
+        if Mutant::ORDERING.contains(&mutant) {
+            let own = event_time::FIRST_SEED + seed;
+            let failure = event_time::simulator(own).ok()?.mutant(mutant).run(own).err()?;
+            return Some((seed, failure.to_string()));
+        }
         let mut planted = with_mistake(seed, mutant).ok()?;
         if let Some(faults) = faults_that_show(mutant) {
             // At least once, some of these alone do what the mistake does.
@@ -104,7 +109,7 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
         "mutant", "found", "seeds", "seconds"
     );
     let mut all = true;
-    for mutant in Mutant::ALL {
+    for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING) {
         let bite = bite(mutant, seeds);
         let (found, how) = match &bite.found {
             Some((_, violation)) => ("yes", violation.as_str()),

@@ -1,7 +1,7 @@
 //! Metrics of tasks, of the partitions they read, and of their stores. They keep their labels when the task changes threads.
 
 use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, times, whole};
-use crate::metrics::{MetricsReport, PartitionReport, StoreReport, TaskReport};
+use crate::metrics::{Holdup, MetricsReport, PartitionReport, StoreReport, TaskReport};
 
 pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let with_thread = |task: &TaskReport| {
@@ -21,6 +21,28 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let stream_times: Vec<(Labels, f64)> = report.tasks.iter().filter_map(stream_time).collect();
     let help = "Stream time of the task, since the epoch.";
     families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&stream_times));
+
+    let holdups = report
+        .tasks
+        .iter()
+        .filter_map(|task| task.holdup.as_ref())
+        .map(|holdup| {
+            let writer = holdup.writer.clone().unwrap_or_default();
+            (
+                vec![
+                    ("task", holdup.task.clone()),
+                    ("topic", holdup.topic.clone()),
+                    ("writer", writer),
+                ],
+                holdup,
+            )
+        });
+    let holdups: Vec<(Labels, &Holdup)> = holdups.collect();
+    let help = "Records that wait for the slowest writer of an ordered topic.";
+    families.push(gauge("task_held", "records", help, |h: &Holdup| whole(h.records)).of(&holdups));
+    let help = "How long the slowest writer has made no progress while records wait.";
+    let lasting = |h: &Holdup| Some(MetricValue::Real(h.lasting.as_secs_f64()));
+    families.push(gauge("task_held", "seconds", help, lasting).of(&holdups));
 
     let by_reason = report.tasks.iter().flat_map(|task| {
         let some = task.dropped.iter().filter(|(_, records)| *records > 0);

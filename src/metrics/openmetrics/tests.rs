@@ -115,6 +115,13 @@ fn report() -> MetricsReport {
         end_to_end_latency: samples.histogram(),
     };
     let task = TaskReport {
+        holdup: Some(crate::metrics::Holdup {
+            task: "1_3".into(),
+            topic: "words".into(),
+            writer: Some("0_2".into()),
+            records: 4,
+            lasting: std::time::Duration::from_secs(2),
+        }),
         task: "0_3".into(),
         thread: 1,
         is_running: true,

@@ -19,7 +19,7 @@ use crate::{
         updater::{Command, OpenRequest, Opened, OpenedTask},
     },
     state::{StoreIndex, TaskOptions, TaskState, row_cache_bytes},
-    task::{LoggedStore, Task, TaskCollector, TaskParts, task_name},
+    task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
 };
 
 /// A request for committed offsets that is under way.
@@ -348,7 +348,8 @@ impl StreamThread {
         let source_changelogs = in_source(&opened.tables)
             .map(|t| (t.replay.store, t.replay.partition.topic.clone()))
             .collect();
-        let collector = TaskCollector::new(self.output.clone(), id, sinks, changelogs);
+        let stamper = Stamper::new(&self.cx.topology, id);
+        let collector = TaskCollector::new(self.output.clone(), id, sinks, changelogs, stamper);
         let collector = Rc::new(collector.for_backlogs(&self.cx.topology, self.cx.config.exactly_once()));
         let (cache_bytes, row_cache_bytes) = self.memory_of_a_task();
         let options = TaskOptions {
@@ -382,6 +383,7 @@ impl StreamThread {
         task.adopt(opened.identified.logs, opened.identified.sources);
         task.logs.coverage = self.expiry.coverage().logs;
         super::time::start(&mut task, &self.cx, now)?;
+        task.order_by(&self.cx.topology, &collector, self.ordering.spill.clone(), now.wall_ms);
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
         }

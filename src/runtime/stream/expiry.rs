@@ -179,6 +179,7 @@ impl StreamThread {
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 // A missing offset waits one interval: its topic may just have been deleted, and brokers would reject the commit.
                 task.recommit(|p| found.contains(p) || missed.contains(p));
+                task.repeat_markers();
                 expiry
                     .missing
                     .extend(task.partitions().filter(|p| !found.contains(p)).cloned());

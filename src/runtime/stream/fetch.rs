@@ -49,7 +49,7 @@ pub(super) fn fetch(
         let checked = check(task, consumer, cx, (input, &partition), fetched);
         match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
-                if let Some(misplaced) = task.add_records(input, records) {
+                if let Some(misplaced) = task.add_records(input, records)? {
                     let mut all = cx.topology.subtopologies().iter();
                     let subtopology = all.find(|s| s.id == task.id().subtopology);
                     subtopology

@@ -8,6 +8,7 @@ mod expiry;
 mod fetch;
 mod interleave;
 mod offsets;
+mod ordering;
 mod round;
 mod slot;
 mod starts;
@@ -109,6 +110,7 @@ pub(crate) struct StreamThread {
     asking: Asking,
     starts: starts::Starts,
     expiry: expiry::Expiry,
+    ordering: ordering::Ordering,
     opened: (Sender<Opened>, Receiver<Opened>),
     commit: CommitMachine,
     purpose: Purpose,
@@ -170,6 +172,7 @@ impl StreamThread {
             asking: None,
             starts: starts::Starts::default(),
             expiry: expiry::Expiry::new(&cx, now),
+            ordering: ordering::Ordering::new(&cx.config),
             opened: channel(),
             commit,
             purpose: Purpose::Init,
@@ -253,8 +256,9 @@ impl StreamThread {
         if self.secure_positions(now)? {
             return Ok(Next::Again);
         }
-        let (work, at) = self.work(now)?;
+        let (mut work, at) = self.work(now)?;
         let now = Now { elapsed: at, ..now };
+        self.keep_order(now, &mut work)?;
         self.report(now);
         if self.commit_is_due(now) {
             self.begin_commit(Purpose::Regular, now)?;

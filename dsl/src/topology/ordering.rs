@@ -1,0 +1,258 @@
+//! Plans ordered repartition: which inputs a task processes in step, and who writes to each repartition topic.
+//!
+//! The inputs of a *lane* wait for each other. A sub-topology has one lane unless it is part of a cycle: an input that waited
+//! for a topic that it feeds would need one round trip through Kafka per record. The lanes therefore form an acyclic graph,
+//! which also rules out deadlock.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
+    node::{Node, NodeKind},
+};
+
+/// Ordered topics have another record format, so an instance without ordering must never read them.
+const PREFIX: &str = "ordered-";
+
+/// What the runtime needs to order a topology. Empty without ordering. Not a stable interface.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct OrderPlan {
+    /// All source topics in declaration order, which breaks ties between equal timestamps.
+    pub sources: Vec<TopicRef>,
+    pub lanes: Vec<Lane>,
+    pub writers: Vec<Writer>,
+}
+
+/// Inputs of a sub-topology that are processed in event-time order.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Lane {
+    pub subtopology: u32,
+    pub topics: Vec<TopicRef>,
+}
+
+/// Lanes whose records reach the readers of a topic in the order in which their task wrote them.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Writer {
+    pub topic: TopicRef,
+    pub lanes: Vec<usize>,
+}
+
+impl OrderPlan {
+    /// Returns the full names that the ordered topics have without ordering.
+    pub fn unordered_names(&self, application_id: &str) -> Vec<String> {
+        let names = self
+            .sources
+            .iter()
+            .filter(|t| is_internal(t))
+            .filter_map(|t| t.name().strip_prefix(PREFIX));
+        names.map(|name| format!("{application_id}-{name}")).collect()
+    }
+
+    /// Returns the writers of a topic, each with the number that its records carry.
+    pub fn writers_of<'a>(&'a self, topic: &'a TopicRef) -> impl Iterator<Item = (u16, &'a Writer)> {
+        (0..).zip(self.writers.iter().filter(move |writer| writer.topic == *topic))
+    }
+}
+
+impl Topology {
+    #[doc(hidden)]
+    pub fn order_plan(&self) -> &OrderPlan {
+        &self.inner.order_plan
+    }
+}
+
+/// Checks the settings, renames the repartition topics, and disables caches that would let commits decide the order.
+pub(super) fn prepare(writer: &mut TopologyWriter) {
+    if !writer.event_time.ordered {
+        if !writer.event_time.slack.is_zero() || writer.event_time.max_delay.is_some() {
+            writer.argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
+        }
+        return;
+    }
+    let mut patterns = Vec::new();
+    for node in &mut writer.nodes {
+        match &mut node.kind {
+            NodeKind::Source {
+                topics: SourceTopics::Internal(topic),
+                ..
+            }
+            | NodeKind::Sink {
+                target: SinkTarget::Internal(topic),
+                ..
+            } => topic.name = format!("{PREFIX}{}", topic.name).into(),
+            NodeKind::Source {
+                topics: SourceTopics::Pattern(_),
+                ..
+            } => patterns.push(node.name.clone()),
+            _ => {}
+        }
+    }
+    for name in patterns {
+        writer.violation(
+            &name,
+            "EventTime::ordered() must know every input, so it cannot read a pattern: name the topics",
+        );
+    }
+    let nodes = &writer.nodes;
+    for store in &mut writer.stores {
+        let Some(owner) = nodes.iter().position(|node| node.stores.contains(&store.spec.name)) else {
+            continue;
+        };
+        let below = reachable(owner, |n| nodes[n].children.clone());
+        store.spec.caching &= below
+            .iter()
+            .all(|n| nodes[*n].stores.is_empty() && internal_sink(&nodes[*n]).is_none());
+    }
+}
+
+/// Returns what can be reached in one or more steps.
+fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
+    let (mut found, mut open) = (BTreeSet::new(), next(from));
+    while let Some(n) = open.pop() {
+        if found.insert(n) {
+            open.extend(next(n));
+        }
+    }
+    found
+}
+
+fn internal_sink(node: &Node) -> Option<TopicRef> {
+    match &node.kind {
+        NodeKind::Sink { target, .. } => target.topic().filter(is_internal),
+        _ => None,
+    }
+}
+
+fn is_internal(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Internal(_))
+}
+
+/// A source node and what its records reach.
+struct Source {
+    subtopology: u32,
+    topics: Vec<TopicRef>,
+    stores: BTreeSet<Arc<str>>,
+    sinks: Vec<TopicRef>,
+}
+
+impl Source {
+    fn shared_store<'a>(&'a self, other: &'a Self) -> Option<&'a Arc<str>> {
+        self.stores.intersection(&other.stores).next()
+    }
+}
+
+/// Adds a warning for each place where order cannot be guaranteed.
+pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -> OrderPlan {
+    let mut plan = OrderPlan::default();
+    if !writer.event_time.ordered {
+        return plan;
+    }
+    let sources = sources(&writer.nodes, subtopologies);
+    let labels = lane_labels(&sources, &mut writer.warnings);
+    let mut lane_of = BTreeMap::new();
+    for (source, label) in sources.iter().zip(&labels) {
+        let lane = *lane_of.entry(*label).or_insert_with(|| {
+            plan.lanes.push(Lane {
+                subtopology: source.subtopology,
+                topics: Vec::new(),
+            });
+            plan.lanes.len() - 1
+        });
+        plan.lanes[lane].topics.extend_from_slice(&source.topics);
+        plan.sources.extend_from_slice(&source.topics);
+    }
+    for topic in &plan.sources {
+        if !is_internal(topic) && subtopologies.iter().any(|s| s.sinks.contains(topic)) {
+            writer.warnings.push(format!(
+                "the topology writes and reads the topic {}, but only repartition topics are ordered; use repartition() instead",
+                topic.name()
+            ));
+        }
+        let feeding = || {
+            sources
+                .iter()
+                .zip(&labels)
+                .filter(|(source, _)| source.sinks.contains(topic))
+        };
+        let lanes: BTreeSet<usize> = feeding().map(|(_, label)| lane_of[label]).collect();
+        // Updates of one row must not overtake each other, even if different lanes caused them.
+        let share_state = feeding().any(|(a, x)| feeding().any(|(b, y)| x != y && a.shared_store(b).is_some()));
+        let groups: Vec<Vec<usize>> = match share_state {
+            true => vec![lanes.into_iter().collect()],
+            false => lanes.into_iter().map(|lane| vec![lane]).collect(),
+        };
+        plan.writers.extend(groups.into_iter().map(|lanes| Writer {
+            topic: topic.clone(),
+            lanes,
+        }));
+    }
+    plan
+}
+
+/// Leaves out sub-topologies that have nothing to order.
+fn sources(nodes: &[Node], subtopologies: &[Subtopology]) -> Vec<Source> {
+    let takes_part = |s: &&Subtopology| s.sources.len() > 1 || s.sources.iter().chain(&s.sinks).any(is_internal);
+    let source = |(index, node): (usize, &Node)| {
+        let NodeKind::Source { topics, .. } = &node.kind else {
+            return None;
+        };
+        let below = reachable(index, |n| nodes[n].children.clone());
+        Some(Source {
+            subtopology: subtopologies
+                .iter()
+                .filter(takes_part)
+                .find(|s| s.nodes.contains(&index))?
+                .id,
+            topics: topics.refs(),
+            stores: below.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
+            sinks: below.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
+        })
+    };
+    nodes.iter().enumerate().filter_map(source).collect()
+}
+
+/// Gives sources of one lane the same label. Pairs that share a store are joined first, because results depend on their order.
+fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
+    let all = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
+    let feeds: Vec<_> = all()
+        .filter(|(a, b)| sources[*b].topics.iter().any(|t| sources[*a].sinks.contains(t)))
+        .collect();
+    let mut pairs: Vec<_> = all()
+        .filter(|(a, b)| a < b && sources[*a].subtopology == sources[*b].subtopology)
+        .collect();
+    pairs.sort_by_key(|(a, b)| sources[*a].shared_store(&sources[*b]).is_none());
+    let mut labels: Vec<usize> = (0..sources.len()).collect();
+    for (a, b) in pairs {
+        let joined: Vec<usize> = labels
+            .iter()
+            .map(|label| if *label == labels[b] { labels[a] } else { *label })
+            .collect();
+        let fed_by = |lane| {
+            feeds
+                .iter()
+                .filter(|(from, _)| joined[*from] == lane)
+                .map(|(_, to)| joined[*to])
+                .collect()
+        };
+        if !reachable(joined[a], fed_by).contains(&joined[a]) {
+            labels = joined;
+        } else if let Some(store) = sources[a].shared_store(&sources[b])
+            && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
+            // A foreign-key join discards outdated responses by itself.
+            && !(is_internal(second) && second.name().ends_with("-topic"))
+        {
+            warnings.push(format!(
+                "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
+                 results may differ on a backlog; call repartition() on the branch that reaches the store directly",
+                first.name(),
+                second.name()
+            ));
+        }
+    }
+    labels
+}

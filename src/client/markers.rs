@@ -1,0 +1,87 @@
+//! Tells markers from records at the end of ordered topics. Markers may never stop coming, and are not lag.
+
+use std::{
+    ops::Range,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::LOOK;
+use crate::{
+    cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
+    error::Result,
+    runtime::wake::{Park, ThreadWaker},
+    task::order::is_marker,
+};
+
+/// Offsets that cannot be read within this time count as lag.
+const READ_LIMIT: Duration = Duration::from_secs(2);
+
+/// A longer range is taken for a backlog without being read.
+const MOST_MARKERS: i64 = 100_000;
+
+/// Connects when it is first needed.
+#[derive(Default)]
+pub(super) struct MarkerReader {
+    consumer: Option<Box<dyn Consumer>>,
+    waker: Arc<ThreadWaker>,
+}
+
+impl MarkerReader {
+    /// Returns whether there are only markers in these ranges.
+    pub(super) fn only_markers(
+        &mut self,
+        cluster: &dyn Cluster,
+        application_id: &str,
+        unread: &[(TopicPartition, Range<i64>)],
+    ) -> Result<bool> {
+        if unread.iter().any(|(_, range)| range.end - range.start > MOST_MARKERS) {
+            return Ok(false);
+        }
+        let config = ConsumerConfig {
+            client_id: format!("{application_id}-progress"),
+            isolation: Isolation::ReadUncommitted,
+        };
+        let consumer = match &mut self.consumer {
+            Some(consumer) => consumer,
+            none => none.insert(cluster.consumer_of(application_id, &config, self.waker.clone())?),
+        };
+        let assigned = unread
+            .iter()
+            .try_for_each(|(partition, range)| consumer.assign(partition, StartOffset::At(range.start)));
+        let deadline = Instant::now() + READ_LIMIT;
+        let found = assigned.map(|()| {
+            unread
+                .iter()
+                .all(|part| read(consumer.as_mut(), part, &self.waker, deadline))
+        });
+        unread.iter().for_each(|(partition, _)| consumer.unassign(partition));
+        Ok(found?)
+    }
+}
+
+fn read(
+    consumer: &mut dyn Consumer,
+    (partition, range): &(TopicPartition, Range<i64>),
+    waker: &ThreadWaker,
+    deadline: Instant,
+) -> bool {
+    let mut next = range.start;
+    while next < range.end && Instant::now() < deadline {
+        match consumer.fetch(partition, 1000) {
+            Ok(Fetched::Records(records)) => {
+                for record in (0..records.len()).map(|n| records.get(n)) {
+                    if !is_marker(record.value) {
+                        return false;
+                    }
+                    next = record.offset + 1;
+                }
+            }
+            Ok(Fetched::End { position }) => next = position,
+            Ok(Fetched::Nothing) if consumer.serve().is_ok() => waker.wait(LOOK),
+            // The records may have been purged since the offsets were read.
+            Ok(Fetched::Nothing) | Err(_) => return false,
+        }
+    }
+    next >= range.end
+}

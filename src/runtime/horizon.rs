@@ -1,0 +1,277 @@
+//! Finds out how far an idle source partition may promise in an ordered topology.
+//!
+//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. The end offsets
+//! of that moment are the horizon. Tasks publish what they have seen with their offsets. So order depends neither on the clocks of
+//! the instances nor on the age of the data, and a partition that cannot be read is never mistaken for an idle one.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use super::{Next, assembly::Blueprint};
+use crate::{
+    clock::{Now, before},
+    cluster::{
+        self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition, Waker,
+    },
+    dsl::engine::{TopicRef, Topology},
+    error::{Error, ErrorKind, Result},
+    repeated,
+    task::order::{Horizon, time_seen},
+};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// How often offsets and partition counts are looked up while time stands still.
+const REFRESH: Duration = Duration::from_secs(5);
+const BACKOFF: Duration = Duration::from_millis(500);
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+
+/// Connects the stream threads with the tracker.
+pub(crate) struct SharedHorizon {
+    seen: AtomicI64,
+    current: Mutex<Arc<Horizon>>,
+}
+
+impl Default for SharedHorizon {
+    fn default() -> Self {
+        Self {
+            seen: AtomicI64::new(-1),
+            current: Mutex::default(),
+        }
+    }
+}
+
+impl SharedHorizon {
+    pub(super) fn see(&self, time: i64) {
+        self.seen.fetch_max(time, Relaxed);
+    }
+
+    pub(super) fn get(&self) -> Arc<Horizon> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Runs on the state updater's thread, which may wait for brokers.
+pub(crate) struct HorizonTracker {
+    topology: Topology,
+    application_id: String,
+    shared: Arc<SharedHorizon>,
+    group: Box<dyn GroupClient>,
+    partitions: Vec<TopicPartition>,
+    /// The bounds of the repartition topics from before ordering was enabled, until they have been checked.
+    former: Option<Vec<(TopicPartition, (i64, i64))>>,
+    /// `None` while a request for the committed offsets is in flight.
+    probe_at: Option<Duration>,
+    step_at: Duration,
+    refresh_at: Duration,
+    seen: i64,
+    /// When `seen` last rose, if it was close to the clock then.
+    live_at: Option<Duration>,
+    /// Times that become the horizon, and when.
+    upcoming: VecDeque<(i64, Duration)>,
+    time: i64,
+}
+
+impl HorizonTracker {
+    /// Returns `None` if the topology has nothing to order.
+    pub(super) fn new(
+        b: &Blueprint,
+        client_id: &str,
+        shared: Arc<SharedHorizon>,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Option<Self>> {
+        let plan = b.topology.order_plan();
+        if plan.lanes.is_empty() {
+            return Ok(None);
+        }
+        if b.config.group.with_kafka_streams {
+            let message =
+                "join_kafka_streams cannot be combined with EventTime::ordered(), which Kafka Streams does not support";
+            return Err(Error::new(ErrorKind::Configuration, message)
+                .advised("enable ordering after the last Kafka Streams instance has left"));
+        }
+        Ok(Some(Self {
+            topology: b.topology.clone(),
+            application_id: b.config.application_id.clone(),
+            shared,
+            group: b
+                .cluster
+                .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
+            partitions: Vec::new(),
+            former: None,
+            probe_at: Some(Duration::ZERO),
+            step_at: Duration::ZERO,
+            refresh_at: Duration::ZERO,
+            seen: -1,
+            live_at: None,
+            upcoming: VecDeque::new(),
+            time: -1,
+        }))
+    }
+
+    pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
+        if now.elapsed < self.step_at {
+            return Next::WaitUntil(self.step_at);
+        }
+        self.step_at = now.elapsed + INTERVAL;
+        if self.former.is_none() {
+            self.former = Some(self.former_topics(admin).inspect_err(warn).unwrap_or_default());
+        }
+        self.probe(now.elapsed);
+        let target = self.target(now);
+        if target > self.upcoming.back().map_or(self.time, |(time, _)| *time) {
+            self.upcoming.push_back((
+                target,
+                now.elapsed.saturating_add(self.topology.event_time().producer_delay()),
+            ));
+        }
+        while let Some(&(time, _)) = self.upcoming.front().filter(|(_, at)| *at <= now.elapsed) {
+            self.upcoming.pop_front();
+            (self.time, self.refresh_at) = (time, now.elapsed);
+        }
+        if now.elapsed >= self.refresh_at {
+            match self.look_up(admin) {
+                Ok(Some(horizon)) => {
+                    *self.shared.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizon);
+                    self.refresh_at = now.elapsed + REFRESH;
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn(&error);
+                    self.step_at = now.elapsed + BACKOFF;
+                }
+            }
+        }
+        Next::WaitUntil(self.step_at)
+    }
+
+    /// Learns what the tasks of other instances have seen.
+    fn probe(&mut self, now: Duration) {
+        while let Some((_, response)) = self.group.poll() {
+            self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);
+            match response {
+                Ok(GroupResponse::FetchOffsets(offsets)) => {
+                    offsets
+                        .iter()
+                        .filter_map(|o| time_seen(&o.metadata))
+                        .for_each(|time| self.shared.see(time));
+                    self.warn_of_former_topics(&offsets);
+                }
+                Ok(_) => {}
+                Err(error) => warn(&error),
+            }
+        }
+        if !self.partitions.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
+            let former = self.former.iter().flatten().map(|(partition, _)| partition);
+            self.group.send(GroupRequest::FetchOffsets {
+                identity: None,
+                partitions: self.partitions.iter().chain(former).cloned().collect(),
+                require_stable: false,
+            });
+        }
+    }
+
+    fn former_topics(&self, admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, (i64, i64))>> {
+        let names = self.topology.order_plan().unordered_names(&self.application_id);
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let partitions = admin.partitions(&names, REQUEST_LIMIT)?;
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+        Ok(partitions.into_iter().zip(bounds).collect())
+    }
+
+    fn warn_of_former_topics(&mut self, committed: &[OffsetToCommit]) {
+        for (place, (first, end)) in self.former.replace(Vec::new()).unwrap_or_default() {
+            let from = committed
+                .iter()
+                .find(|o| o.partition == place)
+                .map_or(first, |o| o.offset.max(first));
+            if from < end {
+                tracing::warn!(
+                    topic = &*place.topic,
+                    partition = place.partition,
+                    from,
+                    end,
+                    "a repartition topic from before EventTime::ordered() was not read to its end, and this version does not read \
+                     it; run the previous version until its lag is zero, or reset the application"
+                );
+            }
+        }
+    }
+
+    /// Returns the time up to which input is complete `max_delay` from now.
+    fn target(&mut self, now: Now) -> i64 {
+        let settings = self.topology.event_time();
+        let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), settings.producer_delay());
+        let seen = self.shared.seen.load(Relaxed);
+        if seen > std::mem::replace(&mut self.seen, seen) {
+            let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(seen)) <= slack;
+            self.live_at = is_live.then_some(now.elapsed);
+        }
+        // Otherwise the first record after a pause would be further ahead of the other writers than the slack.
+        let live = self
+            .live_at
+            .map(|at| coarse(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
+        let idle = settings
+            .idle_delay()
+            .map(|idle| coarse(before(now.wall_ms, idle.saturating_sub(delay)), idle));
+        live.into_iter().chain(idle).fold(seen, i64::max)
+    }
+
+    /// Returns `None` while a topic is missing, which its tasks report.
+    fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizon>> {
+        let plan = self.topology.order_plan();
+        let name = |topic: &TopicRef| topic.full_name(&self.application_id);
+        let names: Vec<String> = plan.sources.iter().map(name).collect();
+        self.partitions = admin.partitions(&names, REQUEST_LIMIT)?;
+        let partitions = |topic: &TopicRef| {
+            let name = name(topic);
+            self.partitions.iter().filter(move |p| *p.topic == *name)
+        };
+        let mut horizon = Horizon {
+            time: self.time,
+            ..Horizon::default()
+        };
+        let mut sources = Vec::new();
+        for topic in &plan.sources {
+            if partitions(topic).next().is_none() {
+                return Ok(None);
+            }
+            if matches!(topic, TopicRef::Internal(_)) {
+                let tasks = plan.writers_of(topic).map(|(_, writer)| {
+                    let inputs = writer.lanes.iter().flat_map(|lane| &plan.lanes[*lane].topics);
+                    inputs.map(|input| partitions(input).count() as i32).max().unwrap_or(0)
+                });
+                horizon.writers.insert(name(topic).into(), tasks.collect());
+            } else {
+                sources.extend(partitions(topic).cloned());
+            }
+        }
+        // Records of open transactions count: they may still be committed.
+        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+        horizon.ends = sources
+            .into_iter()
+            .zip(bounds.into_iter().map(|(_, end)| end))
+            .collect();
+        Ok(Some(horizon))
+    }
+}
+
+/// Rounds a time that follows the clock, because each step costs a marker from every writer to every partition.
+fn coarse(time: i64, tolerance: Duration) -> i64 {
+    time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
+}
+
+fn warn(error: &cluster::ClusterError) {
+    const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
+    if let Some(left_out) = repeated::left_out(MESSAGE) {
+        tracing::warn!(%error, left_out, "{MESSAGE}");
+    }
+}

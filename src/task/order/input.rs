@@ -1,0 +1,145 @@
+//! What an input does differently in a topology with ordering.
+
+use std::io;
+
+use super::{
+    checkpoint::{SEEN, STAMPED},
+    merge::Merge,
+    source::{Scan, Source},
+};
+use crate::{
+    cluster::RecordBatch,
+    dsl::engine::TaskGraph,
+    task::{Origin, input::Input},
+};
+
+#[derive(Default)]
+pub(in crate::task) enum InputOrder {
+    #[default]
+    Unordered,
+    Source(Box<Source>),
+    /// The records are in the merge, not in the input's buffer.
+    Merge(Box<Merge>),
+}
+
+impl InputOrder {
+    /// Returns the highest time seen, or -1.
+    pub(super) fn seen(&self) -> i64 {
+        match self {
+            Self::Unordered => -1,
+            Self::Source(source) => source.seen,
+            Self::Merge(merge) => merge.seen,
+        }
+    }
+
+    pub(super) fn idle_time(&mut self) -> i64 {
+        match self {
+            Self::Unordered => -1,
+            Self::Source(source) => source.complete.reached,
+            Self::Merge(merge) => merge.idle_time(),
+        }
+    }
+
+    /// Adds its entries to those of the offset metadata.
+    pub(in crate::task) fn added_to(&self, mut entries: Vec<(String, i64)>) -> Vec<(String, i64)> {
+        entries.push(match self {
+            Self::Unordered => return entries,
+            Self::Source(source) => (STAMPED.to_owned(), source.time),
+            Self::Merge(merge) => merge.checkpoint().entry(),
+        });
+        entries.push((SEEN.to_owned(), self.seen()));
+        entries.sort();
+        entries
+    }
+
+    /// The partition is read again from `position`.
+    pub(in crate::task) fn rewind(&mut self, position: Option<i64>) {
+        match self {
+            Self::Unordered => {}
+            Self::Source(source) => source.scan = Scan::Off,
+            Self::Merge(merge) => merge.rewind(position),
+        }
+    }
+
+    /// Returns whether a merge had read beyond the new end of its log.
+    pub(in crate::task) fn truncate(&mut self, end: i64) -> bool {
+        match self {
+            Self::Merge(merge) => merge.truncate(end),
+            _ => false,
+        }
+    }
+}
+
+impl Input {
+    pub(in crate::task) fn has_room(&self, limit: usize) -> bool {
+        match &self.order {
+            // The promise that releases the held records is further on in the partition.
+            InputOrder::Merge(merge) => {
+                merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound())
+            }
+            InputOrder::Source(source) if source.scan != Scan::Off => true,
+            _ => self.buffered() < limit,
+        }
+    }
+
+    pub(in crate::task) fn receive(&mut self, records: Box<dyn RecordBatch>, graph: &TaskGraph) -> io::Result<()> {
+        match &mut self.order {
+            InputOrder::Merge(merge) => {
+                merge.add(&*records)?;
+                self.merge_has_read(None);
+                return Ok(());
+            }
+            InputOrder::Source(source) if !records.is_empty() => {
+                // What has been seen is published with an offset, also before the first record is processed.
+                self.position.get_or_insert(records.get(0).offset);
+                let last = records.get(records.len() - 1);
+                // An error is reported when it is the record's turn.
+                let time = source.see_ahead(
+                    graph
+                        .extract_timestamp(self.source, &last, self.partition_time)
+                        .unwrap_or(-1),
+                );
+                if source.scan != Scan::Off {
+                    (source.scan, source.scanned_to, self.end) = (Scan::Ahead, time, None);
+                    return Ok(());
+                }
+                source.buffered_to = source.buffered_to.max(time);
+            }
+            _ => {}
+        }
+        self.add(records);
+        Ok(())
+    }
+
+    pub(in crate::task) fn receive_end(&mut self, position: i64) {
+        match &mut self.order {
+            InputOrder::Merge(merge) => {
+                merge.reached_end(position);
+                self.merge_has_read(Some(position));
+            }
+            InputOrder::Source(source) if source.scan == Scan::Ahead => {}
+            _ => self.reached_end(position),
+        }
+    }
+
+    fn merge_has_read(&mut self, end: Option<i64>) {
+        (self.absence, self.log.origin, self.end) = (None, Origin::Processing, end);
+        // The checkpoint has changed, even if the offset has not.
+        self.recommit = true;
+        self.follow_merge();
+    }
+
+    pub(super) fn follow_merge(&mut self) {
+        if let InputOrder::Merge(merge) = &self.order {
+            self.position = self.position.max(merge.position());
+        }
+    }
+
+    /// Returns the number of fetched records that have not been processed.
+    pub(super) fn waiting(&self) -> u64 {
+        match &self.order {
+            InputOrder::Merge(merge) => merge.held(),
+            _ => self.buffered() as u64,
+        }
+    }
+}

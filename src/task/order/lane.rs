@@ -1,0 +1,136 @@
+//! Chooses the next record among inputs that wait for each other.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    InputOrder, buffer_failed,
+    stamp::{Stamp, WriterId},
+};
+use crate::{
+    dsl::engine::TaskGraph,
+    error::Result,
+    failpoint::fail_point,
+    mutants::{Mutant, planted},
+    task::{
+        at_record,
+        input::Input,
+        task_impl::{head_timestamp, process_error, step},
+    },
+};
+
+/// A place in the order of a lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn {
+    pub(super) stamp: Stamp,
+    /// An index into [`Lane::inputs`].
+    pub(super) input: usize,
+    pub(super) writer: WriterId,
+}
+
+impl Turn {
+    const NEVER: Self = Self {
+        stamp: Stamp::MAX,
+        input: usize::MAX,
+        writer: WriterId {
+            number: 0,
+            partition: 0,
+        },
+    };
+}
+
+pub(super) struct Lane {
+    /// Its index in the order plan.
+    pub(super) number: usize,
+    /// Indices of the task's inputs, in declaration order.
+    pub(super) inputs: Vec<usize>,
+    /// No record that is still to be processed has a lower stamp.
+    pub(super) promise: Stamp,
+    /// The time that all inputs have reached through `close_when_idle`, or -1.
+    pub(super) idle_time: i64,
+    /// The bound that records wait for, and since when.
+    pub(super) blocked: Option<(Turn, Duration)>,
+}
+
+/// The first record that a lane has, and the first that it may still receive.
+pub(super) struct Outlook {
+    pub(super) head: Turn,
+    pub(super) bound: Turn,
+}
+
+impl Outlook {
+    #[inline]
+    pub(super) fn may_proceed(&self, slack_ms: i64) -> bool {
+        self.head != Turn::NEVER
+            && (self.head <= self.bound || self.head.stamp.time() - self.bound.stamp.time() < slack_ms)
+    }
+
+    pub(super) fn promise(&self) -> Stamp {
+        if planted(Mutant::PromiseBeforeHeldRecords) && self.bound.stamp != Stamp::MAX {
+            return self.bound.stamp;
+        }
+        self.head.min(self.bound).stamp
+    }
+}
+
+impl Lane {
+    #[inline]
+    pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<Outlook> {
+        let (mut head, mut bound) = (Turn::NEVER, Turn::NEVER);
+        for (place, n) in self.inputs.iter().enumerate() {
+            let input = &mut inputs[*n];
+            let turn = |(stamp, writer)| Turn {
+                stamp,
+                input: place,
+                writer,
+            };
+            if let InputOrder::Merge(merge) = &input.order {
+                head = head.min(merge.peek().map_or(Turn::NEVER, turn));
+                bound = bound.min(turn(merge.bound()));
+                continue;
+            }
+            let timestamp = head_timestamp(input, graph, task)?;
+            if let InputOrder::Source(source) = &mut input.order {
+                // The position orders the records of a partition as well as their offsets do, and needs no lookup.
+                match timestamp.zip(input.position) {
+                    Some((timestamp, position)) => {
+                        head = head.min(turn((source.stamp(timestamp, position), WriterId::default())))
+                    }
+                    None => bound = bound.min(turn((source.bound(input.position), WriterId::default()))),
+                }
+            }
+        }
+        Ok(Outlook { head, bound })
+    }
+}
+
+/// Processes the head of an input.
+#[inline]
+pub(super) fn process(
+    input: &mut Input,
+    stamp: Stamp,
+    slack_ms: i64,
+    graph: &TaskGraph,
+    task: &Arc<str>,
+) -> Result<()> {
+    let InputOrder::Merge(merge) = &mut input.order else {
+        if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
+            source.processed(stamp, head, slack_ms);
+        }
+        return step(std::slice::from_mut(input), 0, graph, task).map(drop);
+    };
+    let Some(held) = merge.head() else {
+        return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));
+    };
+    let mut record = held.record();
+    let (offset, bytes) = (record.offset, held.bytes);
+    let timestamp = graph.process_next(input.source, &mut record, input.partition_time);
+    let timestamp = timestamp.map_err(|e| at_record(*e, &input.partition, offset, task))?;
+    merge.pop(offset, bytes).map_err(|e| buffer_failed(e, task))?;
+    input.partition_time = input.partition_time.max(timestamp);
+    input.arrived += 1;
+    fail_point("process.record");
+    graph
+        .punctuate_stream_time()
+        .map(drop)
+        .map_err(|e| process_error(*e).task(task.clone()))
+}

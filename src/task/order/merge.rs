@@ -1,0 +1,303 @@
+//! Merges the writers of one partition of an ordered topic by stamp.
+//!
+//! The topic is the log of this buffer: the committed offset stays at the oldest record that is still needed, and after a
+//! restart the [`Checkpoint`] tells which of the following records to skip.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, binary_heap::PeekMut},
+    io,
+    rc::Rc,
+};
+
+use rustc_hash::FxHashMap;
+
+use super::{
+    checkpoint::Checkpoint,
+    milestone::Milestone,
+    queue::{ChunkStore, Held, Queue},
+    stamp::{Content, Stamp, Stamped, WriterId},
+};
+use crate::{
+    cluster::RecordBatch,
+    dsl::engine::RawRecord,
+    mutants::{Mutant, planted},
+};
+
+#[derive(Default)]
+struct Writer {
+    id: WriterId,
+    /// The merge waits for it. A writer of an earlier version of the topology may never write again.
+    is_expected: bool,
+    queue: Queue,
+    /// Stamps are raised to this one, so that the records of a writer never overtake each other.
+    highest: Stamp,
+    promise: Stamp,
+    promised_at: i64,
+    idle_time: Option<i64>,
+}
+
+pub(in crate::task) struct Merge {
+    store: Rc<dyn ChunkStore>,
+    writers: Vec<Writer>,
+    index: FxHashMap<WriterId, usize>,
+    /// The number of tasks of each writer number. Empty until it is known.
+    tasks: Vec<i32>,
+    heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
+    /// Records that arrived after their place had been passed. They go first, which keeps the checkpoint small.
+    overdue: Queue,
+    /// The lowest promise among the writers without a held record.
+    bound: (Stamp, WriterId),
+    restored: Checkpoint,
+    current: Checkpoint,
+    idle_time: Milestone,
+    pub(super) seen: i64,
+    /// Records without a stamp since this was last reset.
+    pub(super) foreign: u64,
+}
+
+impl Merge {
+    pub(super) fn new(store: Rc<dyn ChunkStore>, position: Option<i64>, restored: Checkpoint) -> Self {
+        let mut merge = Self {
+            store,
+            writers: Vec::new(),
+            index: FxHashMap::default(),
+            tasks: Vec::new(),
+            heads: BinaryHeap::new(),
+            overdue: Queue::default(),
+            bound: Default::default(),
+            restored,
+            current: Checkpoint {
+                read: position.unwrap_or(-1),
+                held: 0,
+                ..restored
+            },
+            idle_time: Milestone::default(),
+            seen: -1,
+            foreign: 0,
+        };
+        // The record that raised the stamps of this writer may be below the committed offset.
+        let (stamp, id, _) = restored.released;
+        let last = merge.writer(id);
+        merge.writers[last].highest = stamp;
+        merge
+    }
+
+    /// Drops what is held, because the partition is read again from `position`.
+    pub(super) fn rewind(&mut self, position: Option<i64>) {
+        let tasks = std::mem::take(&mut self.tasks);
+        *self = Self::new(self.store.clone(), position, self.checkpoint());
+        self.wait_for(&tasks);
+    }
+
+    /// Forgets that offsets from `end` on were read, and returns whether any were. A [`rewind`](Self::rewind) must follow.
+    pub(super) fn truncate(&mut self, end: i64) -> bool {
+        let mut checkpoint = self.checkpoint();
+        let was_read = checkpoint.read > end;
+        checkpoint.read = checkpoint.read.min(end);
+        checkpoint.skip_below = checkpoint.skip_below.min(end);
+        (self.restored, self.current.read) = (checkpoint, -1);
+        was_read
+    }
+
+    /// Sets the number of tasks of each writer number.
+    pub(super) fn wait_for(&mut self, tasks: &[i32]) {
+        if self.tasks == tasks {
+            return;
+        }
+        self.tasks = tasks.to_vec();
+        self.writers.iter_mut().for_each(|writer| writer.is_expected = false);
+        for (number, count) in (0..).zip(tasks) {
+            for partition in (0..=u16::MAX).take(*count as usize) {
+                let n = self.writer(WriterId { number, partition });
+                self.writers[n].is_expected = true;
+            }
+        }
+        self.update_bound();
+    }
+
+    #[inline]
+    fn writer(&mut self, id: WriterId) -> usize {
+        *self.index.entry(id).or_insert_with(|| {
+            self.writers.push(Writer {
+                id,
+                promise: self.current.floor,
+                ..Writer::default()
+            });
+            self.writers.len() - 1
+        })
+    }
+
+    pub(super) fn add(&mut self, records: &dyn RecordBatch) -> io::Result<()> {
+        for n in 0..records.len() {
+            self.add_record(records.get(n))?;
+        }
+        self.update_bound();
+        Ok(())
+    }
+
+    #[inline]
+    fn add_record(&mut self, mut record: RawRecord<'_>) -> io::Result<()> {
+        self.current.read = record.offset + 1;
+        let Some(stamped) = record.value.and_then(Stamped::read) else {
+            self.foreign += 1;
+            return self.add_overdue(Stamp::default(), &record);
+        };
+        let n = self.writer(stamped.writer);
+        let writer = &mut self.writers[n];
+        if stamped.stamp > writer.promise {
+            (writer.promise, writer.promised_at) = (stamped.stamp, record.offset);
+        }
+        match stamped.content {
+            Content::Value(value) => record.value = value,
+            Content::Marker(time) => {
+                writer.idle_time = writer.idle_time.max(Some(time));
+                return Ok(());
+            }
+        }
+        let stamp = writer.highest.max(stamped.stamp);
+        writer.highest = stamp;
+        self.seen = self.seen.max(stamp.time());
+        if (stamp, writer.id, record.offset) <= self.current.released {
+            return self.add_overdue(stamp, &record);
+        }
+        if writer.queue.is_empty() {
+            self.heads.push(Reverse((stamp, writer.id, n)));
+        }
+        self.current.held += 1;
+        writer.queue.push(stamp, &record, &self.store)
+    }
+
+    fn add_overdue(&mut self, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {
+        if record.offset < self.restored.skip_below && !planted(Mutant::NothingSkippedAfterRestart) {
+            return Ok(());
+        }
+        self.current.held += 1;
+        self.overdue.push(stamp, record, &self.store)
+    }
+
+    pub(super) fn reached_end(&mut self, position: i64) {
+        self.current.read = self.current.read.max(position);
+        self.update_bound();
+    }
+
+    fn is_replaying(&self) -> bool {
+        self.current.read < self.restored.read
+    }
+
+    /// Returns whether the writers are known, and everything that was held before a restart is held again.
+    #[inline]
+    pub(super) fn is_ready(&self) -> bool {
+        !self.is_replaying() && !self.tasks.is_empty()
+    }
+
+    fn update_bound(&mut self) {
+        if !self.is_ready() {
+            return;
+        }
+        let expected = || self.writers.iter().filter(|writer| writer.is_expected);
+        self.current.floor = expected().map(|writer| writer.promise).min().unwrap_or_default();
+        let promises = expected().filter(|w| w.queue.is_empty()).map(|w| (w.promise, w.id));
+        let bound = match planted(Mutant::HighestPromiseTaken) {
+            true => promises.max(),
+            false => promises.min(),
+        };
+        self.bound = bound.unwrap_or((Stamp::MAX, WriterId::default()));
+    }
+
+    /// Returns the earliest place that a record can have which has not arrived, and the writer it would come from.
+    #[inline]
+    pub(super) fn bound(&self) -> (Stamp, WriterId) {
+        self.bound
+    }
+
+    /// Returns the place of the next record, whether or not it may be released yet.
+    #[inline]
+    pub(super) fn peek(&self) -> Option<(Stamp, WriterId)> {
+        if !self.is_ready() {
+            return None;
+        }
+        match self.overdue.peek() {
+            Some((stamp, _)) => Some((stamp, WriterId::default())),
+            None => self.heads.peek().map(|Reverse((stamp, id, _))| (*stamp, *id)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn head(&self) -> Option<Held<'_>> {
+        match self.overdue.is_empty() {
+            true => self
+                .heads
+                .peek()
+                .and_then(|Reverse((.., n))| self.writers[*n].queue.head()),
+            false => self.overdue.head(),
+        }
+    }
+
+    /// Removes the [`head`](Self::head), given its offset and size.
+    #[inline]
+    pub(super) fn pop(&mut self, offset: i64, bytes: usize) -> io::Result<()> {
+        self.current.held -= 1;
+        if !self.overdue.is_empty() {
+            return self.overdue.pop(bytes);
+        }
+        let Some(mut first) = self.heads.peek_mut() else {
+            return Ok(());
+        };
+        let Reverse((stamp, id, n)) = *first;
+        self.current.released = (stamp, id, offset);
+        let writer = &mut self.writers[n];
+        writer.queue.pop(bytes)?;
+        if let Some((next, _)) = writer.queue.peek() {
+            *first = Reverse((next, id, n));
+        } else {
+            PeekMut::pop(first);
+            if writer.is_expected {
+                self.bound = self.bound.min((writer.promise, id));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn held(&self) -> u64 {
+        self.current.held
+    }
+
+    fn processed_below(&self) -> i64 {
+        let queues = self.writers.iter().map(|writer| &writer.queue).chain([&self.overdue]);
+        queues
+            .filter_map(Queue::peek)
+            .map(|(_, offset)| offset)
+            .fold(self.current.read, i64::min)
+    }
+
+    /// Returns the lowest time in the writers' markers, once the records before those markers have been processed.
+    pub(super) fn idle_time(&mut self) -> i64 {
+        let times = self.writers.iter().filter(|w| w.is_expected).map(|w| w.idle_time);
+        if let Some(time) = times.min().flatten() {
+            let processed = self.processed_below();
+            self.idle_time.approach((time, self.current.read), processed);
+        }
+        self.idle_time.reached
+    }
+
+    /// Returns the offset to commit. The checkpoint has only the lowest promise, so higher ones must be read again.
+    pub(super) fn position(&self) -> Option<i64> {
+        let promises = self
+            .writers
+            .iter()
+            .filter(|w| (w.is_expected || self.tasks.is_empty()) && w.promise > self.current.floor);
+        let position = promises.map(|w| w.promised_at).fold(self.processed_below(), i64::min);
+        (position >= 0).then_some(position)
+    }
+
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        match self.is_replaying() {
+            true => self.restored,
+            false => Checkpoint {
+                skip_below: self.overdue.peek().map_or(self.current.read, |(_, offset)| offset),
+                ..self.current
+            },
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Stamps the records of a source partition, and decides what the partition can promise while it has none.
+
+use super::{milestone::Milestone, stamp::Stamp};
+
+/// A timestamp this far ahead of both the clock and its partition does not move the stamps, because they never go back.
+const IMPLAUSIBLE_MS: i64 = 24 * 60 * 60 * 1000;
+/// The limit for the first timestamp of a partition, which tests often take from another clock.
+const YEAR_3000_MS: i64 = 32_503_680_000_000;
+
+#[derive(Default)]
+pub(in crate::task) struct Source {
+    origin: u64,
+    /// The highest timestamp processed. Stamps use it, so that the partition keeps its order.
+    pub(super) time: i64,
+    pub(super) seen: i64,
+    /// The time of the last buffered record.
+    pub(super) buffered_to: i64,
+    /// The time up to which the partition has been scanned.
+    pub(super) scanned_to: i64,
+    pub(super) wall_ms: i64,
+    /// All records up to this time have been processed.
+    pub(super) complete: Milestone,
+    pub(super) scan: Scan,
+    /// Records since the last warning that were older than `complete` by more than the slack, and the last offset.
+    pub(super) late: (u64, i64),
+    /// The same for timestamps that are too far ahead.
+    pub(super) implausible: (u64, i64),
+}
+
+/// The horizon follows the times that have been seen. A backlog that waits for an idle input would advance by only one buffer
+/// per `max_delay`, so it is scanned ahead for timestamps and then read again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Scan {
+    #[default]
+    Off,
+    Started,
+    /// Fetched records have been discarded.
+    Ahead,
+}
+
+impl Source {
+    pub(super) fn new(origin: u64, time: i64, wall_ms: i64) -> Self {
+        Self {
+            origin,
+            time,
+            seen: time,
+            wall_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the time of the stamp for a record with this timestamp.
+    #[inline]
+    pub(super) fn see(&mut self, timestamp: i64) -> i64 {
+        let is_implausible = match self.time {
+            ..=0 => timestamp > YEAR_3000_MS,
+            time => timestamp.saturating_sub(time.max(self.wall_ms)) > IMPLAUSIBLE_MS,
+        };
+        let time = if is_implausible {
+            self.time
+        } else {
+            self.time.max(timestamp).max(0)
+        };
+        self.seen = self.seen.max(time);
+        time
+    }
+
+    /// Notes the timestamp of a record that is not next.
+    pub(super) fn see_ahead(&mut self, timestamp: i64) -> i64 {
+        if timestamp.saturating_sub(self.seen.max(self.wall_ms)) <= IMPLAUSIBLE_MS {
+            self.seen = self.seen.max(timestamp);
+        }
+        self.seen.min(timestamp)
+    }
+
+    #[inline]
+    pub(super) fn stamp(&mut self, timestamp: i64, offset: i64) -> Stamp {
+        Stamp::new(self.see(timestamp), self.origin, offset)
+    }
+
+    #[inline]
+    pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) {
+        self.time = stamp.time();
+        if timestamp > self.time {
+            self.implausible = (self.implausible.0 + 1, offset);
+        } else if timestamp >= 0 && self.time.saturating_add(slack_ms) < self.complete.reached {
+            self.late = (self.late.0 + 1, offset);
+        }
+    }
+
+    /// Returns the lowest stamp that a record from `position` on can have.
+    pub(super) fn bound(&self, position: Option<i64>) -> Stamp {
+        match position {
+            Some(position) if self.time >= 0 => {
+                Stamp::new(self.time, self.origin, position).max(Stamp::after(self.complete.reached))
+            }
+            _ => Stamp::after(self.complete.reached),
+        }
+    }
+}
