@@ -3,6 +3,8 @@
 mod topologies {}
 #[doc = include_str!("../docs/cookbook.md")]
 mod cookbook {}
+#[doc = include_str!("../docs/keys.md")]
+mod keys {}
 #[doc = include_str!("../docs/testing.md")]
 mod testing {}
 #[doc = include_str!("../docs/getting-started.md")]

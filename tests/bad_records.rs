@@ -268,7 +268,7 @@ async fn a_join_of_topics_whose_producers_disagree_is_told_of() {
     let told = log::kept();
     let told: Vec<&str> = told
         .lines()
-        .filter(|line| line.contains("a join misses records"))
+        .filter(|line| line.contains("a join misses records") && !line.contains("spaced"))
         .collect();
     assert_eq!(told.len(), 1);
     assert!(
@@ -307,4 +307,32 @@ async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
         assert!(start.elapsed() < seconds(20), "no warning names the work");
         tokio::time::sleep(millis(100)).await;
     }
+}
+
+#[tokio::test]
+async fn a_join_of_topics_with_different_key_encodings_is_reported() {
+    log::keep();
+    let (cluster, builder, dir) = (
+        MemoryCluster::new(),
+        StreamsBuilder::new(),
+        tempfile::tempdir().unwrap(),
+    );
+    cluster.create_topics(&["compact", "spaced"], 4).unwrap();
+    for (topic, space) in [("compact", ""), ("spaced", " ")] {
+        let records = (0..400_i64).map(|n| (format!("[1,{space}{n}]"), n));
+        cluster.write(topic, StringSerde, I64Serde, records).unwrap();
+    }
+    let topic = |name: &str| Consumed::topic(name).with(json::<Vec<i64>>(), I64Serde);
+    let _ = builder
+        .stream(topic("compact"))
+        .join(&builder.table(topic("spaced")), |a, b| a + b);
+    let app = KafkaStreams::builder("encodings").state_dir(dir.path());
+    let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    app.until_caught_up(PATIENCE).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+    assert!(
+        log::kept()
+            .lines()
+            .any(|line| line.contains("a join misses records") && line.contains("spaced"))
+    );
 }

@@ -81,6 +81,9 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Json<T> {
     fn write(&self, (): &(), value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.serde.serialize(value, out)
     }
+    fn write_key(&self, key: &T, out: &mut Vec<u8>) -> Option<Result<(), SerdeError>> {
+        Some(self.serde.serialize_key(key, out))
+    }
     fn read(&self, (): &(), _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
         self.serde.deserialize(payload)
     }

@@ -63,6 +63,11 @@ pub trait Format: Send + Sync + 'static {
     fn write_state(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.write(writer, value, out)
     }
+    /// Appends the payload of a key. None: keys are written like values.
+    #[doc(hidden)]
+    fn write_key(&self, _key: &Self::Value, _out: &mut Vec<u8>) -> Option<Result<(), SerdeError>> {
+        None
+    }
     /// Reads a payload from a store or an internal topic. Default: [`read`](Self::read).
     ///
     /// # Errors
@@ -388,6 +393,19 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         self.format.write_state(&target.writer, value, out)
     }
 
+    fn serialize_key(&self, key: &F::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let target = self.state_target()?;
+        target.number.put(out);
+        out.extend_from_slice(self.format.choice());
+        let written = self.format.write_key(key, out);
+        written.unwrap_or_else(|| self.format.write_state(&target.writer, key, out))
+    }
+
+    fn reads_keys_of(&self, topic: &str) {
+        self.input_subject
+            .get_or_init(|| self.subject_at(&SerdeContext::key(topic, &Default::default())));
+    }
+
     fn deserialize(&self, bytes: &[u8]) -> Result<F::Value, SerdeError> {
         let (id, rest) = SchemaId::split(bytes)?;
         let (choice, payload) = self.format.split_choice(rest)?;
@@ -411,6 +429,11 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         } else {
             target.number.put(out);
             out.extend_from_slice(self.format.choice());
+        }
+        if at.is_key
+            && let Some(written) = self.format.write_key(value, out)
+        {
+            return written;
         }
         if is_internal(at) {
             return self.format.write_state(&target.writer, value, out);

@@ -8,6 +8,7 @@
 //! Stepped: no clock, no threads; [`RestoringTask::step`] takes what the consumer has.
 
 mod age;
+pub(crate) mod keys;
 mod plan;
 mod replay;
 mod task;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{ChangelogBounds, Lost, Replay, StorePlan};
+use super::{ChangelogBounds, Lost, Replay, StorePlan, keys::with_current_keys};
 use crate::{
     cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
+    dsl::topology::StoreKeys,
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, planted},
-    state::{ChangelogRecord, CommittedView, Headers, StateError, StoreIndex, TaskDatabase},
+    state::{ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase},
 };
 
 /// A changelog a store is restored from.
@@ -46,6 +47,8 @@ struct StoreProgress {
     limit: Option<i64>,
     /// Converts the records of a source topic.
     replay: Option<Replay>,
+    /// Converts the keys of an append-only store.
+    keys: Option<StoreKeys>,
     /// Where the changelog begins.
     first: i64,
     restored: u64,
@@ -165,6 +168,7 @@ impl RestoringTask {
                 target,
                 limit,
                 replay: None,
+                keys: None,
                 first: bounds.first,
                 restored: 0,
                 done,
@@ -187,6 +191,16 @@ impl RestoringTask {
             if let Some(store) = self.stores.iter_mut().find(|s| s.store == replay.store) {
                 store.replay = Some(replay.clone());
             }
+        }
+        self
+    }
+
+    /// Sets the key formats of the stores whose changelogs keep earlier encodings.
+    pub(crate) fn converting_keys(mut self, keyed: &[StoreKeys]) -> Self {
+        for store in &mut self.stores {
+            let spec = self.database.specs().get(store.store.0 as usize);
+            let spec = spec.filter(|spec| Rekeying::is_append_only(&spec.kind));
+            store.keys = spec.and_then(|spec| keyed.iter().find(|keys| keys.spec.name == spec.name).cloned());
         }
         self
     }
@@ -239,8 +253,9 @@ impl RestoringTask {
             Ok(Fetched::Nothing) => return Ok(false),
             Ok(Fetched::Records(records)) => {
                 store.at_end = false;
-                let records = match (&mut store.replay, store.limit) {
-                    (Some(replay), Some(limit)) => replay.convert(records.as_ref(), limit)?,
+                let records = match (&mut store.replay, store.limit, &store.keys) {
+                    (Some(replay), Some(limit), _) => replay.convert(records.as_ref(), limit)?,
+                    (_, _, Some(keys)) => with_current_keys(keys, records)?,
                     _ => records,
                 };
                 let (applied, position) =
@@ -391,9 +406,11 @@ fn apply(
     Ok((batch.len() as u64, stands_for))
 }
 
-/// Headers of the records, where rows keep them.
+/// Headers of the records, where rows keep them or they mark moved versions.
 fn kept_headers(database: &TaskDatabase, store: &StoreProgress, records: &dyn RecordBatch) -> Vec<Headers> {
-    let count = if database.keeps_headers(store.store) {
+    let spec = database.specs().get(store.store.0 as usize);
+    let is_versioned = spec.is_some_and(|spec| matches!(spec.kind, StoreKind::Versioned { .. }));
+    let count = if is_versioned || database.keeps_headers(store.store) {
         records.len()
     } else {
         0

@@ -237,14 +237,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<RestoringTas
     parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
     parts.identify_standby(&mut database, &changelogs, now.wall_ms)?;
     parts.refuse_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
-    RestoringTask::begin(
-        name.into(),
-        database,
-        changelogs,
-        Purpose::StandBy,
-        parts.consumer.as_mut(),
-    )
-    .map(|copy| copy.replaying(in_source(&tables).map(|table| &table.replay)))
+    parts.restore(name, database, changelogs, &tables, Purpose::StandBy)
 }
 
 fn give_up(task: TaskId, copy: RestoringTask, error: &Error, parts: &mut UpdaterParts) {

@@ -36,7 +36,7 @@ use crate::{
     hosting::views::Views,
     metrics::counters::{Metrics, add},
     mutants::{Mutant, planted},
-    restore::{Changelog, ChangelogBounds, Progress, Purpose, RestoringTask},
+    restore::{Changelog, ChangelogBounds, Progress, Purpose, RestoringTask, keys},
     state::{StateEngine, StateError, StoreIndex, StoreSpec, TaskDatabase},
     task::{CommittedInput, Lineage, LoggedStores, task_name},
 };
@@ -401,14 +401,7 @@ impl StateUpdater {
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
-        let restoring = RestoringTask::begin(
-            name.into(),
-            database,
-            changelogs,
-            Purpose::Run,
-            self.parts.consumer.as_mut(),
-        )?;
-        let restoring = restoring.replaying(in_source(&tables).map(|table| &table.replay));
+        let restoring = self.parts.restore(name, database, changelogs, &tables, Purpose::Run)?;
         let prepared = Prepared {
             tables,
             inputs,
@@ -483,6 +476,23 @@ impl StateUpdater {
 }
 
 impl UpdaterParts {
+    /// Begins to bring an open database up to date.
+    pub(super) fn restore(
+        &mut self,
+        name: String,
+        database: TaskDatabase,
+        changelogs: Vec<Changelog>,
+        tables: &[SourceTable],
+        purpose: Purpose,
+    ) -> Result<RestoringTask> {
+        let replays = || in_source(tables).map(|table| &table.replay);
+        let keyed = keys::keyed_stores(&self.topology, &self.application_id, database.specs());
+        let is_in_source = |store: &str| replays().any(|replay| *replay.store_name == *store);
+        let database = keys::migrate_unlogged(database, &keyed, is_in_source)?;
+        let restoring = RestoringTask::begin(name.into(), database, changelogs, purpose, self.consumer.as_mut())?;
+        Ok(restoring.replaying(replays()).converting_keys(&keyed))
+    }
+
     /// What the stores of a task are restored from. `inputs`: what is committed, for an active task.
     pub(super) fn changelogs(
         &mut self,

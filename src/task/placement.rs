@@ -3,7 +3,10 @@
 //! unless it is told.
 
 use super::partition_of;
-use crate::{cluster::RecordBatch, dsl::engine::SourceIndex};
+use crate::{
+    cluster::RecordBatch,
+    dsl::engine::{SourceIndex, TaskGraph},
+};
 
 /// So many records with keys tell the rule of a topic.
 const ENOUGH: u32 = 50;
@@ -34,6 +37,8 @@ pub(crate) struct Placement {
     /// Sources that are joined with each other, by their place in the sub-topology.
     groups: Vec<Vec<usize>>,
     seen: Vec<Seen>,
+    /// The same for keys in the encoding of the application: equal keys in two encodings have different hashes.
+    reencoded: Option<Box<Self>>,
 }
 
 impl Placement {
@@ -42,20 +47,41 @@ impl Placement {
         let groups: Vec<Vec<usize>> = groups.iter().filter(|group| group.len() > 1).cloned().collect();
         let sources = groups.iter().flatten().max().map_or(0, |last| last + 1);
         let is_needed = partitions > 1 && partition < partitions;
-        Self {
+        let with = |reencoded| Self {
             partition,
             partitions,
-            groups,
+            groups: groups.clone(),
             seen: vec![Seen::default(); if is_needed { sources } else { 0 }],
-        }
+            reencoded,
+        };
+        with(Some(Box::new(with(None))))
+    }
+
+    /// Works as [`look`](Self::look), for the partitioner and for the key encoding of the producers.
+    pub(super) fn check(
+        &mut self,
+        graph: &TaskGraph,
+        source: SourceIndex,
+        records: &dyn RecordBatch,
+    ) -> Option<(usize, usize)> {
+        let keys = (0..records.len()).map(|n| records.get(n)).filter_map(|record| {
+            let key = record.key?;
+            Some(graph.reencoded_key(source, &record).unwrap_or_else(|| key.to_vec()))
+        });
+        self.look(source, records)
+            .or_else(|| self.reencoded.as_mut()?.count(source, keys))
     }
 
     /// Returns two sources whose records with the same key do not meet: one that goes by the rule, and one that does not. Once.
-    pub(super) fn look(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
+    fn look(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
+        self.count(source, (0..records.len()).filter_map(|n| records.get(n).key))
+    }
+
+    fn count(&mut self, source: SourceIndex, keys: impl Iterator<Item = impl AsRef<[u8]>>) -> Option<(usize, usize)> {
         let source = source.0 as usize;
         let seen = self.seen.get_mut(source).filter(|seen| !seen.is_enough())?;
-        for key in (0..records.len()).filter_map(|n| records.get(n).key) {
-            if partition_of(key, self.partitions) == self.partition {
+        for key in keys {
+            if partition_of(key.as_ref(), self.partitions) == self.partition {
                 seen.by_the_rule += 1;
             } else {
                 seen.elsewhere += 1;

@@ -21,6 +21,9 @@ use crate::{
     state::{StoreIndex, TaskDatabase},
 };
 
+/// The name of [`Task::keys_checked`] in the offset metadata.
+const KEYS_CHECKED: &str = "millstream-keys";
+
 /// A partition to read, with what is committed for it.
 #[derive(Clone, Debug)]
 pub(crate) struct CommittedInput {
@@ -60,6 +63,8 @@ pub(crate) struct Task {
     heads: Heads,
     pub(super) order: Option<Box<TaskOrder>>,
     tables: TableMarkers,
+    /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
+    pub(crate) keys_checked: bool,
     source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
@@ -112,6 +117,7 @@ impl Task {
             heads: Heads::default(),
             order: None,
             tables: TableMarkers::default(),
+            keys_checked: CommittedMetadata::value_of(&remembered, KEYS_CHECKED).is_some(),
             source_changelogs: parts.source_changelogs,
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
@@ -207,7 +213,7 @@ impl Task {
         let Some(input) = self.inputs.get_mut(input) else {
             return Ok(None);
         };
-        let misplaced = self.placement.look(input.source, &*records);
+        let misplaced = self.placement.check(&self.graph, input.source, &*records);
         input
             .receive(records, &self.graph)
             .map_err(|e| buffer_failed(e, &self.name))?;
@@ -397,6 +403,7 @@ impl Task {
         let mut processors = self.graph.processor_metadata();
         processors.extend(self.time_metadata());
         processors.extend(logged::mark(&self.logged));
+        processors.extend(self.keys_checked.then(|| (KEYS_CHECKED.to_owned(), 1)));
         processors.sort();
         let mut offsets = Vec::new();
         let mut moved = false;

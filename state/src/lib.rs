@@ -30,6 +30,8 @@ pub use spec::{
     Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind,
     StoreSpec, row_cache_bytes,
 };
+#[doc(hidden)]
+pub use stores::rekey::{MergeValues, Rekeying, StoredKey};
 pub use stores::{
     core::CachedUpdate,
     key_value::{KeyValueStore, Row, Rows},

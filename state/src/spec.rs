@@ -193,7 +193,7 @@ pub struct ChangelogRecord<'a> {
     pub timestamp: i64,
     /// Offset in the changelog.
     pub offset: i64,
-    /// Headers; looked at only by stores that keep them.
+    /// Headers; read only by stores that keep them and by versioned stores.
     pub headers: Option<&'a Headers>,
 }
 

@@ -124,6 +124,10 @@ impl Capture {
                     headers,
                 });
                 self.looped.borrow_mut().push_back((feed.source, looped));
+                // Captured records look as in Kafka Streams.
+                if !headers.is_empty() {
+                    headers.remove(crate::operators::FOREIGN_KEY_HEADER);
+                }
             }
             match &slot.keep {
                 Keep::All => {

@@ -21,7 +21,7 @@ pub(super) struct Codec<K, V> {
 impl<K, V> Codec<K, V> {
     fn key_bytes(&self, key: &K) -> Result<Vec<u8>> {
         let mut out = Vec::new();
-        serde::write(&*self.key, key, &mut out).map_err(|e| self.unwritten("key", e))?;
+        serde::write_key(&*self.key, key, &mut out).map_err(|e| self.unwritten("key", e))?;
         Ok(out)
     }
 

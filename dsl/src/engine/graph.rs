@@ -73,6 +73,12 @@ impl TaskGraph {
     pub fn expect(&self, source: SourceIndex, next: &[Upcoming<'_>]) -> bool {
         self.entry(source).is_ok_and(|entry| entry.port.expect(next))
     }
+    /// Returns the key in the encoding of the source's serde, if that can differ from the record's.
+    #[doc(hidden)]
+    pub fn reencoded_key(&self, source: SourceIndex, record: &RawRecord<'_>) -> Option<Vec<u8>> {
+        let entry = self.entry(source).ok()?;
+        entry.port.reencoded_key(&self.context, &entry.with_topic(record))
+    }
     /// Whether the bytes of a record can be decoded. `process` finds that out, too; this is for who has to know before the
     /// record's turn has come.
     pub(crate) fn can_read(&self, source: SourceIndex, record: &RawRecord<'_>) -> Result<bool, Box<ProcessError>> {

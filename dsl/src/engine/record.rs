@@ -12,7 +12,7 @@ pub struct Record<'a, K: ?Sized, V: ?Sized> {
     pub timestamp: i64,
     /// Headers, shared by everybody who holds this record.
     pub headers: &'a Headers,
-    /// The serialized key, as long as nobody has changed the key.
+    /// The serialized key, if the key is unchanged and its serde has a unique encoding.
     pub key_bytes: Option<&'a [u8]>,
     /// Whether this is a changed copy of another record: what happens to its headers must not be seen by those who hold
     /// the other one. They are copied when somebody may change them, and not before.
@@ -240,7 +240,7 @@ pub struct Change<'a, K: ?Sized, V: ?Sized> {
     pub timestamp: i64,
     /// Headers of the record that caused the update.
     pub headers: &'a Headers,
-    /// The serialized key, as long as nobody has changed the key.
+    /// The serialized key, if the key is unchanged and its serde has a unique encoding.
     pub key_bytes: Option<&'a [u8]>,
 }
 

@@ -18,6 +18,11 @@ pub trait SourcePort {
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
     }
+    /// Returns the key in the encoding of the source's serde, if that can differ from the record's.
+    #[doc(hidden)]
+    fn reencoded_key(&self, _cx: &TaskContext, _record: &RawRecord<'_>) -> Option<Vec<u8>> {
+        None
+    }
     /// Whether the bytes can be decoded.
     fn can_read(&self, cx: &TaskContext, record: &RawRecord<'_>) -> bool;
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.

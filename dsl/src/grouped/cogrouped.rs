@@ -261,7 +261,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let (store, planned) = {
             let mut builder = self.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, AGGREGATE);
-            let planned = materialized.plan(&mut builder, &store, None, None);
+            let planned = materialized.plan_aggregate(&mut builder, &store, None, None);
             (store, planned)
         };
         let send_old = Rc::new(Cell::new(false));

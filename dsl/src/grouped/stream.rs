@@ -466,7 +466,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             let mut builder = self.stream.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, prefix);
             let name = builder.name_burning(materialized.operator.name(), prefix);
-            let planned = materialized.plan(&mut builder, &store, key.as_ref(), inherited_value);
+            let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), inherited_value);
             (store, name, planned)
         };
         let send_old = Rc::new(Cell::new(false));

@@ -429,7 +429,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let sink = builder.suffixed(given, "-sink", "KSTREAM-SINK-");
         let source = builder.suffixed(given, "-source", "KSTREAM-SOURCE-");
         let name = builder.name_burning(given, prefix);
-        let planned = materialized.plan(&mut builder, &store, self.grouped.key.as_ref(), inherited_value);
+        let planned = materialized.plan_aggregate(&mut builder, &store, self.grouped.key.as_ref(), inherited_value);
         drop(builder);
         let (parent, source) = self.repartition(&store, sink, source);
         let send_old = Rc::new(Cell::new(false));
@@ -497,6 +497,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                 parents,
                 sink_factory(options),
             );
+            writer.partitioned_by(source, &key);
             let read = source_factory(key, value, TimestampExtractor::Record);
             writer.add_source(source, SourceTopics::Internal(topic.clone()), None, read);
         };

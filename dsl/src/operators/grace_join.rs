@@ -16,7 +16,7 @@ use crate::{
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
-    serde::{SharedSerde, write},
+    serde::{SharedSerde, write, write_key},
     table::{
         faults::{self, Failed},
         getter,
@@ -50,9 +50,9 @@ impl Grace {
         Waiting {
             store,
             grace_ms,
+            reuse_key_bytes: reuse_key_bytes && key.has_unique_encoding(),
             key,
             value,
-            reuse_key_bytes,
         }
     }
 }
@@ -190,7 +190,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         let key = match record.key_bytes {
             Some(bytes) if *reuse_key_bytes => bytes,
             _ => {
-                write(&**key_serde, record.key, key_buffer).map_err(|e| faults::write("key", &self.join.node, e))?;
+                write_key(&**key_serde, record.key, key_buffer)
+                    .map_err(|e| faults::write("key", &self.join.node, e))?;
                 key_buffer.as_slice()
             }
         };
@@ -211,7 +212,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             value: &value,
             timestamp: row.context.timestamp,
             headers: &row.context.headers,
-            key_bytes: Some(row.key),
+            key_bytes: self.waiting.key.has_unique_encoding().then_some(row.key),
             is_copy: true,
         };
         cx.with_context(row.context, || self.join.answer(cx, &record))

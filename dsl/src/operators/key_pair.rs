@@ -1,6 +1,6 @@
 //! Do the old and the new value of a row lead to the same key? The bytes that tell are passed on: a sink need not write them
 //! again.
-use crate::serde::{Serde, SerdeError, write};
+use crate::serde::{Serde, SerdeError, write_key};
 
 /// Bytes of the keys that a row had and has now.
 #[derive(Default)]
@@ -19,8 +19,8 @@ impl KeyPair {
     /// Whether the keys have the same bytes, which is what decides where they go.
     pub(super) fn same<K>(&mut self, serde: &dyn Serde<K>, old: &K, new: &K) -> Result<bool, SerdeError> {
         self.clear();
-        write(serde, new, &mut self.new)?;
-        write(serde, old, &mut self.old)?;
+        write_key(serde, new, &mut self.new)?;
+        write_key(serde, old, &mut self.old)?;
         self.written = true;
         Ok(self.old == self.new)
     }

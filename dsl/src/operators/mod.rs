@@ -28,6 +28,7 @@ pub(crate) mod sliding_aggregate;
 mod split;
 pub(crate) mod stream_aggregate;
 mod stream_join;
+mod stream_join_keys;
 mod stream_join_outer;
 mod stream_join_side;
 mod stream_self_join;
@@ -46,6 +47,7 @@ mod updated;
 pub(crate) mod window_aggregate;
 pub(crate) mod window_results;
 
+pub(crate) use foreign_join::FOREIGN_KEY_HEADER;
 pub use print::Printed;
 pub use process::Processing;
 pub(crate) use repartition::{RepartitionParts, burn_names, repartition, repartition_topic};

@@ -179,6 +179,9 @@ fn write_topic<K: 'static, V: 'static>(
         let target = SinkTarget::Internal(topic.clone());
         writer.add_sink(&names.sink, target, std::slice::from_ref(&names.filter), sink);
         let (key, value) = (plan.key.clone(), plan.value.clone());
+        if plan.partitioner.is_none() {
+            writer.partitioned_by(source, &key);
+        }
         let factory = if plan.lend_key_bytes {
             source_factory(key, value, TimestampExtractor::Record)
         } else {

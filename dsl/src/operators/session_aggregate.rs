@@ -13,7 +13,7 @@ use crate::{
         TaskContext, port,
         time::{Clock, Emitted, HasTime, TimedOperator},
     },
-    serde::write,
+    serde::{write, write_key},
     stream::factory,
     table::{
         faults,
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         let key = match record.key_bytes {
             Some(bytes) if self.plan.reuse_key_bytes => bytes,
             _ => {
-                write(&*self.plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*self.plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()
             }
         };

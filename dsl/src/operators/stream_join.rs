@@ -13,7 +13,10 @@ use crate::{
     serde::SharedSerde,
     store::StoreSerdes,
     stream::{KStream, factory},
-    topology::{GraphNode, Role, StoreBuilder, TopologyWriter},
+    topology::{
+        GraphNode, Role, StoreBuilder, TopologyWriter,
+        keys::{Content, KeyFormat},
+    },
     window::JoinWindows,
 };
 
@@ -322,7 +325,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             return stream;
         };
         // Bytes of a record's key are those of its own stream's serde.
-        let reuse = |own: &Option<SharedSerde<K>>| joined.key.is_none() && own.is_some();
+        let reuse = |own: &Option<SharedSerde<K>>| joined.key.is_none() && own.is_some() && key.has_unique_encoding();
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
         let time = |windows| (names.this_store.clone(), windows);
         let remember = remember_factory(
@@ -520,6 +523,14 @@ impl Stores {
                 caching: false,
                 logging: joined.logging,
                 logged_headers: headers,
+            });
+            store.keys = Some(match store.spec.kind {
+                StoreKind::Raw => super::stream_join_keys::unmatched_keys(serdes.0),
+                _ => KeyFormat {
+                    codec: Arc::new(serdes.0.clone()),
+                    content: Content::Table,
+                    value: None,
+                },
             });
             store.default_backend = joined.backend.is_none();
             for (key, value) in &joined.topic_config {

@@ -13,7 +13,7 @@ use crate::{
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
-    serde::{SharedSerde, read_into, write},
+    serde::{SharedSerde, read_into, write, write_key},
     stream::factory,
     table::{faults, getter},
     window::JoinWindows,
@@ -165,7 +165,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let key = match record.key_bytes {
             Some(bytes) if plan.reuse_key_bytes => bytes,
             _ => {
-                write(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()
             }
         };
@@ -486,7 +486,7 @@ impl<K, V> Remember<K, V> {
         let key = match record.key_bytes {
             Some(bytes) if self.reuse_key_bytes => bytes,
             _ => {
-                write(&*self.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*self.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()
             }
         };

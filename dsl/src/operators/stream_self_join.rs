@@ -10,7 +10,7 @@ use crate::{
         Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext, port,
     },
-    serde::{SharedSerde, read_into, write},
+    serde::{SharedSerde, read_into, write_key},
     stream::factory,
     table::{faults, getter},
     window::JoinWindows,
@@ -118,7 +118,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let key = match record.key_bytes {
             Some(bytes) if plan.reuse_key_bytes => bytes,
             _ => {
-                write(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()
             }
         };

@@ -18,7 +18,7 @@ use crate::{
         time::{Clock, HasTime, TimedOperator, Timing},
     },
     options::{Bounds, Suppressed, Until, WhenFull},
-    serde::{SharedSerde, write},
+    serde::{SharedSerde, write, write_key},
     stream::factory,
     table::{
         KTable,
@@ -26,7 +26,10 @@ use crate::{
         getter::{self, RowOf, ValueGetter, View},
         view::TableView,
     },
-    topology::{Builder, GraphNode, StoreBuilder, TopologyWriter},
+    topology::{
+        Builder, GraphNode, StoreBuilder, TopologyWriter,
+        keys::{Content, KeyFormat},
+    },
 };
 
 const PREFIX: &str = "KTABLE-SUPPRESS-";
@@ -104,7 +107,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         let key = match change.key_bytes {
             Some(bytes) if self.serdes.reuse_key_bytes => bytes,
             _ => {
-                write(&*self.serdes.key, change.key, &mut buffers.key)
+                write_key(&*self.serdes.key, change.key, &mut buffers.key)
                     .map_err(|e| faults::write("key", &self.node, e))?;
                 buffers.key.as_slice()
             }
@@ -185,7 +188,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             is_latest: true,
             timestamp: row.context.timestamp,
             headers: &row.context.headers,
-            key_bytes: Some(row.key),
+            key_bytes: self.serdes.key.has_unique_encoding().then_some(row.key),
         };
         cx.with_context(row.context, || self.children.forward(cx, change))
     }
@@ -229,7 +232,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
     fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V>, Box<ProcessError>> {
         let mut buffers = self.buffers.borrow_mut();
         let Buffers { key: written, old, .. } = &mut *buffers;
-        write(&*self.serdes.key, key, written).map_err(|e| faults::write("key", &self.node, e))?;
+        write_key(&*self.serdes.key, key, written).map_err(|e| faults::write("key", &self.node, e))?;
         let prior = self.buffer.prior(written, old);
         match prior.map_err(|e| faults::store(&self.node, e))? {
             None => self.parent.get(cx, key, key_bytes),
@@ -334,9 +337,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let key = builder.resolve_serde(&name, None, self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, None, self.value_serde.as_ref());
         let serdes = key.zip(value).map(|(key, value)| Serdes {
+            reuse_key_bytes: self.key_serde.is_some() && key.has_unique_encoding(),
             key,
             value,
-            reuse_key_bytes: self.key_serde.is_some(),
         });
         // The value before the updates that wait is the old value of the first of them.
         self.view.enable_old_values(true);
@@ -352,7 +355,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(serdes) = serdes.clone() else { return };
-            let built = store_builder(&store, &rule.bounds);
+            let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
+            let built = store_builder(&store, &rule.bounds).with_keys(keys);
             writer.add_processor(name, parents, suppress_factory(store.clone(), rule.clone(), serdes));
             writer.add_store(built, std::slice::from_ref(name));
         };

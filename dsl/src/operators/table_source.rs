@@ -99,7 +99,7 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
                 output.children.forward(
                     cx,
                     Change {
-                        key_bytes: Some(key_bytes),
+                        key_bytes: rows.lend_key_bytes.then_some(key_bytes),
                         is_latest: placed == Placed::Newest,
                         ..change
                     },

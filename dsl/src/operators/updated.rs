@@ -37,7 +37,7 @@ pub(super) fn forward<K, V, A, N>(
                 is_latest: updated.placed == Placed::Newest,
                 timestamp: updated.timestamp,
                 headers: record.headers,
-                key_bytes: Some(updated.key),
+                key_bytes: rows.lend_key_bytes.then_some(updated.key),
             },
         ),
     }

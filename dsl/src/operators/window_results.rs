@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     engine::{Change, Children, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
-    serde::write,
+    serde::{write, write_key},
     table::{
         faults,
         output::{Forwarder, Scratch, ScratchCell, WindowPlan},
@@ -101,7 +101,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         match record.key_bytes {
             Some(bytes) if self.plan.reuse_key_bytes => Ok(bytes),
             _ => {
-                write(&*self.plan.key, record.key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*self.plan.key, record.key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 Ok(buffer)
             }
         }

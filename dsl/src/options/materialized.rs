@@ -12,7 +12,10 @@ use crate::{
         Planned,
         output::{RowsPlan, WindowPlan},
     },
-    topology::{Builder, StoreBuilder},
+    topology::{
+        Builder, StoreBuilder,
+        keys::{Content, KeyFormat},
+    },
     window::whole_millis,
 };
 
@@ -340,12 +343,25 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             store: self.builder(store, kind, key.clone(), value.clone(), caching),
             plan: RowsPlan {
                 store: store.clone(),
+                reuse_key_bytes: self.key.is_none() && inherited_key.is_some() && key.has_unique_encoding(),
                 key,
                 value,
-                reuse_key_bytes: self.key.is_none() && inherited_key.is_some(),
                 versioned: self.is_versioned(),
             },
         })
+    }
+
+    /// Works as [`plan`](Self::plan), for the results of an aggregation.
+    pub(crate) fn plan_aggregate(
+        &self,
+        builder: &mut Builder,
+        store: &Arc<str>,
+        inherited_key: Option<&SharedSerde<K>>,
+        inherited_value: Option<&SharedSerde<V>>,
+    ) -> Option<Planned<RowsPlan<K, V>>> {
+        let mut planned = self.plan(builder, store, inherited_key, inherited_value)?;
+        planned.store.holds_aggregates();
+        Some(planned)
     }
 
     pub(crate) fn is_versioned(&self) -> bool {
@@ -397,6 +413,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         };
         let caching = self.caching && (!on_close || extent.cached_on_close);
         let mut store = self.builder(store_name, kind, key.clone(), value.clone(), caching);
+        store.holds_aggregates();
         if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
             store = store.topic_config("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
         }
@@ -404,9 +421,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             store,
             plan: WindowPlan {
                 store: store_name.clone(),
+                reuse_key_bytes: self.key.is_none() && inherited_key.is_some() && key.has_unique_encoding(),
                 key,
                 value,
-                reuse_key_bytes: self.key.is_none() && inherited_key.is_some(),
                 size_ms: extent.size_ms,
                 // Kafka Streams' stores of sliding windows have an index by key.
                 order_on_close: if extent.cached_on_close {
@@ -443,7 +460,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 LoggedHeaders::OfDeletions
             },
         };
-        let mut store = StoreBuilder::new(spec).with_serdes(StoreSerdes { key, value });
+        let keys = KeyFormat::of(&key, &value, Content::Table);
+        let mut store = StoreBuilder::new(spec)
+            .with_keys(keys)
+            .with_serdes(StoreSerdes { key, value });
         store.default_backend = self.backend.is_none();
         for (key, value) in &self.topic_config {
             store = store.topic_config(key.clone(), value.clone());

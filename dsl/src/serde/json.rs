@@ -3,7 +3,10 @@ use std::marker::PhantomData;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Serde, SerdeError, json_error};
+use super::{
+    Serde, SerdeContext, SerdeError, json_error,
+    strict::{FINITE, KEY, Strict},
+};
 
 /// Serde of JSON text; made by [`json`].
 pub struct JsonSerde<T>(PhantomData<fn(T) -> T>);
@@ -40,7 +43,17 @@ pub fn json<T: Serialize + DeserializeOwned>() -> JsonSerde<T> {
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        serde_json::to_writer(out, value).map_err(|error| json_error::unwritten(&error))
+        serde_json::to_writer(out, &Strict::<_, FINITE>(value)).map_err(|error| json_error::unwritten(&error))
+    }
+    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        serde_json::to_writer(out, &Strict::<_, KEY>(key)).map_err(|error| json_error::unwritten(&error))
+    }
+    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        if at.is_key {
+            self.serialize_key(value, out)
+        } else {
+            self.serialize(value, out)
+        }
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
         // Some editors and Windows programs write it; JSON has none.

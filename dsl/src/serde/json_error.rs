@@ -3,7 +3,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
 use serde_path_to_error::Segment;
 
-use super::SerdeError;
+use super::{
+    SerdeError,
+    strict::{NOT_FINITE, NOT_ORDERED},
+};
 
 /// How texts of errors begin in which the part behind `, expected ` is written by the type, and the part before it may quote the
 /// value.
@@ -34,6 +37,10 @@ const OTHER_KEY: &str = "\u{1}";
 /// A value that cannot be written.
 #[cold]
 pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
+    let text = error.to_string();
+    if [NOT_FINITE, NOT_ORDERED].contains(&text.as_str()) {
+        return SerdeError::new(text);
+    }
     SerdeError::new(match error.classify() {
         Category::Io => "JSON that cannot be written",
         _ => "a value that JSON has no form for",

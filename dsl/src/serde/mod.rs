@@ -12,6 +12,7 @@ mod json_error;
 mod optional;
 mod options;
 mod primitive;
+mod strict;
 mod text;
 mod windowed;
 
@@ -26,6 +27,8 @@ pub use json::{JsonSerde, json};
 pub use optional::OptionSerde;
 pub(crate) use options::serde_options;
 pub use primitive::{BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, StringSerde, UnitSerde};
+#[doc(hidden)]
+pub use strict::sorted;
 pub use text::RowText;
 pub(crate) use text::json_of;
 pub use windowed::{SessionWindowedSerde, TimeWindowedSerde};
@@ -328,6 +331,24 @@ pub trait Serde<T>: Send + Sync {
     fn to_json(&self, _value: &T) -> Option<String> {
         None
     }
+    /// Declares that each value has exactly one encoding, in topics and in stores. Default: false.
+    ///
+    /// The bytes of an input key are then reused instead of serializing the key again, and stored keys are never migrated.
+    /// All serdes of one type that declare this in a topology must have the same format.
+    fn has_unique_encoding(&self) -> bool {
+        false
+    }
+    /// Appends the bytes that identify a key in a store. Equal keys must get equal bytes, which must deserialize to an equal
+    /// key. Default: [`serialize`](Self::serialize).
+    ///
+    /// # Errors
+    /// As [`serialize`](Self::serialize).
+    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.serialize(key, out)
+    }
+    /// Announces a topic whose keys the serde reads. Stored keys can be serialized before its first record arrives.
+    #[doc(hidden)]
+    fn reads_keys_of(&self, _topic: &str) {}
 }
 
 /// A shared serde, as topologies keep it.
@@ -335,6 +356,15 @@ pub type SharedSerde<T> = Arc<dyn Serde<T>>;
 
 /// A shared serde is a serde, so that options take either.
 impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
+    fn has_unique_encoding(&self) -> bool {
+        (**self).has_unique_encoding()
+    }
+    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        (**self).serialize_key(key, out)
+    }
+    fn reads_keys_of(&self, topic: &str) {
+        (**self).reads_keys_of(topic);
+    }
     fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         (**self).serialize_at(value, at, out)
     }
@@ -463,6 +493,16 @@ pub(crate) fn write<T>(serde: &dyn Serde<T>, value: &T, out: &mut Vec<u8>) -> Re
         return Ok(false);
     }
     serde.serialize(value, out)?;
+    Ok(true)
+}
+
+/// [`write`] for the key of a store.
+pub(crate) fn write_key<T>(serde: &dyn Serde<T>, key: &T, out: &mut Vec<u8>) -> Result<bool, SerdeError> {
+    out.clear();
+    if serde.is_null(key) {
+        return Ok(false);
+    }
+    serde.serialize_key(key, out)?;
     Ok(true)
 }
 

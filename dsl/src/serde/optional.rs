@@ -25,6 +25,15 @@ impl<T> OptionSerde<T> {
     }
 }
 impl<T> Serde<Option<T>> for OptionSerde<T> {
+    fn has_unique_encoding(&self) -> bool {
+        self.0.has_unique_encoding()
+    }
+    fn serialize_key(&self, key: &Option<T>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        key.as_ref().map_or(Ok(()), |key| self.0.serialize_key(key, out))
+    }
+    fn reads_keys_of(&self, topic: &str) {
+        self.0.reads_keys_of(topic);
+    }
     fn serialize(&self, value: &Option<T>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         value.as_ref().map_or(Ok(()), |value| self.0.serialize(value, out))
     }

@@ -9,6 +9,9 @@ macro_rules! number_serde {
         #[derive(Clone, Copy, Debug, Default)]
         pub struct $name;
         impl Serde<$type> for $name {
+            fn has_unique_encoding(&self) -> bool {
+                true
+            }
             fn serialize(&self, value: &$type, out: &mut Vec<u8>) -> Result<(), SerdeError> {
                 out.extend_from_slice(&value.to_be_bytes());
                 Ok(())
@@ -45,6 +48,9 @@ number_serde!(/// `f64`, IEEE 754, 8 bytes. Kafka: `DoubleSerializer`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StringSerde;
 impl Serde<String> for StringSerde {
+    fn has_unique_encoding(&self) -> bool {
+        true
+    }
     fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend_from_slice(value.as_bytes());
         Ok(())
@@ -84,6 +90,9 @@ fn text(bytes: &[u8]) -> Result<&str, SerdeError> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BytesSerde;
 impl Serde<Vec<u8>> for BytesSerde {
+    fn has_unique_encoding(&self) -> bool {
+        true
+    }
     fn serialize(&self, value: &Vec<u8>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend_from_slice(value);
         Ok(())
@@ -102,6 +111,9 @@ impl Serde<Vec<u8>> for BytesSerde {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnitSerde;
 impl Serde<()> for UnitSerde {
+    fn has_unique_encoding(&self) -> bool {
+        true
+    }
     fn serialize(&self, (): &(), _out: &mut Vec<u8>) -> Result<(), SerdeError> {
         Ok(())
     }

@@ -32,6 +32,17 @@ impl<K> TimeWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
+    fn has_unique_encoding(&self) -> bool {
+        self.inner.has_unique_encoding()
+    }
+    fn serialize_key(&self, key: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.inner.serialize_key(&key.key, out)?;
+        out.extend_from_slice(&key.window.start.to_be_bytes());
+        Ok(())
+    }
+    fn reads_keys_of(&self, topic: &str) {
+        self.inner.reads_keys_of(topic);
+    }
     fn serialize(&self, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.inner.serialize(&value.key, out)?;
         out.extend_from_slice(&value.window.start.to_be_bytes());
@@ -92,6 +103,18 @@ impl<K> SessionWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
+    fn has_unique_encoding(&self) -> bool {
+        self.inner.has_unique_encoding()
+    }
+    fn serialize_key(&self, key: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.inner.serialize_key(&key.key, out)?;
+        out.extend_from_slice(&key.window.end.to_be_bytes());
+        out.extend_from_slice(&key.window.start.to_be_bytes());
+        Ok(())
+    }
+    fn reads_keys_of(&self, topic: &str) {
+        self.inner.reads_keys_of(topic);
+    }
     fn serialize(&self, value: &Windowed<K>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.inner.serialize(&value.key, out)?;
         out.extend_from_slice(&value.window.end.to_be_bytes());

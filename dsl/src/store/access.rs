@@ -6,7 +6,7 @@ use millstream_state::{Headers, RecordContext, StateError, keep_headers};
 use super::TimedRow;
 use crate::{
     engine::{DropReason, NodeScope, ProcessErrorKind, TaskContext, factory::ReachableStore},
-    serde::{SerdeError, SharedSerde, read, write},
+    serde::{SerdeError, SharedSerde, read, write, write_key},
 };
 
 /// A typed handle of a store. Kinds of stores of one's own are handles over one of ours: rows, changelog, commits and
@@ -304,7 +304,7 @@ impl<K, V, S> Typed<K, V, S> {
         f: impl FnOnce(&[u8]) -> millstream_state::Result<T>,
     ) -> Result<T, StoreFailure> {
         let mut buffer = self.key_buffer.borrow_mut();
-        let written = write(&*self.serdes.key, key, &mut buffer).map_err(|error| StoreFailure::Serialize {
+        let written = write_key(&*self.serdes.key, key, &mut buffer).map_err(|error| StoreFailure::Serialize {
             store: self.name.clone(),
             error,
         })?;

@@ -5,7 +5,10 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
     serde::{Serde, SharedSerde},
-    topology::{Builder, StoreBuilder},
+    topology::{
+        Builder, StoreBuilder,
+        keys::{Content, KeyFormat},
+    },
 };
 
 use super::StoreSerdes;
@@ -673,7 +676,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
         let mut store = StoreBuilder::new(spec);
         store.topic_config = self.topic_config;
         match key.zip(value) {
-            Some((key, value)) => store.with_serdes(StoreSerdes { key, value }),
+            Some((key, value)) => store
+                .with_keys(KeyFormat::of(&key, &value, Content::Custom))
+                .with_serdes(StoreSerdes { key, value }),
             None => store,
         }
     }

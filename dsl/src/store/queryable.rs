@@ -2,7 +2,7 @@
 use std::{any::Any, fmt, sync::Arc};
 
 use crate::{
-    serde::{RowText, SerdeError, SharedSerde, json_of, read, write},
+    serde::{RowText, SerdeError, SharedSerde, json_of, read, write_key},
     topology::Topology,
     window::{Window, Windowed},
 };
@@ -170,7 +170,7 @@ struct InWindows<K>(SharedSerde<K>);
 
 fn bytes_of<K>(serde: &SharedSerde<K>, key: &K) -> Result<Vec<u8>, SerdeError> {
     let mut bytes = Vec::new();
-    match write(&**serde, key, &mut bytes)? {
+    match write_key(&**serde, key, &mut bytes)? {
         true => Ok(bytes),
         false => Err(SerdeError::new("the key is null, and null has no row")),
     }

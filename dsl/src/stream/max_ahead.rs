@@ -94,6 +94,10 @@ impl SourcePort for Bounded {
         self.inner.expect(next)
     }
 
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        self.inner.reencoded_key(cx, raw)
+    }
+
     fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
         self.inner.can_read(cx, raw)
     }

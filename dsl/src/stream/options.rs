@@ -237,10 +237,11 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         if let Some(learn) = self.learn {
             learn(builder);
         }
-        (
-            builder.resolve_serde(name, self.key.as_ref(), None),
-            builder.resolve_serde(name, self.value.as_ref(), None),
-        )
+        let key = builder.resolve_serde(name, self.key.as_ref(), None);
+        if let (Some(key), SourceTopics::Names(topics)) = (&key, &self.topics) {
+            topics.iter().for_each(|topic| key.reads_keys_of(topic));
+        }
+        (key, builder.resolve_serde(name, self.value.as_ref(), None))
     }
 }
 impl<K: DefaultSerde, V: DefaultSerde> From<&str> for Consumed<K, V> {

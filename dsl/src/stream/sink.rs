@@ -145,7 +145,10 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
             name: scope.name().clone(),
             index: scope.sink(),
             topic: scope.sink_topic.clone().unwrap_or_else(|| options.topic.clone()),
-            options: options.clone(),
+            options: SinkOptions {
+                reuse_key_bytes: options.reuse_key_bytes && options.key.has_unique_encoding(),
+                ..options.clone()
+            },
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))

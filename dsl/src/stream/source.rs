@@ -12,7 +12,7 @@ use crate::{
         Children, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Record,
         SourceFactory, SourcePort, TaskContext, Upcoming,
     },
-    serde::{SerdeContext, SharedSerde, read_at},
+    serde::{SerdeContext, SharedSerde, read_at, write_key},
 };
 
 use super::timestamps::{ExtractInput, TimestampExtractor};
@@ -195,6 +195,20 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         self.lend_key_bytes && self.children.expect(next)
     }
 
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        if self.key.has_unique_encoding() {
+            return None;
+        }
+        let (headers, mut key, mut bytes) = (Headers::new(), None, Vec::new());
+        raw.headers.read_into(&headers);
+        let at = SerdeContext::key(raw.topic.unwrap_or_default(), &headers);
+        let reencode = || {
+            read_at(&*self.key, raw.key, &at, &mut key).ok()?;
+            write_key(&*self.key, key.as_ref()?, &mut bytes).ok()
+        };
+        cx.call(&self.name, reencode).ok()??.then_some(bytes)
+    }
+
     fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
         let decoded = self.take_ready(raw).map_or_else(|| self.decode(cx, raw), Ok);
         decoded.map(|pair| self.keep_ready(raw, pair)).is_ok()
@@ -268,7 +282,7 @@ fn new_source<K: 'static, V: 'static>(
             value: value.clone(),
             extractor: extractor.clone(),
             children: scope.children()?,
-            lend_key_bytes,
+            lend_key_bytes: lend_key_bytes && key.has_unique_encoding(),
             last: Cell::default(),
             ready: RefCell::default(),
         });

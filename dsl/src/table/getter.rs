@@ -5,7 +5,7 @@ use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, Su
 
 use crate::{
     engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext},
-    serde::{SharedSerde, write},
+    serde::{SharedSerde, write_key},
     window::{Window, Windowed},
 };
 
@@ -101,6 +101,7 @@ struct Getter<S, K, V> {
     store_name: Arc<str>,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
+    reuse_key_bytes: bool,
     buffers: RefCell<Buffers>,
 }
 impl<S, K, V> Getter<S, K, V> {
@@ -116,9 +117,9 @@ impl<S, K, V> Getter<S, K, V> {
             value: value_buffer,
         } = &mut *buffers;
         let bytes = match key_bytes {
-            Some(bytes) => bytes,
-            None => {
-                write(&*self.key, key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
+            Some(bytes) if self.reuse_key_bytes => bytes,
+            _ => {
+                write_key(&*self.key, key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer
             }
         };
@@ -164,6 +165,7 @@ where
                 store_name: name.clone(),
                 key: key.clone(),
                 value: value.clone(),
+                reuse_key_bytes: key.has_unique_encoding(),
                 buffers: RefCell::default(),
             }))
         }),

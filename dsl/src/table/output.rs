@@ -5,7 +5,7 @@ use millstream_state::{CachedUpdate, RowOrder, SessionStore, StateError, WindowS
 
 use crate::{
     engine::{Change, DropReason, NodeScope, ProcessError, ProcessResult, TableChildren, TaskContext},
-    serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into, write},
+    serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into, write, write_key},
     window::{Emission, EmitStrategy, Window, Windowed},
 };
 
@@ -135,6 +135,8 @@ pub(crate) struct Rows<K, V> {
     pub(crate) value: SharedSerde<V>,
     /// Whether `key_bytes` of records are bytes of `key`.
     pub(crate) reuse_key_bytes: bool,
+    /// Whether operators downstream may reuse the bytes of stored keys.
+    pub(crate) lend_key_bytes: bool,
 }
 
 /// Store and forwarder of a table.
@@ -166,13 +168,14 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
     pub(crate) fn open(&self, scope: &mut NodeScope<'_>, send_old: bool) -> Result<OpenRows<K, V>, Box<ProcessError>> {
         let store = getter::table_store(scope, &self.store)?;
         let key = self.key.clone();
+        let lend_key_bytes = key.has_unique_encoding();
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
-            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, Some(bytes)))),
+            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
             without_headers: false,
             time_of: None,
         });
@@ -186,6 +189,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             key: self.key.clone(),
             value: self.value.clone(),
             reuse_key_bytes: self.reuse_key_bytes,
+            lend_key_bytes,
         };
         Ok((rows, forwarder))
     }
@@ -203,7 +207,7 @@ impl<K, V> Rows<K, V> {
         match bytes {
             Some(bytes) if self.reuse_key_bytes => Ok(bytes),
             _ => {
-                write(&*self.key, key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
+                write_key(&*self.key, key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 Ok(buffer)
             }
         }
@@ -349,7 +353,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
             OldValue::Stored | OldValue::StoredSkippingNothing => stored.as_ref(),
         };
         let forwarded = Change {
-            key_bytes: Some(key),
+            key_bytes: rows.lend_key_bytes.then_some(key),
             is_latest: placed == Placed::Newest,
             ..change.with_values(change.new, old_value)
         };
@@ -438,13 +442,14 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
     ) -> Result<OpenSession<K, V>, Box<ProcessError>> {
         let store = getter::session(scope, &self.store)?;
         let key = SessionWindowedSerde::new(self.key.clone());
+        let lend_key_bytes = key.has_unique_encoding();
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
-            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, Some(bytes)))),
+            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
             without_headers: store.is_header_aware(),
             time_of: Some(|key| key.window.end),
         });

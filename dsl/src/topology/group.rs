@@ -27,11 +27,13 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
     Topology {
+        merges: Arc::default(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),
             order_plan: super::ordering::plan(&mut writer, &subtopologies),
             nodes: writer.nodes,
+            hashed_sources: writer.hashed_sources,
             stores: writer.stores,
             warnings: writer.warnings,
             global_stores_built: writer.global_stores,

@@ -12,6 +12,7 @@ mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
 mod java_tree;
+pub(crate) mod keys;
 mod naming;
 mod node;
 mod optimize;
@@ -24,7 +25,7 @@ mod time_dependence;
 mod time_flow;
 mod writer;
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use crate::engine::{ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
 
@@ -34,6 +35,8 @@ pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
+#[doc(hidden)]
+pub use keys::StoreKeys;
 pub use node::{SinkTarget, SourceTopics};
 #[doc(hidden)]
 pub use ordering::{Lane, OrderPlan, Writer};
@@ -82,6 +85,7 @@ pub(crate) struct TopologyData {
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
+    pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 
@@ -89,6 +93,8 @@ pub(crate) struct TopologyData {
 #[derive(Clone)]
 pub struct Topology {
     pub(crate) inner: Arc<TopologyData>,
+    /// The functions given to `merge_equal_keys`, by store.
+    merges: Arc<HashMap<Arc<str>, keys::Merge>>,
 }
 const _: () = {
     const fn shared<T: Send + Sync>() {}

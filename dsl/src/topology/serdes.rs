@@ -90,6 +90,17 @@ impl<T: 'static> Late<T> {
     }
 }
 impl<T: 'static> Serde<T> for Late<T> {
+    fn has_unique_encoding(&self) -> bool {
+        self.found().is_ok_and(|serde| serde.has_unique_encoding())
+    }
+    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.found()?.serialize_key(key, out)
+    }
+    fn reads_keys_of(&self, topic: &str) {
+        if let Ok(serde) = self.found() {
+            serde.reads_keys_of(topic);
+        }
+    }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.found()?.serialize(value, out)
     }

@@ -36,6 +36,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     /// The same, for people who ask for rows.
     pub(crate) text: Option<Arc<dyn RowText>>,
+    /// None: rows are not looked up by key.
+    pub(crate) keys: Option<super::keys::KeyFormat>,
 }
 
 impl StoreBuilder {
@@ -49,6 +51,7 @@ impl StoreBuilder {
             default_backend: false,
             serdes: None,
             text: None,
+            keys: None,
         }
     }
     /// Whether both are one definition, added twice, and not two definitions of one name.

@@ -39,6 +39,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) self_joins: HashSet<Arc<str>>,
     /// Sources of repartition topics that keep records without a key.
     pub(crate) kept_null_keys: HashSet<Arc<str>>,
+    /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
+    pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
     /// Generated names of stores, also of those that were not made, and names of topics that nobody has chosen for them.
     pub(crate) generated_names: Vec<Arc<str>>,
     /// Names that Kafka Streams takes for sources, and the sources they stand for.

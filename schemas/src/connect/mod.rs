@@ -12,7 +12,7 @@ mod written;
 
 use std::marker::PhantomData;
 
-use millstream::dsl::serde::{Serde, SerdeContext, SerdeError, json};
+use millstream::dsl::serde::{Serde, SerdeContext, SerdeError, json, sorted};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::registry::RegistryError;
@@ -127,7 +127,7 @@ fn unwritable(error: &Mismatch) -> SerdeError {
 /// Writes JSON without a schema. NaN and infinity become strings, as in Connect.
 fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
     let start = out.len();
-    json().serialize(value, out)?;
+    serde_json::to_writer(&mut *out, &sorted(value)).map_err(|_| SerdeError::new("the value has no JSON form"))?;
     // `serde_json` writes them as null, so other values need no second pass.
     if !out[start..].windows(4).any(|word| word == b"null") {
         return Ok(());
@@ -150,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
         }
         // Stores compare key bytes, and earlier releases converted no field: a converted key would miss their rows.
         let mut unconverted = br#""payload":"#.to_vec();
-        json().serialize(value, &mut unconverted)?;
+        json().serialize_key(value, &mut unconverted)?;
         unconverted.push(b'}');
         if out.ends_with(&unconverted) {
             return Ok(());

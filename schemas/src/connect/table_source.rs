@@ -121,7 +121,7 @@ impl<T> Serde<T> for SourceSerde<T> {
     }
 }
 
-/// JSON that keeps NaN and infinity, which `json` turns into null.
+/// JSON that keeps NaN and infinity, which `json` rejects.
 pub(super) struct RowSerde;
 
 impl<R: Serialize + DeserializeOwned> Serde<R> for RowSerde {

@@ -42,7 +42,8 @@ pub(crate) struct Variant {
 
 impl Datum {
     pub(crate) fn capture<T: Serialize>(value: &T, human_readable: bool) -> Result<Self> {
-        value.serialize(Capture { human_readable })
+        // Equal keys must have equal bytes.
+        millstream::dsl::serde::sorted(value).serialize(Capture { human_readable })
     }
 
     /// Bytes, or a sequence of integers that fit a byte, which is how `Vec<u8>` serializes.

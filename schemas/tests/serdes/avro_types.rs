@@ -199,12 +199,13 @@ fn derived_structs_keep_their_bytes() {
         },
         note: None,
     });
-    let leaf = Tree {
+    // One entry each: `apache-avro` writes a `HashMap` in iteration order.
+    let leaf = |color| Tree {
         children: Vec::new(),
-        tags: [("a".into(), Some(Color::Red)), ("b".into(), None)].into(),
+        tags: [("a".into(), color)].into(),
     };
     same_bytes(Tree {
-        children: vec![leaf],
+        children: vec![leaf(Some(Color::Red)), leaf(None)],
         tags: HashMap::new(),
     });
 }

@@ -9,6 +9,7 @@ mod connect;
 mod connect_columns;
 mod connect_written;
 mod debezium_tables;
+mod keys;
 mod recorded;
 mod registry_settings;
 mod released;

@@ -11,7 +11,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
-    restore::is_too_old,
+    restore::{is_too_old, keys},
     runtime::{assembly::Blueprint, identity::TopicIds, outdated::DeletionsKept},
     state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
     task::{LogId, at_record},
@@ -174,6 +174,8 @@ impl Filler {
                 });
             }
         }
+        let keyed = keys::keyed_stores(&b.topology, &b.config.application_id, &specs);
+        keys::migrate_locally(state.state(), keyed).map_err(|e| e.task(TASK))?;
         Ok(Self {
             graph,
             state,

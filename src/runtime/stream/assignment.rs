@@ -167,6 +167,7 @@ impl StreamThread {
     fn let_go(&mut self, slot: Slot, clean: bool) {
         match slot {
             Slot::Running(task) => {
+                self.key_migrations.remove(&task.id());
                 self.backfills.cancel(task.id(), self.consumer.as_mut());
                 for partition in task.partitions() {
                     self.consumer.unassign(partition);
@@ -278,8 +279,8 @@ impl StreamThread {
             Ok(mut task) if wanted => {
                 let view = task.database.view();
                 self.starts.doubted.remove(&opened.task);
-                let task = self.build(opened.task, task, now)?;
-                if let Some(view) = view {
+                let mut task = self.build(opened.task, task, now)?;
+                if let Some(view) = self.check_keys(&mut task, view) {
                     self.cx.views.show(opened.task, self.link.member, view);
                 }
                 if let Some(slot) = self.slots.get_mut(&opened.task) {

@@ -173,7 +173,8 @@ impl StreamThread {
             let Some(group) = self.interleaving.groups.get_mut(&id.subtopology) else {
                 continue;
             };
-            match Slot::running_mut(slot).filter(|_| !self.backfills.is_pending(*id)) {
+            let is_migrating = self.key_migrations.contains_key(id);
+            match Slot::running_mut(slot).filter(|_| !is_migrating && !self.backfills.is_pending(*id)) {
                 Some(task) => {
                     pass.refill(task, group)?;
                     running.entry(id.subtopology).or_default().push(task);

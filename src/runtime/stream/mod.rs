@@ -7,6 +7,7 @@ mod commits;
 mod expiry;
 mod fetch;
 mod interleave;
+mod key_migration;
 mod offsets;
 mod ordering;
 mod round;
@@ -136,6 +137,7 @@ pub(crate) struct StreamThread {
     /// Tasks whose state has to be wiped when they are closed.
     damaged: Vec<String>,
     backfills: backfill::Backfills,
+    key_migrations: BTreeMap<TaskId, key_migration::Pending>,
     notes: Notes,
 }
 
@@ -191,6 +193,7 @@ impl StreamThread {
             sent_seen: 0,
             damaged: Vec::new(),
             backfills: backfill::Backfills::default(),
+            key_migrations: BTreeMap::new(),
             notes: Notes::new(&cx.metrics.board, cx.index, &cx.config),
             cx,
         }
@@ -256,6 +259,7 @@ impl StreamThread {
         if self.secure_positions(now)? {
             return Ok(Next::Again);
         }
+        let is_migrating = self.migrate_keys(now)?;
         let (mut work, at) = self.work(now)?;
         let now = Now { elapsed: at, ..now };
         self.keep_order(now, &mut work)?;
@@ -264,7 +268,7 @@ impl StreamThread {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        Ok(if work.any {
+        Ok(if work.any || is_migrating {
             Next::Again
         } else {
             Next::WaitUntil(self.wake_at(now, work.wake_at))
@@ -336,7 +340,9 @@ impl StreamThread {
         self.sent_seen = sent;
         let state = if self.link.shared.identity().is_none() {
             ThreadState::Starting
-        } else if self.slots.values().all(Slot::is_running) && (self.link.shared.is_settled() || !self.slots.is_empty())
+        } else if self.slots.values().all(Slot::is_running)
+            && self.key_migrations.is_empty()
+            && (self.link.shared.is_settled() || !self.slots.is_empty())
         {
             ThreadState::Running
         } else {

@@ -42,6 +42,9 @@ impl StreamThread {
             };
         let mut publishes = false;
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+            if self.key_migrations.contains_key(&task.id()) {
+                continue;
+            }
             task.end_scans(self.consumer.as_mut())?;
             work.any |= task.follow(&horizon, config.buffered_records, now)? && !self.cx.stop.is_paused();
             if let Some(seen) = task.newly_seen() {

@@ -56,6 +56,9 @@ impl StreamThread {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
                     continue;
                 };
+                if self.key_migrations.contains_key(id) {
+                    continue;
+                }
                 if let Some(moved) = self
                     .backfills
                     .step(task, self.consumer.as_mut(), &mut self.commit_requested)?

@@ -76,6 +76,8 @@ pub(crate) trait Database: Send {
     ) -> Result<Vec<RawRow>> {
         self.page(family, range, false, max_rows)
     }
+    /// Frees the index that a scan has built in memory, and that every write would have to update.
+    fn drop_order(&mut self, _family: usize) {}
     fn approximate_count(&self, family: usize) -> Result<u64>;
     /// Bytes of the files of a family; 0 where there are none.
     fn disk_bytes(&self, _family: usize) -> Result<u64> {

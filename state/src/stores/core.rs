@@ -507,6 +507,20 @@ impl Core {
         Ok((value.into(), headers))
     }
 
+    /// Writes to the changelog with these headers, whichever headers the store usually logs.
+    pub(crate) fn log_with_headers(
+        &self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> Result<()> {
+        if !self.spec.logging {
+            return Ok(());
+        }
+        self.logger.log(self.index, key, value, Some(timestamp), Some(headers))
+    }
+
     /// Writes to the changelog; the broker assigns the time.
     pub(crate) fn log_untimed(&self, key: &[u8], value: Option<&[u8]>, headers: Option<&Headers>) -> Result<()> {
         if !self.spec.logging {

@@ -3,6 +3,7 @@ pub(crate) mod core;
 pub(crate) mod key_value;
 pub(crate) mod lru;
 pub(crate) mod record_buffer;
+pub(crate) mod rekey;
 pub(crate) mod rewind;
 pub(crate) mod segments;
 pub(crate) mod session;

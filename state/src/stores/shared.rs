@@ -9,6 +9,7 @@ use crate::{Result, StateError, StoreIndex};
 /// The committed state of each store. Every method returns `None` once the task is closed.
 pub(crate) trait CommittedState {
     fn database(&self, store: StoreIndex) -> Option<&dyn Database>;
+    fn database_mut(&mut self, store: StoreIndex) -> Option<&mut dyn Database>;
     fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency>;
     fn uncounted(&self, store: StoreIndex) -> Option<&AtomicU64>;
 }

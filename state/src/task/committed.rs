@@ -15,7 +15,7 @@ use crate::rows::table::Table;
 use crate::stores::lru::Recency;
 use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
-use crate::stores::versioned::{Retention, Rows};
+use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
 use crate::task::load::Load;
 use crate::task::view::{Readers, Showing};
@@ -416,7 +416,7 @@ fn restore_versions(
     let mut row = Vec::new();
     for record in records {
         observed = observed.max(record.timestamp);
-        if record.timestamp < retention.oldest(observed) {
+        if !rekey::restores(record, retention.oldest(observed), &mut table) {
             continue;
         }
         let mut rows = Rows {
@@ -524,6 +524,9 @@ impl SharedDatabase {
 impl CommittedState for Option<TaskDatabase> {
     fn database(&self, store: StoreIndex) -> Option<&dyn Database> {
         Some(self.as_ref()?.of(store))
+    }
+    fn database_mut(&mut self, store: StoreIndex) -> Option<&mut dyn Database> {
+        Some(self.as_mut()?.of_mut(store))
     }
     fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
         self.as_mut()?.recency(store)

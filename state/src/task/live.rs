@@ -195,6 +195,19 @@ impl TaskState {
         }
     }
 
+    /// Starts a pass over the keys of a store, to change their encoding.
+    #[doc(hidden)]
+    pub fn rekeying(&self, name: &str) -> Option<crate::Rekeying> {
+        let core = self.inner.cores.iter().find(|core| *core.spec.name == *name)?;
+        Some(crate::Rekeying::new(core.clone()))
+    }
+
+    /// Returns a note as of the last commit.
+    #[doc(hidden)]
+    pub fn committed_note(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        self.inner.database.with_mut(|database| database.note(name))
+    }
+
     /// A window store.
     pub fn window(&self, name: &str) -> Option<Rc<WindowStore>> {
         match self.inner.handles.get(name) {

@@ -1,21 +1,24 @@
 //! The side of the foreign table: keeps subscriptions and answers them, at once and whenever a foreign row changes.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::{Headers, KeyValueStore};
 
 use crate::{
     engine::{Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TableReceiver, TaskContext},
-    serde::{Serde, SharedSerde, write},
+    serde::{Serde, SharedSerde, write, write_key},
     table::{faults, getter::ValueGetter},
+    topology::keys::KeyCodec,
 };
 
-use super::wire::{Answer, Instruction, Subscription, SubscriptionSerde, put_prefix};
+use super::wire::{Answer, FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionSerde, put_prefix};
 
 /// Keeps a subscription, or forgets it, and passes it on.
 pub(super) struct Keep<KO> {
     pub(super) node: Arc<str>,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) foreign_key: SharedSerde<KO>,
+    /// Present if a subscription from an earlier version can have its primary key in another encoding.
+    pub(super) primary_key: Option<Arc<dyn KeyCodec>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<KeepScratch>,
 }
@@ -45,12 +48,16 @@ impl<KO> Keep<KO> {
         let bytes = match key_bytes {
             Some(bytes) => bytes,
             None => {
-                write(&*self.foreign_key, key, foreign_key).map_err(unwritten)?;
+                write_key(&*self.foreign_key, key, foreign_key).map_err(unwritten)?;
                 foreign_key
             }
         };
         put_prefix(bytes, row_key).map_err(unwritten)?;
-        row_key.extend_from_slice(&record.value.primary_key);
+        let primary_key = &record.value.primary_key;
+        match &self.primary_key {
+            Some(codec) => row_key.extend(codec.canonical(primary_key).map_err(|e| faults::read(&self.node, e))?),
+            None => row_key.extend_from_slice(primary_key),
+        }
         let row = match record.value.instruction {
             Instruction::Forget | Instruction::ForgetAndAnswer => None,
             Instruction::KeepAndAnswer | Instruction::KeepAndAnswerIfFound => {
@@ -89,10 +96,26 @@ pub(super) struct AnswerNow<KO, VO> {
     pub(super) foreign: Rc<dyn ValueGetter<KO, VO>>,
     pub(super) value: SharedSerde<VO>,
     pub(super) children: Children<Vec<u8>, Answer>,
+    /// Present if answers name their foreign key.
+    pub(super) named_key: Option<SharedSerde<KO>>,
     pub(super) answer: RefCell<Answer>,
 }
 
 impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
+    fn headers(&self, record: &Record<'_, Option<KO>, Subscription>) -> Result<Option<Headers>, Box<ProcessError>> {
+        let Some(serde) = &self.named_key else { return Ok(None) };
+        let mut bytes = Vec::new();
+        // The row of a cancelled subscription has no foreign key any more.
+        let key = record
+            .key
+            .as_ref()
+            .filter(|_| record.value.instruction != Instruction::ForgetAndAnswer);
+        if let Some(key) = key {
+            write_key(&**serde, key, &mut bytes).map_err(|e| faults::write("foreign key", &self.node, e))?;
+        }
+        Ok(Some(with_foreign_key(record.headers, key.map(|_| bytes.as_slice()))))
+    }
+
     /// Time of the answer; None: there is nothing to say.
     fn prepare(
         &self,
@@ -125,6 +148,12 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
     }
 }
 
+fn with_foreign_key(headers: &Headers, key: Option<&[u8]>) -> Headers {
+    let headers = headers.clone();
+    headers.add(FOREIGN_KEY_HEADER, key);
+    headers
+}
+
 fn put_value<V>(serde: &dyn Serde<V>, value: &V, out: &mut Vec<u8>) -> Result<(), crate::serde::SerdeError> {
     write(serde, value, out).map(|_| ())
 }
@@ -132,16 +161,17 @@ fn put_value<V>(serde: &dyn Serde<V>, value: &V, out: &mut Vec<u8>) -> Result<()
 impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<KO, VO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         let mut answer = self.answer.take();
-        let result = match self.prepare(cx, &record, &mut answer) {
+        let prepared = self.prepare(cx, &record, &mut answer);
+        let result = match prepared.and_then(|time| Ok((time, self.headers(&record)?))) {
             Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-            Ok(None) => Ok(()),
-            Ok(Some(timestamp)) => {
+            Ok((None, _)) => Ok(()),
+            Ok((Some(timestamp), headers)) => {
                 let key = &record.value.primary_key;
                 let record = Record {
                     key,
                     value: &answer,
                     timestamp,
-                    headers: record.headers,
+                    headers: headers.as_ref().unwrap_or(record.headers),
                     key_bytes: Some(key),
                     is_copy: true,
                 };
@@ -157,6 +187,8 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<
 pub(super) struct AnswerAll<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
+    /// Whether answers name their foreign key.
+    pub(super) names_key: bool,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) key: SharedSerde<KO>,
     pub(super) value: SharedSerde<VO>,
@@ -175,7 +207,7 @@ pub(super) struct AllScratch {
 impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
     fn prepare(&self, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> Result<(), Box<ProcessError>> {
         let unwritten = |e| faults::write("key", &self.node, e);
-        write(&*self.key, change.key, &mut scratch.key).map_err(unwritten)?;
+        write_key(&*self.key, change.key, &mut scratch.key).map_err(unwritten)?;
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(unwritten)?;
         scratch.answer.foreign.clear();
         if let Some(value) = change.new {
@@ -186,6 +218,9 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
     }
 
     fn answer(&self, cx: &TaskContext, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> ProcessResult {
+        let headers = self
+            .names_key
+            .then(|| with_foreign_key(change.headers, Some(&scratch.key)));
         let AllScratch {
             prefix,
             subscription,
@@ -210,7 +245,7 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
                 key,
                 value: &*answer,
                 timestamp: change.timestamp,
-                headers: change.headers,
+                headers: headers.as_ref().unwrap_or(change.headers),
                 key_bytes: Some(key),
                 is_copy: true,
             };

@@ -19,11 +19,15 @@ use crate::{
         getter::{View, key_value},
         view::SourceView,
     },
-    topology::{Builder, GraphNode, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter},
+    topology::{
+        Builder, GraphNode, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
+        keys::{self, Content, KeyFormat},
+    },
 };
 
 use super::{
     answer::{AnswerAll, AnswerNow, Keep},
+    keys::SubscriptionKeys,
     resolve::{Joiner, Resolve},
     subscribe::{Extractor, Subscribe},
     wire::{Answer, AnswerSerde, PrimaryKeySerde, Subscription, SubscriptionSerde, shared},
@@ -112,7 +116,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let names = &self.names;
         let (left, versioned, extractor) = (self.left, self.versioned, self.extractor.clone());
         let (key, value, foreign_key) = (self.key.clone(), self.value.clone(), self.foreign_key.clone());
-        let reuse_key_bytes = self.reuse_key_bytes;
+        let reuse_key_bytes = self.reuse_key_bytes && key.has_unique_encoding();
         let subscribe = factory(move |scope| {
             Ok(table_port(Subscribe {
                 node: scope.name().clone(),
@@ -121,6 +125,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 extractor: extractor.clone(),
                 key: key.clone(),
                 reuse_key_bytes,
+                latest: (!value.has_unique_encoding()).then(|| scope.context().shared(scope.name())),
                 value: value.clone(),
                 foreign_key: foreign_key.clone(),
                 children: scope.children()?,
@@ -135,6 +140,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             };
             Arc::new(partitioner) as Arc<dyn Partitioner<Option<KO>, Subscription>>
         });
+        if partitioner.is_none() {
+            writer.partitioned_by(&names.registration_source, &self.foreign_key);
+        }
         let sink = sink_factory(SinkOptions {
             key: nullable.clone(),
             value: shared(SubscriptionSerde),
@@ -158,10 +166,13 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
     fn write_answers(&self, writer: &mut TopologyWriter) {
         let names = &self.names;
         let (store, foreign_key) = (names.store.clone(), self.foreign_key.clone());
+        let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
+        let primary_key = (!self.key.has_unique_encoding()).then(|| primary.clone());
         let keep = factory(move |scope| {
             Ok(port(Keep {
                 node: scope.name().clone(),
                 store: key_value(scope, &store)?,
+                primary_key: primary_key.clone(),
                 foreign_key: foreign_key.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
@@ -169,12 +180,15 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         });
         writer.add_processor(&names.keep, std::slice::from_ref(&names.registration_source), keep);
         let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
+        let names_key = !self.value.has_unique_encoding();
+        let named_key = names_key.then(|| self.foreign_key.clone());
         let answer_now = factory(move |scope| {
             Ok(port(AnswerNow {
                 node: scope.name().clone(),
                 foreign: getter(scope)?,
                 value: value.clone(),
                 children: scope.children()?,
+                named_key: named_key.clone(),
                 answer: RefCell::default(),
             }))
         });
@@ -189,6 +203,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             Ok(table_port(AnswerAll {
                 node: scope.name().clone(),
                 versioned,
+                names_key,
                 store: key_value(scope, &store)?,
                 key: key.clone(),
                 value: value.clone(),
@@ -197,8 +212,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             }))
         });
         writer.add_processor(&names.answer_all, std::slice::from_ref(&self.foreign_name), answer_all);
+        let foreign = Arc::new(self.foreign_key.clone());
         writer.add_store(
-            subscription_store(&names.store),
+            subscription_store(&names.store, SubscriptionKeys { foreign, primary }),
             &[names.keep.clone(), names.answer_all.clone()],
         );
         for store in &self.foreign.stores {
@@ -240,12 +256,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
 
     fn write_resolve(&self, writer: &mut TopologyWriter) {
         let names = &self.names;
+        let (key, subscribe) = (self.key.clone(), names.subscribe.clone());
         let (left, joiner) = (self.left, self.joiner.clone());
         let (getter, value, foreign) = (
             self.primary.factory.clone(),
             self.value.clone(),
             self.foreign_value.clone(),
         );
+        let (extractor, foreign_key) = (self.extractor.clone(), self.foreign_key.clone());
         let resolve = factory(move |scope| {
             Ok(port(Resolve {
                 node: scope.name().clone(),
@@ -253,6 +271,10 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 primary: getter(scope)?,
                 value: value.clone(),
                 foreign: foreign.clone(),
+                key: key.clone(),
+                latest: scope.context().shared(&subscribe),
+                extractor: extractor.clone(),
+                foreign_key: foreign_key.clone(),
                 joiner: joiner.clone(),
                 children: scope.children::<K, Option<VR>>()?,
                 buffer: RefCell::default(),
@@ -265,7 +287,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
     }
 }
 
-fn subscription_store(name: &Arc<str>) -> StoreBuilder {
+fn subscription_store(name: &Arc<str>, keys: SubscriptionKeys) -> StoreBuilder {
     let mut store = StoreBuilder::new(StoreSpec {
         name: name.clone(),
         kind: StoreKind::KeyValue { timestamped: true },
@@ -276,7 +298,11 @@ fn subscription_store(name: &Arc<str>) -> StoreBuilder {
         logged_headers: LoggedHeaders::Always,
     });
     store.default_backend = true;
-    store
+    store.with_keys(KeyFormat {
+        codec: Arc::new(keys),
+        content: Content::Table,
+        value: None,
+    })
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {

@@ -9,6 +9,8 @@ mod answer;
 mod decoders;
 mod graph;
 mod hash;
+mod keys;
+mod latest;
 mod resolve;
 mod subscribe;
 mod wire;
@@ -23,6 +25,7 @@ use crate::{
 
 use resolve::Joiner;
 use subscribe::Extractor;
+pub(crate) use wire::FOREIGN_KEY_HEADER;
 
 impl<K: 'static, V: 'static> KTable<K, V> {
     /// Joins each row with the row of `other` that `foreign_key` names; a row that names none, or one that is not

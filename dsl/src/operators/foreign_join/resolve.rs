@@ -3,33 +3,72 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext},
-    serde::{SharedSerde, write},
+    operators::key_pair::KeyPair,
+    serde::{SharedSerde, write, write_key},
     table::{faults, getter::ValueGetter},
 };
 
-use super::{hash::hash128, wire::Answer};
+use super::{
+    hash::hash128,
+    latest::Latest,
+    subscribe::Extractor,
+    wire::{Answer, FOREIGN_KEY_HEADER},
+};
 
 /// Joins a row with the foreign row, if there is one.
 pub(super) type Joiner<V, VO, VR> = Arc<dyn Fn(&V, Option<&VO>) -> Result<Option<VR>, BoxError> + Send + Sync>;
 
-pub(super) struct Resolve<K, V, VO, VR> {
+pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) node: Arc<str>,
     pub(super) left: bool,
     pub(super) primary: Rc<dyn ValueGetter<K, V>>,
     pub(super) value: SharedSerde<V>,
     pub(super) foreign: SharedSerde<VO>,
+    pub(super) key: SharedSerde<K>,
+    pub(super) latest: Rc<Latest>,
+    pub(super) extractor: Extractor<K, V, KO>,
+    pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
     pub(super) children: Children<K, Option<VR>>,
     pub(super) buffer: RefCell<Vec<u8>>,
 }
 
-impl<K, V, VO, VR> Resolve<K, V, VO, VR> {
+impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
+    fn is_superseded(&self, record: &Record<'_, K, Answer>) -> bool {
+        let mut key = self.buffer.borrow_mut();
+        write_key(&*self.key, record.key, &mut key).is_ok() && self.latest.supersedes(&key, record.value.hash)
+    }
+
+    /// Whether a row still has the foreign key that an answer names. The answer is then valid whatever the hash says: that
+    /// also changes with the order of a `HashMap` and with the schema of the row.
+    fn refers_to(&self, cx: &TaskContext, key: &K, row: &V, named: Option<&[u8]>) -> Result<bool, Box<ProcessError>> {
+        // A failure of the extractor is reported when the row subscribes.
+        let Ok(current) = cx.try_call(&self.node, || (self.extractor)(key, row)) else {
+            return Ok(false);
+        };
+        match (current.filter(|key| !self.foreign_key.is_null(key)), named) {
+            (Some(current), Some(named)) => {
+                let named = self
+                    .foreign_key
+                    .deserialize(named)
+                    .map_err(|e| faults::read(&self.node, e))?;
+                let same = KeyPair::default().same(&*self.foreign_key, &named, &current);
+                same.map_err(|e| faults::write("foreign key", &self.node, e))
+            }
+            (current, named) => Ok(current.is_none() && named.is_none()),
+        }
+    }
+
     /// The result; None: the row has changed since, so another answer is on its way.
     fn resolve(
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, Answer>,
     ) -> Result<Option<Option<VR>>, Box<ProcessError>> {
+        let named = record.headers.last(FOREIGN_KEY_HEADER);
+        if named.is_some() {
+            record.headers.remove(FOREIGN_KEY_HEADER);
+        }
         let row = self.primary.get(cx, record.key, record.key_bytes)?.map(|(row, _)| row);
         let hash = match &row {
             None => None,
@@ -42,7 +81,16 @@ impl<K, V, VO, VR> Resolve<K, V, VO, VR> {
         let Answer {
             hash: asked, foreign, ..
         } = record.value;
-        if *asked != hash {
+        let is_valid = match (&row, named) {
+            _ if *asked == hash => true,
+            // The later subscription gets an answer too, unless an inner join finds no foreign row.
+            (_, Some(_)) if (self.left || !foreign.is_empty()) && self.is_superseded(record) => false,
+            (Some(row), Some(named)) if asked.is_some() => {
+                self.refers_to(cx, record.key, row, named.value.as_deref())?
+            }
+            _ => false,
+        };
+        if !is_valid {
             return Ok(None);
         }
         let foreign = if foreign.is_empty() {
@@ -60,7 +108,7 @@ impl<K, V, VO, VR> Resolve<K, V, VO, VR> {
     }
 }
 
-impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, Answer> for Resolve<K, V, VO, VR> {
+impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, Answer> for Resolve<K, V, KO, VO, VR> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, Answer>) -> ProcessResult {
         match self.resolve(cx, &record) {
             Ok(Some(result)) => self.children.forward(cx, record.with_value(&result)),

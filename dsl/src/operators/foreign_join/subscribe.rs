@@ -2,11 +2,11 @@
 //!
 //! A row that changes its foreign key takes the old subscription back first. The subscription carries the hash of the
 //! row's value, so that an answer to an older value is recognised when it comes back.
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
-    serde::{SharedSerde, write},
+    serde::{SharedSerde, write, write_key},
     table::faults,
 };
 
@@ -14,6 +14,7 @@ use crate::operators::key_pair::KeyPair;
 
 use super::{
     hash::hash128,
+    latest::Latest,
     wire::{Instruction, Subscription},
 };
 
@@ -30,6 +31,8 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) reuse_key_bytes: bool,
     pub(super) value: SharedSerde<V>,
     pub(super) foreign_key: SharedSerde<KO>,
+    /// Present if answers name their foreign key.
+    pub(super) latest: Option<Rc<Latest>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
 }
@@ -99,7 +102,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
                 subscription.primary_key.extend_from_slice(bytes);
             }
             _ => {
-                write(&*self.key, change.key, &mut subscription.primary_key)
+                write_key(&*self.key, change.key, &mut subscription.primary_key)
                     .map_err(|e| faults::write("key", &self.node, e))?;
             }
         }
@@ -173,6 +176,9 @@ impl<K: 'static, V: 'static, KO: 'static> TableReceiver<K, V> for Subscribe<K, V
                     foreign_keys,
                     ..
                 } = &mut scratch;
+                if let Some(latest) = &self.latest {
+                    latest.record(subscription);
+                }
                 let mut subscriptions = [first, second].into_iter().zip(foreign_keys.bytes());
                 subscriptions.try_for_each(|(planned, key_bytes)| {
                     let Some((key, instruction)) = planned else {

@@ -11,6 +11,8 @@ use crate::serde::{Serde, SerdeError, SharedSerde};
 
 use super::hash::Hash;
 
+/// The header of an answer that names its foreign key, or null. It is added where equal rows can have different hashes.
+pub(crate) const FOREIGN_KEY_HEADER: &str = "millstream-foreign-key";
 const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const ANSWER_VERSION: u8 = 0;
@@ -168,6 +170,9 @@ fn take_hash(first: u8, rest: &[u8]) -> Option<(Option<Hash>, &[u8])> {
 /// A primary key that stays bytes. Its serde still knows what decides the partition of a windowed key.
 pub(super) struct PrimaryKeySerde<K>(pub(super) SharedSerde<K>);
 impl<K> Serde<Vec<u8>> for PrimaryKeySerde<K> {
+    fn has_unique_encoding(&self) -> bool {
+        true
+    }
     fn serialize(&self, key: &Vec<u8>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend_from_slice(key);
         Ok(())

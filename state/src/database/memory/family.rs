@@ -138,6 +138,10 @@ impl Family {
         }
     }
 
+    pub(super) fn drop_order(&mut self) {
+        self.order.take();
+    }
+
     /// At most `max_rows` rows of a sound range, in order or in reverse.
     pub(super) fn page(&self, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Vec<RawRow> {
         let order = self.order.get_or_init(|| match &self.rows {

@@ -97,6 +97,12 @@ impl BatchWriter for Changes {
 }
 
 impl Database for MemoryDatabase {
+    fn drop_order(&mut self, family: usize) {
+        if let Some(family) = self.families.get_mut(family) {
+            family.drop_order();
+        }
+    }
+
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         out.clear();
         let value = self.families.get(family).and_then(|f| f.get(key));
@@ -174,6 +180,10 @@ impl SharedMemory {
 }
 
 impl Database for SharedMemory {
+    fn drop_order(&mut self, family: usize) {
+        self.write().drop_order(family);
+    }
+
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.read().get(family, key, out)
     }

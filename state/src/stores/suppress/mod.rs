@@ -3,6 +3,7 @@
 //! Two rows for each key: `0 ++ key` tells the time under which the update waits, `1 ++ time(8) ++ key` holds it in the
 //! format of the changelog. A key keeps the place of its first update. How many rows there are, and how big they are,
 //! is counted once after opening and then kept up to date.
+pub(super) mod rekey;
 mod restore;
 pub(crate) mod value;
 
@@ -24,7 +25,7 @@ use crate::stores::core::Core;
 use crate::stores::key_value::Scan;
 use crate::{Headers, RecordContext, Result, SourceRecord, StateError, StoreIndex, UpdateContext};
 
-const INDEX: u8 = 0;
+pub(super) const INDEX: u8 = 0;
 const ROW: u8 = 1;
 const ROW_PREFIX_BYTES: usize = 9;
 /// Header of a changelog record that tells its format.

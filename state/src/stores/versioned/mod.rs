@@ -1,4 +1,5 @@
 //! The history of each key: which value did it have when?
+pub(crate) mod rekey;
 mod rows;
 
 use std::cell::{Cell, RefCell};
@@ -8,9 +9,9 @@ use std::rc::Rc;
 use crate::stores::core::Core;
 use crate::{Result, StoreIndex, StoreKind, UpdateContext};
 
-pub(crate) use self::rows::Rows;
 #[cfg(test)]
 pub(crate) use self::rows::Version;
+pub(crate) use self::rows::{NEWEST, Rows};
 use self::rows::{newest_key, note_key, noted, segment_start};
 
 /// Put was refused: older than the history retention.

@@ -20,7 +20,7 @@ use crate::rows::table::Table;
 use crate::{Result, StateError};
 
 const SUPERSEDED: u8 = 0;
-const NEWEST: u8 = 1;
+pub(crate) const NEWEST: u8 = 1;
 const NOTE: u8 = 2;
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 256;

@@ -1,0 +1,32 @@
+//! The latest subscriptions of a task, which tell a superseded answer from one whose row only serializes differently.
+use std::cell::RefCell;
+
+use rustc_hash::FxHashMap;
+
+use super::{
+    hash::{Hash, hash128},
+    wire::Subscription,
+};
+
+/// Forgetting a row is safe: its latest result may then be emitted twice.
+const MAX_ROWS: usize = 4_096;
+
+/// The hash of each row's latest subscription, by the hash of its primary key.
+#[derive(Default)]
+pub(super) struct Latest(RefCell<FxHashMap<Hash, Option<Hash>>>);
+
+impl Latest {
+    pub(super) fn record(&self, subscription: &Subscription) {
+        let mut rows = self.0.borrow_mut();
+        if rows.len() >= MAX_ROWS {
+            rows.clear();
+        }
+        rows.insert(hash128(&subscription.primary_key), subscription.hash);
+    }
+
+    /// Whether the row is known to have subscribed again after the subscription with this hash.
+    pub(super) fn supersedes(&self, primary_key: &[u8], hash: Option<Hash>) -> bool {
+        let rows = self.0.borrow();
+        rows.get(&hash128(primary_key)).is_some_and(|latest| *latest != hash)
+    }
+}

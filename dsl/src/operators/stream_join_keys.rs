@@ -1,0 +1,40 @@
+//! The key format of the store of an outer join's unmatched records, for key migration.
+use std::sync::Arc;
+
+use super::stream_join_outer::{count, split_row};
+use crate::{
+    serde::{SerdeError, SharedSerde},
+    topology::keys::{AnySerde, Content, KeyCodec, KeyFormat},
+};
+
+pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
+    KeyFormat {
+        codec: Arc::new(UnmatchedKeys(key.clone())),
+        content: Content::Lists(Arc::new(concatenate)),
+        value: None,
+    }
+}
+
+/// A list starts with a tag (1 byte) and its length (4 bytes), which `count` checks.
+fn concatenate(first: &[u8], second: &[u8]) -> Result<Vec<u8>, SerdeError> {
+    let length = count(first)?.saturating_add(count(second)?);
+    Ok([&first[..1], &length.to_be_bytes(), &first[5..], &second[5..]].concat())
+}
+
+struct UnmatchedKeys<K>(SharedSerde<K>);
+
+impl<K: 'static> KeyCodec for UnmatchedKeys<K> {
+    fn is_unique(&self) -> bool {
+        self.0.has_unique_encoding()
+    }
+
+    fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
+        let key = split_row(stored)?.key;
+        Ok([&stored[..stored.len() - key.len()], &self.0.canonical(key)?].concat())
+    }
+
+    /// The window stores of the join have the same keys.
+    fn partition_key(&self, _: &[u8], _: &AnySerde, _: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,237 @@
+//! The key format of each store, for the migration of keys that were stored in another encoding.
+use std::{
+    any::{Any, type_name},
+    collections::BTreeSet,
+    sync::Arc,
+};
+
+use millstream_state::{Headers, StoreSpec};
+
+use super::{
+    SourceTopics, StoreBuilder, TopicRef, Topology, TopologyWriter,
+    node::{Node, NodeKind},
+};
+use crate::serde::{SerdeContext, SerdeError, SharedSerde, write, write_at, write_key};
+
+/// A `SharedSerde` of any type.
+pub(crate) type AnySerde = Arc<dyn Any + Send + Sync>;
+pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> + Send + Sync>;
+
+/// Re-encodes the keys of a store.
+pub(crate) trait KeyCodec: Send + Sync {
+    fn is_unique(&self) -> bool;
+    fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError>;
+    /// The bytes by which `serde` partitions the key in `topic`. None: the topic has keys of another type.
+    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError>;
+}
+
+impl<K: 'static> KeyCodec for SharedSerde<K> {
+    fn is_unique(&self) -> bool {
+        self.has_unique_encoding()
+    }
+
+    fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
+        let mut bytes = Vec::with_capacity(stored.len());
+        write_key(&**self, &self.deserialize(stored)?, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+        let Some(serde) = serde.downcast_ref::<Self>() else {
+            return Ok(None);
+        };
+        serde.reads_keys_of(topic);
+        let (key, mut bytes) = (self.deserialize(stored)?, Vec::new());
+        write_at(&**serde, &key, &SerdeContext::key(topic, &Headers::new()), &mut bytes)?;
+        Ok(Some(serde.partition_bytes(&bytes).unwrap_or(&bytes).to_vec()))
+    }
+}
+
+/// The content of a store, which decides what happens to two rows with equal keys.
+#[derive(Clone)]
+pub(crate) enum Content {
+    Table,
+    Aggregates,
+    /// Updates of the table upstream.
+    Updates,
+    /// Rows of a custom processor, whose keys need not be those of its records.
+    Custom,
+    Lists(Merge),
+}
+
+#[derive(Clone)]
+pub(crate) struct KeyFormat {
+    pub(crate) codec: Arc<dyn KeyCodec>,
+    pub(crate) content: Content,
+    pub(crate) value: Option<AnySerde>,
+}
+
+impl KeyFormat {
+    pub(crate) fn of<K: 'static, V: 'static>(key: &SharedSerde<K>, value: &SharedSerde<V>, content: Content) -> Self {
+        Self {
+            codec: Arc::new(key.clone()),
+            content,
+            value: Some(Arc::new(value.clone())),
+        }
+    }
+}
+
+impl StoreBuilder {
+    pub(crate) fn with_keys(mut self, keys: KeyFormat) -> Self {
+        self.keys = Some(keys);
+        self
+    }
+
+    pub(crate) fn holds_aggregates(&mut self) {
+        if let Some(keys) = &mut self.keys {
+            keys.content = Content::Aggregates;
+        }
+    }
+}
+
+impl TopologyWriter {
+    /// Records that the internal topic of a source is partitioned by the hash of its keys.
+    pub(crate) fn partitioned_by<K: 'static>(&mut self, source: &Arc<str>, key: &SharedSerde<K>) {
+        if !key.has_unique_encoding() {
+            self.hashed_sources.insert(source.clone(), Arc::new(key.clone()));
+        }
+    }
+}
+
+/// A store whose keys may have been written in another encoding.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct StoreKeys {
+    /// The store.
+    pub spec: StoreSpec,
+    /// Whether the newer of two rows with equal keys replaces the older.
+    pub keeps_newer: bool,
+    /// Otherwise, the function that combines their values, if there is one.
+    pub merge: Option<Merge>,
+    /// Whether a custom processor chooses the keys.
+    pub is_custom: bool,
+    codec: Arc<dyn KeyCodec>,
+    route: Option<(String, AnySerde)>,
+}
+
+impl StoreKeys {
+    /// Returns the current encoding of a stored key.
+    pub fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
+        self.codec.canonical(stored)
+    }
+
+    /// Returns the repartition topic that routes records to the store by the hash of their keys.
+    pub fn repartition_topic(&self) -> Option<&String> {
+        self.route.as_ref().map(|(topic, _)| topic)
+    }
+
+    /// Returns the bytes that select the partition of a stored key in that topic.
+    pub fn partition_key(&self, stored: &[u8]) -> Result<Option<Vec<u8>>, SerdeError> {
+        let route = self.route.as_ref();
+        route.map_or(Ok(None), |(topic, serde)| {
+            self.codec.partition_key(stored, serde, topic)
+        })
+    }
+}
+
+impl Topology {
+    /// Sets how a store combines an older and a newer row that turn out to have equal keys.
+    ///
+    /// Such rows appear when stored keys are migrated to the current encoding of their serde. By default, a table keeps
+    /// the newer row, and an aggregation or a custom store stops the application. Names and topics do not change.
+    ///
+    /// # Errors
+    /// When the topology has no such store with values of type `V`.
+    pub fn merge_equal_keys<V: 'static>(
+        mut self,
+        store: &str,
+        merge: impl Fn(V, V) -> V + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let serde = self
+            .key_format(store)
+            .and_then(|keys| keys.value.as_ref()?.downcast_ref::<SharedSerde<V>>().cloned());
+        let serde = serde.ok_or_else(|| {
+            format!(
+                "the topology has no store `{store}` with values of type {}",
+                type_name::<V>()
+            )
+        })?;
+        let merge: Merge = Arc::new(move |older, newer| {
+            let (merged, mut bytes) = (merge(serde.deserialize(older)?, serde.deserialize(newer)?), Vec::new());
+            let is_present = write(&*serde, &merged, &mut bytes)?;
+            is_present
+                .then_some(bytes)
+                .ok_or_else(|| SerdeError::new("the merged value is null"))
+        });
+        Arc::make_mut(&mut self.merges).insert(store.into(), merge);
+        Ok(self)
+    }
+
+    /// Returns the key format of a store, unless its keys have only one encoding.
+    #[doc(hidden)]
+    pub fn store_keys(&self, spec: &StoreSpec, application_id: &str) -> Option<StoreKeys> {
+        let keys = self.key_format(&spec.name)?;
+        let upstream = self.upstream_of(&spec.name);
+        let routes = upstream.iter().filter_map(|node| match &node.kind {
+            NodeKind::Source {
+                topics: SourceTopics::Internal(topic),
+                ..
+            } => {
+                let name = TopicRef::Internal(topic.clone()).full_name(application_id);
+                Some(
+                    self.inner
+                        .hashed_sources
+                        .get(&node.name)
+                        .map(|serde| (name, serde.clone())),
+                )
+            }
+            NodeKind::Source { .. } => Some(None),
+            _ => None,
+        });
+        let route = routes.collect::<Option<Vec<_>>>().and_then(|mut routes| routes.pop());
+        if route.is_none() && keys.codec.is_unique() {
+            return None;
+        }
+        let mut formats = upstream
+            .iter()
+            .flat_map(|node| &node.stores)
+            .filter_map(|store| self.key_format(store));
+        let (keeps_newer, merge) = match (self.merges.get(&spec.name), &keys.content) {
+            (Some(merge), _) | (None, Content::Lists(merge)) => (false, Some(merge.clone())),
+            (None, Content::Table) => (true, None),
+            (None, Content::Updates) => (!formats.any(|keys| matches!(keys.content, Content::Aggregates)), None),
+            (None, Content::Aggregates | Content::Custom) => (false, None),
+        };
+        Some(StoreKeys {
+            spec: spec.clone(),
+            keeps_newer,
+            merge,
+            is_custom: matches!(keys.content, Content::Custom),
+            codec: keys.codec.clone(),
+            route,
+        })
+    }
+
+    fn key_format(&self, store: &str) -> Option<&KeyFormat> {
+        let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
+        stores.find(|known| *known.spec.name == *store)?.keys.as_ref()
+    }
+
+    /// The first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
+    fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
+        let nodes = &self.inner.nodes;
+        let mut pending: Vec<usize> = nodes
+            .iter()
+            .position(|node| node.stores.contains(store))
+            .into_iter()
+            .collect();
+        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        while let Some(index) = pending.pop() {
+            if let Some(node) = nodes.get(index).filter(|_| seen.insert(index)) {
+                pending.extend(&node.parents);
+                found.push(node);
+            }
+        }
+        found
+    }
+}

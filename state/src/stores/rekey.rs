@@ -1,0 +1,283 @@
+//! Moves the rows of a store to other keys, in the store and in its changelog.
+//!
+//! A move logs the row under its new key and then deletes the old one. Without transactions, a crash can leave both, and
+//! merging them would count the row twice. So the result is first logged under the old key as an *intent*, which the next
+//! attempt copies without merging.
+use std::{ops::Bound, rc::Rc};
+
+use super::{core::Core, suppress, versioned};
+use crate::{
+    Headers, Result, StateError, StoreKind,
+    database::RawRow,
+    format::{PREFIX_BYTES, is_append_only, suffix_bytes},
+    keep_headers,
+    rows::append_only,
+};
+
+/// The end of an intent's value. It is long and random, so that no ordinary value ends with it.
+pub(crate) const INTENT: &str = "\0moved:7c1e94b05fa3d862e0b7";
+/// A database row of an append-only store can hold megabytes of records.
+const PACKED_PAGE_ROWS: usize = 16;
+
+/// Combines an older and a newer value.
+pub type MergeValues<'a, E> = &'a dyn Fn(&[u8], &[u8]) -> std::result::Result<Vec<u8>, E>;
+
+/// The key of a row.
+pub struct StoredKey {
+    /// The part that the owner of the store supplied.
+    pub key: Vec<u8>,
+    prefix: Vec<u8>,
+    suffix: Vec<u8>,
+}
+
+impl StoredKey {
+    fn row_key(&self, key: &[u8]) -> Vec<u8> {
+        [&self.prefix[..], key, &self.suffix].concat()
+    }
+}
+
+/// The current value of a key. Only a versioned store has entries without one.
+pub(crate) struct Entry {
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) timestamp: i64,
+}
+
+/// One pass over the committed keys of a store. After a move, the task must be reopened before it processes input.
+pub struct Rekeying {
+    core: Rc<Core>,
+    passed: Option<Box<[u8]>>,
+}
+
+impl Rekeying {
+    pub(crate) fn new(core: Rc<Core>) -> Self {
+        Self { core, passed: None }
+    }
+
+    /// Returns to the first key.
+    pub fn rewind(&mut self) {
+        self.passed = None;
+    }
+
+    /// Whether such a store cannot delete rows, and needs [`rewrite_page`](Self::rewrite_page).
+    pub fn is_append_only(kind: &StoreKind) -> bool {
+        is_append_only(kind)
+    }
+
+    /// The first byte of the rows that list each key once, in stores with several rows per key.
+    fn tag(&self) -> Option<u8> {
+        match self.core.spec.kind {
+            StoreKind::Versioned { .. } => Some(versioned::NEWEST),
+            StoreKind::Suppress => Some(suppress::INDEX),
+            _ => None,
+        }
+    }
+
+    fn page(&mut self, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
+        let bounds = self.tag().map(|tag| ([tag], [tag + 1]));
+        let mut range = match &bounds {
+            Some((lo, hi)) => (Bound::Included(&lo[..]), Bound::Excluded(&hi[..])),
+            None => (Bound::Unbounded, Bound::Unbounded),
+        };
+        if let Some(passed) = &self.passed {
+            *(if reverse { &mut range.1 } else { &mut range.0 }) = Bound::Excluded(&**passed);
+        }
+        let index = self.core.index;
+        let rows = self.core.database.with(index, |database| {
+            database.page(index.0 as usize, range, reverse, max_rows)
+        })?;
+        if let Some((last, _)) = rows.last() {
+            self.passed = Some(last.clone());
+        }
+        Ok(rows)
+    }
+
+    fn split(&self, row_key: &[u8]) -> Result<StoredKey> {
+        let suffix = suffix_bytes(&self.core.spec.kind);
+        let prefix = if suffix > 0 {
+            PREFIX_BYTES
+        } else {
+            usize::from(self.tag().is_some())
+        };
+        let parts = row_key.split_at_checked(prefix).and_then(|(prefix, rest)| {
+            let (key, suffix) = rest.split_at(rest.len().checked_sub(suffix)?);
+            Some(StoredKey {
+                key: key.into(),
+                prefix: prefix.into(),
+                suffix: suffix.into(),
+            })
+        });
+        parts.ok_or_else(|| self.core.malformed())
+    }
+
+    /// Returns about `max_rows` further keys, and none only at the end.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn next_keys(&mut self, max_rows: usize) -> Result<Vec<StoredKey>> {
+        let is_packed = Self::is_append_only(&self.core.spec.kind);
+        let rows = self.page(
+            false,
+            if is_packed {
+                max_rows.div_ceil(PACKED_PAGE_ROWS)
+            } else {
+                max_rows
+            },
+        )?;
+        let rows = append_only::unpacked(&self.core.spec, rows)?;
+        rows.iter().map(|(key, _)| self.split(key)).collect()
+    }
+
+    /// Replaces further keys of an append-only store atomically, in the database only. Returns false at the end.
+    ///
+    /// # Errors
+    /// Of the database or of `new_key`.
+    pub fn rewrite_page<E: From<StateError>>(
+        &mut self,
+        new_key: impl Fn(&[u8]) -> std::result::Result<Vec<u8>, E>,
+    ) -> std::result::Result<bool, E> {
+        // Backwards, so that a crash leaves no gap in the store's log.
+        let packed = self.page(true, PACKED_PAGE_ROWS)?;
+        let mut rows = append_only::unpacked(&self.core.spec, packed.clone())?;
+        for (row_key, _) in &mut rows {
+            let stored = self.split(row_key)?;
+            *row_key = stored.row_key(&new_key(&stored.key)?).into();
+        }
+        let family = self.core.index.0 as usize;
+        let mut state = self.core.database.inner.borrow_mut();
+        let database = state.database_mut(self.core.index).ok_or(StateError::Closed)?;
+        database.apply(&mut |batch| {
+            packed.iter().for_each(|(key, _)| batch.delete(family, key));
+            rows.iter().for_each(|(key, value)| batch.put(family, key, &[], value));
+            Ok(())
+        })?;
+        drop(state);
+        self.core.discard();
+        Ok(!packed.is_empty())
+    }
+
+    /// Moves a row, and returns whether `to` had one already. Without `merge`, the newer of the two is kept.
+    ///
+    /// # Errors
+    /// Of the database, the changelog or `merge`.
+    pub fn move_row<E: From<StateError>>(
+        &self,
+        from: &StoredKey,
+        to: &[u8],
+        merge: Option<MergeValues<'_, E>>,
+        now_ms: i64,
+    ) -> std::result::Result<bool, E> {
+        let Some(mut entry) = self.read(from, &from.key)? else {
+            return Ok(false);
+        };
+        let is_intent = entry.value.as_mut().is_some_and(|value| self.take_intent(value));
+        let other = self.read(from, to)?.filter(|_| !is_intent);
+        let collides = other.is_some();
+        if let Some(other) = other {
+            entry = self.combine(entry, other, merge)?;
+        }
+        let intent = entry.value.as_deref().filter(|_| merge.is_some());
+        match self.core.spec.kind {
+            StoreKind::Versioned { .. } => versioned::rekey::move_row(&self.core, (&from.key, to), &entry, intent)?,
+            StoreKind::Suppress => suppress::rekey::move_row(&self.core, (&from.key, to), &entry, intent)?,
+            _ => self.move_plain((from, to), &entry, intent, now_ms)?,
+        }
+        Ok(collides)
+    }
+
+    fn read(&self, place: &StoredKey, key: &[u8]) -> Result<Option<Entry>> {
+        match self.core.spec.kind {
+            StoreKind::Versioned { .. } => versioned::rekey::read(&self.core, key),
+            StoreKind::Suppress => suppress::rekey::read(&self.core, key),
+            _ => {
+                let mut value = Vec::new();
+                let found = self.core.get(&place.row_key(key), &mut value)?;
+                Ok(found.map(|timestamp| Entry {
+                    value: Some(value),
+                    timestamp,
+                }))
+            }
+        }
+    }
+
+    fn take_intent(&self, value: &mut Vec<u8>) -> bool {
+        let plain = match self.core.spec.kind {
+            StoreKind::Suppress => suppress::rekey::without_intent(value),
+            _ => value.strip_suffix(INTENT.as_bytes()).map(Vec::from),
+        };
+        plain.map(|plain| *value = plain).is_some()
+    }
+
+    fn combine<E: From<StateError>>(
+        &self,
+        moved: Entry,
+        present: Entry,
+        merge: Option<MergeValues<'_, E>>,
+    ) -> std::result::Result<Entry, E> {
+        let (older, newer) = if moved.timestamp > present.timestamp {
+            (present, moved)
+        } else {
+            (moved, present)
+        };
+        let Some(merge) = merge else { return Ok(newer) };
+        let value = match (older.value, newer.value) {
+            (Some(older), Some(newer)) if self.core.spec.kind == StoreKind::Suppress => {
+                Some(suppress::rekey::merge(&self.core, &older, &newer, merge)?)
+            }
+            (Some(mut older), Some(mut newer)) => {
+                self.core.take_headers(&mut older)?;
+                let headers = self.core.take_headers(&mut newer)?;
+                let mut merged = merge(&older, &newer)?;
+                if self.core.spec.keeps_headers() {
+                    keep_headers(&headers, &mut merged);
+                }
+                Some(merged)
+            }
+            (older, newer) => newer.or(older),
+        };
+        Ok(Entry {
+            value,
+            timestamp: newer.timestamp,
+        })
+    }
+
+    fn move_plain(
+        &self,
+        (from, to): (&StoredKey, &[u8]),
+        entry: &Entry,
+        intent: Option<&[u8]>,
+        now_ms: i64,
+    ) -> Result<()> {
+        let logged_at = if entry.timestamp < 0 { now_ms } else { entry.timestamp };
+        let write = |key: &[u8], value: Option<&[u8]>| {
+            self.core.put(&from.row_key(key), value, entry.timestamp)?;
+            self.core
+                .log(&[key, &from.suffix].concat(), value, logged_at, &Headers::new())
+        };
+        if let Some(value) = intent {
+            write(&from.key, Some(&[value, INTENT.as_bytes()].concat()))?;
+        }
+        if let StoreKind::Lru { max_entries, .. } = self.core.spec.kind
+            && self.count()? >= max_entries as u64
+        {
+            // In a full store, the second copy would evict another row at every restoration.
+            write(&from.key, None)?;
+        }
+        write(to, entry.value.as_deref())?;
+        write(&from.key, None)
+    }
+
+    fn count(&self) -> Result<u64> {
+        let index = self.core.index;
+        self.core
+            .database
+            .with(index, |database| database.approximate_count(index.0 as usize))
+    }
+}
+
+impl Drop for Rekeying {
+    fn drop(&mut self) {
+        if let Some(database) = self.core.database.inner.borrow_mut().database_mut(self.core.index) {
+            database.drop_order(self.core.index.0 as usize);
+        }
+    }
+}

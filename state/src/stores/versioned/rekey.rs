@@ -1,0 +1,78 @@
+//! Moves the history of a key to another key.
+use std::rc::Rc;
+
+use super::{VersionedStore, rows::newest_key};
+use crate::{
+    ChangelogRecord, Headers, Result,
+    rows::table::Table,
+    stores::{
+        core::Core,
+        rekey::{Entry, INTENT},
+    },
+};
+
+/// The header of a moved version. Restoration keeps such a version even if it is older than the history retention.
+const MOVED: &str = "millstream-moved";
+/// The value of that header in the tombstone that removes the old key with its history.
+const AWAY: &[u8] = b"away";
+
+pub(crate) fn read(core: &Rc<Core>, key: &[u8]) -> Result<Option<Entry>> {
+    let (row, since) = VersionedStore::new(core.clone()).newest(key)?;
+    Ok(since.map(|timestamp| Entry {
+        value: row.map(|row| row.value.to_vec()),
+        timestamp,
+    }))
+}
+
+pub(crate) fn move_row(
+    core: &Rc<Core>,
+    (from, to): (&[u8], &[u8]),
+    newest: &Entry,
+    intent: Option<&[u8]>,
+) -> Result<()> {
+    let store = VersionedStore::new(core.clone());
+    let log = |key, value: Option<&[u8]>, timestamp, header| {
+        let headers = Headers::new();
+        headers.add(MOVED, header);
+        core.log_with_headers(key, value, timestamp, &headers)
+    };
+    let put = |value: Option<&[u8]>, timestamp| {
+        store.with(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
+        log(to, value, timestamp, None)
+    };
+    if let Some(value) = intent {
+        log(from, Some(&[value, INTENT.as_bytes()].concat()), newest.timestamp, None)?;
+    }
+    // First, so that a crash never leaves an older version as the newest.
+    put(newest.value.as_deref(), newest.timestamp)?;
+    let oldest = store.retention.oldest(core.observed()).max(0);
+    // Each version ends with a tombstone, unless the next one starts there.
+    let mut versions = std::collections::BTreeMap::new();
+    for version in store.history(from, oldest, i64::MAX, true)? {
+        // A put visits every segment up to the newest version, so expired ones are left out.
+        versions.insert(version.valid_from.max(oldest), Some(version.value));
+        versions.extend(version.valid_to.map(|end| (end, None)));
+    }
+    versions.retain(|timestamp, _| *timestamp < newest.timestamp);
+    for (timestamp, value) in &versions {
+        put(value.as_deref(), *timestamp)?;
+    }
+    if !versions.is_empty() {
+        // Compaction keeps the last record of a key.
+        put(newest.value.as_deref(), newest.timestamp)?;
+    }
+    core.put(&newest_key(from), None, -1)?;
+    log(from, None, newest.timestamp, Some(AWAY))
+}
+
+/// Applies the removal of a moved key, and returns whether the record is a version to restore.
+pub(crate) fn restores(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
+    match record.headers.and_then(|headers| headers.last(MOVED)) {
+        Some(header) if header.value.as_deref() == Some(AWAY) => {
+            // Superseded versions are unreachable without it, and expire.
+            table.put(&newest_key(record.key), None, -1);
+            false
+        }
+        moved => moved.is_some() || record.timestamp >= oldest,
+    }
+}
