@@ -164,7 +164,7 @@ impl Collector for TaskCollector {
 
 impl TaskCollector {
     /// Tracks writes to repartition topics for interleaving, and guards changelogs against retention.
-    pub(crate) fn for_backlogs(mut self, topology: &Topology, exactly_once: bool) -> Self {
+    pub(crate) fn for_backlogs(mut self, topology: &Topology) -> Self {
         for sink in &mut self.sinks {
             sink.written = self.output.written.get(&*sink.name).cloned();
         }
@@ -174,7 +174,7 @@ impl TaskCollector {
             .iter()
             .filter(|part| part.id == self.task.subtopology);
         for (target, store) in self.changelogs.iter_mut().zip(parts.flat_map(|part| &part.stores)) {
-            if let Some(target) = target.as_mut().filter(|_| may_write || !exactly_once) {
+            if let Some(target) = target {
                 target.retention = RetentionGuard::of(store, may_write);
             }
         }
@@ -190,7 +190,7 @@ impl TaskCollector {
         tracing::warn!(
             topic,
             partition = self.task.partition,
-            "changelog records are so old that the broker may delete them before a restore needs them; use exactly-once or \
+            "changelog records are so old that the broker may delete them before a restore needs them; use \
              EventTime::ordered(), or raise retention.ms of the topic for the back-fill"
         );
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! Changelog records carry event time. The broker deletes segments from the start of the log until it finds one whose
 //! highest timestamp is within `retention.ms`, so one record with the current time protects all that follow it.
-//! Transaction markers have the same effect.
+//! Transaction markers are not enough: they follow their records, and can start a new segment.
 
 use std::cell::Cell;
 

@@ -351,7 +351,7 @@ impl StreamThread {
             .collect();
         let stamper = Stamper::new(&self.cx.topology, id);
         let collector = TaskCollector::new(self.output.clone(), id, sinks, changelogs, stamper);
-        let collector = Rc::new(collector.for_backlogs(&self.cx.topology, self.cx.config.exactly_once()));
+        let collector = Rc::new(collector.for_backlogs(&self.cx.topology));
         let (cache_bytes, row_cache_bytes) = self.memory_of_a_task();
         let options = TaskOptions {
             cache_bytes,
