@@ -26,6 +26,13 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
+    /// Records lost in back-fills, with and without ordering and on Kafka Streams, and the cost of ordering.
+    #[command(disable_help_flag = true)]
+    Backfill {
+        /// Passed on to the benchmark: `--rows`, `--scale`, `--help`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// The same workloads on Kafka Streams and on Millstream: same broker, same data, one after the other.
     Peer(peer::Options),
     /// The same topic read by Millstream's own client and by librdkafka.
@@ -44,6 +51,17 @@ enum What {
 
 pub(crate) fn run(options: &Options) -> Result {
     match &options.what {
+        Some(What::Backfill { arguments }) => {
+            prerequisites::ensure(&[
+                Need::Compiler,
+                Need::Make,
+                Need::Libclang,
+                Need::Java,
+                Need::JavaCompiler,
+                Need::Maven,
+            ])?;
+            run::run(program("backfill")?.args(arguments))
+        }
         Some(What::Peer(options)) => peer::run(options),
         Some(What::Consume(options)) => consume::run(options),
         Some(What::Queries { arguments }) => {

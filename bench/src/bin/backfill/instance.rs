@@ -1,0 +1,143 @@
+//! One instance in a child process. The parent sends one command per line, and the child answers each with one line.
+use std::{
+    io::{BufRead, BufReader, Write},
+    path::PathBuf,
+    process::{Child, ChildStdout, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use clap::ValueEnum;
+use millstream::prelude::*;
+use millstream_bench::measure::{own_cpu_s, status_mib};
+
+use crate::rows::{Engine, ROWS, Row};
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Clone, clap::Args)]
+pub(crate) struct Settings {
+    pub(crate) bootstrap: String,
+    pub(crate) id: String,
+    pub(crate) input: String,
+    pub(crate) state: PathBuf,
+    pub(crate) row: String,
+    #[arg(value_enum)]
+    pub(crate) engine: Engine,
+}
+
+fn topology(settings: &Settings, row: &Row) -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::new();
+    builder.event_time(match settings.engine {
+        Engine::Ordered => EventTime::ordered(),
+        Engine::Slack => EventTime::ordered().slack(seconds(5)),
+        _ => EventTime::default(),
+    });
+    let grace = if settings.engine == Engine::LongGrace {
+        days(1)
+    } else {
+        seconds(row.grace_seconds)
+    };
+    let payments = builder.stream::<i64, i64>(settings.input.as_str());
+    let grouped = if row.by_card {
+        payments.group_by_key()
+    } else {
+        payments.group_by(|_, merchant| *merchant)
+    };
+    grouped
+        .windowed_by(TimeWindows::of(minutes(1)).grace(grace))
+        .count()
+        .to_stream()
+        .map(|window, count| (window.window.start + window.key, count.unwrap_or(0)))
+        .to(format!("{}-out", settings.id).as_str());
+    builder.build()
+}
+
+fn until(app: &KafkaStreams, done: impl Fn() -> bool) -> Result<(), BoxError> {
+    let start = Instant::now();
+    while !done() {
+        if app.error().is_some() || start.elapsed() > TIMEOUT {
+            return Err(format!("the instance makes no progress: {:?}", app.error()).into());
+        }
+        std::thread::sleep(millis(2));
+    }
+    Ok(())
+}
+
+/// Runs the child until its standard input is closed.
+pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
+    let row = ROWS.iter().find(|row| row.name == settings.row).ok_or("unknown row")?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let app = KafkaStreams::builder(settings.id.as_str())
+        .bootstrap_servers(&settings.bootstrap)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .stream_threads(1)
+        .startup_timeout(TIMEOUT)
+        .state_dir(&settings.state);
+    let handle = app.handle();
+    let app = runtime.block_on(app.start(topology(settings, row)?))?;
+    handle.pause()?;
+    let mut cpu_before = 0.0;
+    for command in std::io::stdin().lines() {
+        let answer = match command?.as_str() {
+            "join" => until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
+            "resume" => {
+                cpu_before = own_cpu_s()?;
+                handle.resume().map(|()| 0.0)?
+            }
+            "finish" => runtime.block_on(app.until_caught_up(TIMEOUT)).map(|()| 0.0)?,
+            "lag" => runtime.block_on(app.lag())? as f64,
+            "cpu" => own_cpu_s()? - cpu_before,
+            "memory" => status_mib("VmHWM")?,
+            records => {
+                let records: u64 = records.parse()?;
+                until(&app, || app.metrics().records_processed >= records).map(|()| 0.0)?
+            }
+        };
+        writeln!(std::io::stdout(), "{answer}")?;
+    }
+    Ok(runtime.block_on(app.close(CloseOptions::default()))?)
+}
+
+/// The parent's side. Dropping it sends SIGKILL.
+pub(crate) struct Instance(Child, BufReader<ChildStdout>);
+
+impl Instance {
+    pub(crate) fn start(settings: &Settings, number: usize) -> Result<Self, BoxError> {
+        let mut child = Command::new(std::env::current_exe()?)
+            .args(["instance", &settings.bootstrap, &settings.id, &settings.input])
+            .arg(settings.state.join(number.to_string()))
+            .arg(&settings.row)
+            .arg(settings.engine.to_possible_value().ok_or("unnamed engine")?.get_name())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let answers = BufReader::new(child.stdout.take().ok_or("no standard output")?);
+        Ok(Self(child, answers))
+    }
+
+    /// A number as the command waits until so many records are processed.
+    pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
+        writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
+        let mut answer = String::new();
+        self.1.read_line(&mut answer)?;
+        answer
+            .trim()
+            .parse()
+            .map_err(|_| format!("an instance failed at `{command}`").into())
+    }
+
+    pub(crate) fn close(mut self) -> Result<(), BoxError> {
+        // `wait` closes standard input.
+        if self.0.wait()?.success() {
+            Ok(())
+        } else {
+            Err("an instance failed to close".into())
+        }
+    }
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).ok();
+    }
+}

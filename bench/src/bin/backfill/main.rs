@@ -1,0 +1,187 @@
+//! Measures how many records a back-fill through a repartition topic loses on a real broker, and what ordering costs.
+#![expect(clippy::print_stdout, reason = "the results are the program's output")]
+mod input;
+mod instance;
+mod rows;
+
+use std::{process::Command, time::Instant};
+
+use clap::{Parser, Subcommand};
+use millstream::{cluster::StartOffset, prelude::*};
+use millstream_test_broker::{JvmCluster, ServerConfig, kafka_streams_libs};
+
+use input::Counts;
+use instance::{Instance, Settings};
+use rows::{Engine, ROWS, Row};
+
+const PARTITIONS: i32 = 8;
+
+/// Counts payments by merchant in one-minute windows, and compares the results with the input.
+#[derive(Parser)]
+struct Arguments {
+    /// Scenarios to run, separated by commas. Default: all.
+    #[arg(long, value_delimiter = ',', value_parser = ROWS.map(|row| row.name))]
+    rows: Vec<String>,
+    /// Factor for the number of records.
+    #[arg(long, default_value_t = 1.0)]
+    scale: f64,
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+#[derive(Subcommand)]
+enum Child {
+    #[command(hide = true)]
+    Instance(Settings),
+}
+
+fn main() -> Result<(), BoxError> {
+    let arguments = Arguments::parse();
+    if let Some(Child::Instance(settings)) = &arguments.child {
+        return instance::serve(settings);
+    }
+    let config = ServerConfig::new(1)
+        .for_measuring()
+        .property("group.streams.min.heartbeat.interval.ms", 300)
+        .property("group.streams.heartbeat.interval.ms", 300);
+    let broker = JvmCluster::start(&config)?;
+    println!("| Scenario | Records | Engine | Lost | Excess | Seconds | CPU seconds | Peak MiB | Notes |");
+    println!("|---|---|---|---|---|---|---|---|---|");
+    let mut is_right = true;
+    for row in ROWS {
+        if arguments.rows.is_empty() || arguments.rows.iter().any(|name| name == row.name) {
+            is_right &= run(&broker.bootstrap(), &row.scaled(arguments.scale))?;
+        }
+    }
+    if is_right {
+        Ok(())
+    } else {
+        Err("results that must be complete differ from the input".into())
+    }
+}
+
+/// Runs each engine of the row. Returns false if one that promises the exact result has missed it.
+fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
+    let cluster = KafkaCluster::connect(bootstrap, &[])?;
+    let (mut expected, mut is_right) = (Counts::new(), true);
+    for &engine in row.engines {
+        let (id, state) = (format!("{}-{engine:?}", row.name), tempfile::tempdir()?);
+        let input = format!("{}-in", if row.live_speed.is_some() { &id } else { row.name });
+        let output = format!("{id}-out");
+        cluster.create_topics(&[&input, &output], PARTITIONS)?;
+        if row.live_speed.is_none() && expected.is_empty() {
+            expected = input::write(&cluster, &input, row)?;
+        }
+        let settings = Settings {
+            bootstrap: bootstrap.to_owned(),
+            id,
+            input,
+            state: state.path().to_owned(),
+            row: row.name.to_owned(),
+            engine,
+        };
+        let costs = match engine {
+            Engine::KafkaStreams => on_kafka_streams(&settings, row)?,
+            _ => on_millstream(&cluster, &settings, row, &mut expected)?,
+        };
+        let (lost, excess) = input::compare(&cluster, &output, &expected)?;
+        let (name, records) = (row.name, row.records());
+        let percent = 100.0 * lost as f64 / records as f64;
+        println!("| {name} | {records} | {engine:?} | {lost} ({percent:.1} %) | {excess} | {costs} |");
+        let may_lose = engine == Engine::KafkaStreams || (engine == Engine::Default && row.instances > 1);
+        is_right &= excess == 0 && (lost == 0 || may_lose);
+    }
+    Ok(is_right)
+}
+
+fn on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxError> {
+    let source = settings.state.join("Backfill.java");
+    std::fs::write(&source, include_str!("../../../backfill/Backfill.java"))?;
+    let status = Command::new("java")
+        .args(["-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"])
+        .args([kafka_streams_libs()?.join("*"), source])
+        .args([&settings.bootstrap, &settings.id, &settings.input])
+        .arg(&settings.state)
+        .args([row.grace_seconds.to_string(), row.records().to_string()])
+        .status()?;
+    if status.success() {
+        Ok("| | | stores in memory".to_owned())
+    } else {
+        Err(format!("Kafka Streams failed: {status}").into())
+    }
+}
+
+fn call_all(instances: &mut [Instance], command: &str) -> Result<Vec<f64>, BoxError> {
+    instances.iter_mut().map(|instance| instance.call(command)).collect()
+}
+
+/// Returns the last four columns.
+fn on_millstream(
+    cluster: &KafkaCluster,
+    settings: &Settings,
+    row: &Row,
+    expected: &mut Counts,
+) -> Result<String, BoxError> {
+    let mut instances = (0..row.instances)
+        .map(|number| Instance::start(settings, number))
+        .collect::<Result<Vec<_>, _>>()?;
+    call_all(&mut instances, "join")?;
+    call_all(&mut instances, "resume")?;
+    let (start, mut notes) = (Instant::now(), String::new());
+    if row.kill
+        && let Some(mut victim) = instances.pop()
+    {
+        // Every task gets more records than this.
+        victim.call(&(row.records() / 20).to_string())?;
+        drop(victim);
+        notes = format!(
+            "killed at a lag of {}; CPU without that process",
+            instances[0].call("lag")?
+        );
+        let mut successor = Instance::start(settings, instances.len())?;
+        successor.call("resume")?;
+        instances.push(successor);
+    }
+    match row.live_speed {
+        Some(1) => (*expected, notes) = with_latency(cluster, settings, row)?,
+        Some(_) => *expected = input::write(cluster, &settings.input, row)?,
+        None => {}
+    }
+    call_all(&mut instances, "finish")?;
+    let elapsed = start.elapsed().as_secs_f64();
+    let cpu: f64 = call_all(&mut instances, "cpu")?.iter().sum();
+    let memory = call_all(&mut instances, "memory")?.into_iter().fold(0.0, f64::max);
+    instances.into_iter().try_for_each(Instance::close)?;
+    Ok(format!("{elapsed:.1} | {cpu:.2} | {memory:.0} | {notes}"))
+}
+
+/// Writes in real time, and measures the time from a payment to its committed result.
+fn with_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Result<(Counts, String), BoxError> {
+    let mut results = cluster.reader(
+        &format!("{}-out", settings.id),
+        I64Serde,
+        I64Serde,
+        StartOffset::Earliest,
+    )?;
+    let (mut latencies, warm_at) = (Vec::new(), input::now_ms() + 2_000);
+    let expected = std::thread::scope(|scope| -> Result<Counts, BoxError> {
+        let writer = scope.spawn(|| input::write(cluster, &settings.input, row));
+        while !writer.is_finished() {
+            let result = results
+                .next(millis(100))?
+                .filter(|result| result.timestamp_ms >= warm_at);
+            latencies.extend(result.map(|result| input::now_ms() - result.timestamp_ms));
+        }
+        writer.join().map_err(|_| "the writer panicked")?
+    })?;
+    latencies.sort_unstable();
+    let percentile = |p: usize| {
+        latencies
+            .get(latencies.len() * p / 100)
+            .ok_or("no result arrived while input was written")
+    };
+    Ok((
+        expected,
+        format!("latency: median {} ms, p99 {} ms", percentile(50)?, percentile(99)?),
+    ))
+}
