@@ -112,6 +112,23 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
     Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
 }
 
+/// Returns whether the application can use ordered repartition topics. One that has `unordered_topic` from an earlier
+/// version continues with its topics and state until it is reset.
+pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &str) -> Result<bool, BoxError> {
+    let topics = [format!("{application_id}-{unordered_topic}")];
+    let is_new = cluster
+        .admin(application_id)?
+        .partition_counts(&topics, START_LIMIT)?
+        .is_empty();
+    if !is_new {
+        tracing::warn!(
+            "continuing without event-time ordering, so a backlog can change results; to enable it, stop all instances and \
+             run `millstream reset {application_id}`"
+        );
+    }
+    Ok(is_new)
+}
+
 /// Starts an application on the cluster; returns when it works.
 pub async fn start(
     application_id: &str,

@@ -8,8 +8,10 @@
 //! | `decisions` (out) | number of the payment | [`Decision`], with its reasons |
 //!
 //! A payment goes to where its device is known ([`memory::Devices`]), then to where its card is ([`memory::Cards`]), and is decided by
-//! [`rules::decide`]. A charge-back finds the device through the decision, so the next payment with it is declined. With `--http 8080`,
+//! [`rules::decide`]. A charge-back finds the device through its payment, so the next payment with it is declined. With `--http 8080`,
 //! `http://127.0.0.1:8080/tables/decided/1234` tells a decision, whichever instance has it.
+//!
+//! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
 #[cfg(feature = "rocksdb")]
 mod chaos;
 mod generator;

@@ -15,7 +15,7 @@ use super::generator::{Event, Generator};
 use super::model::{Chargeback, Decision, Payment, Verdict};
 use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, topology};
 use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, start};
+use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, start};
 
 /// Nobody pays ahead of the decisions for longer.
 const HOURS_MS: i64 = 6 * 3_600_000;
@@ -70,7 +70,8 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     let state = StateDir::of(&common)?;
     let begin = Instant::now();
     let mut decisions = cluster.reader(DECISIONS, StringSerde, json::<Decision>(), StartOffset::Latest)?;
-    let app = start(APPLICATION, topology()?, &cluster, &common, &state).await?;
+    let ordered = can_order(&*cluster, APPLICATION, "by-device-repartition")?;
+    let app = start(APPLICATION, topology::build(ordered)?, &cluster, &common, &state).await?;
     if !common.generates() {
         app.until_stopped().await?;
         return Ok(Figures::default());
@@ -80,7 +81,9 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments, now_ms);
     let mut feed = Feed::new(&*cluster)?;
-    feed.customers(&generator, now_ms)?;
+    // A payment is joined with the customers as of its own time.
+    let before_ms = generator.events().first().map_or(now_ms, |(at_ms, _)| at_ms - 1);
+    feed.customers(&generator, before_ms)?;
     app.until_caught_up(LIMIT).await?;
 
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
@@ -156,12 +159,12 @@ impl Feed {
     }
 
     /// As Debezium tells of a table that it sees for the first time.
-    fn customers(&mut self, generator: &Generator, now_ms: i64) -> Result<(), BoxError> {
+    fn customers(&mut self, generator: &Generator, at_ms: i64) -> Result<(), BoxError> {
         for (card, customer) in generator.customers() {
-            let source = value!({"connector": "postgresql", "db": "bank", "table": "customers", "ts_ms": now_ms});
+            let source = value!({"connector": "postgresql", "db": "bank", "table": "customers", "ts_ms": at_ms});
             let event = value!({"before": null, "after": customer, "op": "r", "source": source});
             self.customers
-                .send(value!({ "card": card }).to_string(), event.to_string())?;
+                .send_at(value!({ "card": card }).to_string(), event.to_string(), at_ms)?;
         }
         Ok(self.customers.flush()?)
     }

@@ -10,7 +10,7 @@ use super::generator::{Generator, PAUSE_MS};
 use super::model::{Click, Quality};
 use super::{APPLICATION, CLICKS, QUALITY, TRENDING, topology};
 use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, start};
+use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, start};
 
 /// For the clicks of two minutes.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -43,7 +43,15 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
     let mut judged = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
-    let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
+    let ordered = can_order(&*cluster, APPLICATION, &format!("{}-repartition", super::LISTS))?;
+    let app = start(
+        APPLICATION,
+        topology::build(ordered)?,
+        &cluster,
+        &arguments.common,
+        &state,
+    )
+    .await?;
     if !arguments.common.generates() {
         app.until_stopped().await?;
         return Ok(Quality::default());
@@ -55,8 +63,9 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let count = clicks.len();
     let mut writer = cluster.writer(CLICKS, StringSerde, json::<Click>())?;
     let mut quality = Quality::default();
-    // Nobody clicks again before the list has changed.
-    for moment in clicks.chunk_by(|(.., one), (.., next)| one / PAUSE_MS == next / PAUSE_MS) {
+    // Without ordering, a list must be updated before the next click of its person is written.
+    let step_ms = if ordered { 5 * PAUSE_MS } else { PAUSE_MS };
+    for moment in clicks.chunk_by(|(.., one), (.., next)| one / step_ms == next / step_ms) {
         for (person, click, at_ms) in moment {
             writer.send_at(person.clone(), click.clone(), *at_ms)?;
         }

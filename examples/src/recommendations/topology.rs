@@ -10,7 +10,15 @@ use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
 /// # Errors
 /// None, as long as it is not changed.
 pub fn topology() -> Result<Topology, BuildError> {
+    build(true)
+}
+
+/// Without `ordered`, this is the topology of earlier versions; see [`can_order`](crate::setup::can_order).
+pub(super) fn build(ordered: bool) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
+    if ordered {
+        builder.event_time(EventTime::ordered());
+    }
     builder.use_serde_of::<Visit>();
     builder.use_serde_of::<Neighbours>();
     builder.use_serde_of::<Suggestion>();
@@ -54,7 +62,13 @@ pub fn topology() -> Result<Topology, BuildError> {
     trending_items(&clicks).to(TRENDING);
     let trending = builder.global_table::<String, Trending>(TRENDING);
 
-    clicks
+    // The clicks feed the lists, so they can wait for them only in a topic of their own.
+    let judged = if ordered {
+        clicks.repartition_with(Repartitioned::named("judged"))
+    } else {
+        clicks
+    };
+    judged
         .left_join(&lists, |click, list| (click.item.clone(), judge(&click.item, list)))
         .left_join_global(
             &trending,

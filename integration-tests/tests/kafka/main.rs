@@ -7,6 +7,7 @@
     reason = "tests fail by panicking, and print their measurements"
 )]
 
+mod backfills;
 mod bad_input;
 mod behaviour;
 mod classic_groups;
