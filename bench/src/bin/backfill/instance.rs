@@ -90,7 +90,9 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
             "memory" => status_mib("VmHWM")?,
             records => {
                 let records: u64 = records.parse()?;
-                until(&app, || app.metrics().records_processed >= records).map(|()| 0.0)?
+                until(&app, || app.metrics().records_processed >= records)?;
+                let commits = app.metrics().commits;
+                until(&app, || app.metrics().commits > commits).map(|()| 0.0)?
             }
         };
         writeln!(std::io::stdout(), "{answer}")?;
@@ -115,7 +117,7 @@ impl Instance {
         Ok(Self(child, answers))
     }
 
-    /// A number as the command waits until so many records are processed.
+    /// A number as the command waits until so many records are processed and committed.
     pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
         writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
         let mut answer = String::new();
