@@ -86,11 +86,15 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     feed.customers(&generator, before_ms)?;
     app.until_caught_up(LIMIT).await?;
 
+    // With ordering, payments may run ahead of decisions. Small steps leave time to kill instances.
+    let step_ms = if ordered { 8 * HOURS_MS } else { HOURS_MS };
+    #[cfg(feature = "rocksdb")]
+    let step_ms = if arguments.chaos { HOURS_MS } else { step_ms };
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
     let mut figures = Figures::default();
     for hours in generator
         .events()
-        .chunk_by(|(one, _), (next, _)| one / HOURS_MS == next / HOURS_MS)
+        .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
     {
         feed.events(hours)?;
         app.until_caught_up(LIMIT).await?;

@@ -26,6 +26,14 @@ pub(super) fn build(ordered: bool) -> Result<Topology, BuildError> {
     builder.use_serde_of::<Quality>();
     let clicks = builder.stream::<String, Click>(CLICKS);
 
+    // The clicks feed the lists, so they can wait for them only in another topic. It is declared first, so that a click is
+    // judged before it updates its list.
+    let judged = if ordered {
+        clicks.repartition_with(Repartitioned::named("judged"))
+    } else {
+        clicks.clone()
+    };
+
     // A visit counts once it is over, so that each pair of its items counts once.
     let visits = clicks
         .group_by_key()
@@ -62,12 +70,6 @@ pub(super) fn build(ordered: bool) -> Result<Topology, BuildError> {
     trending_items(&clicks).to(TRENDING);
     let trending = builder.global_table::<String, Trending>(TRENDING);
 
-    // The clicks feed the lists, so they can wait for them only in a topic of their own.
-    let judged = if ordered {
-        clicks.repartition_with(Repartitioned::named("judged"))
-    } else {
-        clicks
-    };
     judged
         .left_join(&lists, |click, list| (click.item.clone(), judge(&click.item, list)))
         .left_join_global(

@@ -35,6 +35,7 @@ async fn the_program_judges_every_click() {
         .await
         .unwrap();
     assert!(quality.clicks >= 600 && quality.new <= quality.clicks, "{quality}");
+    assert!(quality.new > quality.clicks / 4, "{quality}");
 }
 
 #[test]
