@@ -229,8 +229,10 @@ impl LogChecks {
         self.report_at = now + REPORT_INTERVAL;
         for ((partition, _), end) in self.probes.take() {
             if let Some(log) = self.logs.get_mut(&partition) {
+                // A position beyond the end is no stall, but its fetches may keep failing.
+                let is_at_end = end.as_ref().is_ok_and(|end| *end == log.position);
                 log.probed(end, now);
-                if log.stalled.is_none() {
+                if is_at_end {
                     self.failures.recovered(&partition);
                 }
             }
