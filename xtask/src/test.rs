@@ -76,11 +76,12 @@ const EXTENDED: &str = "extended::";
 const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults client::tls cluster_events deployments \
     harness kerberos large_state log_identity page producer schema_registry secured";
 
-/// Arguments of `simulate`. The default tier runs the first tenth of each range of seeds.
-const SIMULATIONS: [&str; 4] = [
+/// Arguments of `simulate`. The default tier runs the first seeds of each range.
+const SIMULATIONS: [&str; 5] = [
     "--seeds 1000",
     "--seeds 500 --classic",
     "--seeds 1000 --lifecycle",
+    "--seeds 200 --event-time",
     "--seeds 3000 --teeth",
 ];
 

@@ -135,6 +135,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
         require_stable: true,
     };
     for round in 1..=20 {
+        member.beat()?;
         producer.begin_transaction()?;
         send(&mut *producer, &out, "k", "v")?;
         flush(&mut *producer)?;
