@@ -6,6 +6,7 @@ mod client;
 mod closing;
 mod failures;
 mod final_results;
+mod foreign_key_deletions;
 mod global_tables;
 mod http;
 mod internal_topics;

@@ -10,6 +10,7 @@ use crate::{
     topology::keys::KeyCodec,
 };
 
+use super::recheck::is_recheck;
 use super::wire::{Answer, FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionSerde, put_prefix};
 
 /// Keeps a subscription, or forgets it, and passes it on.
@@ -31,13 +32,14 @@ pub(super) struct KeepScratch {
 }
 
 impl<KO> Keep<KO> {
+    /// Returns false for a recheck of a row that has no subscription.
     fn keep(
         &self,
         cx: &TaskContext,
         key: &KO,
         key_bytes: Option<&[u8]>,
         record: &Record<'_, Option<KO>, Subscription>,
-    ) -> ProcessResult {
+    ) -> Result<bool, Box<ProcessError>> {
         let mut scratch = self.scratch.borrow_mut();
         let KeepScratch {
             foreign_key,
@@ -60,6 +62,10 @@ impl<KO> Keep<KO> {
         }
         let row = match record.value.instruction {
             Instruction::Forget | Instruction::ForgetAndAnswer => None,
+            Instruction::KeepAndAnswer if is_recheck(record.headers) => {
+                let found = self.store.get(row_key, row).map_err(|e| faults::store(&self.node, e))?;
+                return Ok(found.is_some());
+            }
             Instruction::KeepAndAnswer | Instruction::KeepAndAnswerIfFound => {
                 write(&SubscriptionSerde, record.value, row)
                     .map_err(|e| faults::write("subscription", &self.node, e))?;
@@ -69,6 +75,7 @@ impl<KO> Keep<KO> {
         let context = cx.update_context(record.timestamp, record.headers);
         self.store
             .put(row_key, row, record.timestamp, &context)
+            .map(|()| true)
             .map_err(|e| faults::store(&self.node, e))
     }
 }
@@ -83,7 +90,14 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
             // A row of a left join that points nowhere: to be answered, never to be found.
             None => self.children.forward(cx, record),
             Some(key) => match self.keep(cx, key, record.key_bytes, &record) {
-                Ok(()) => self.children.forward(cx, record),
+                Ok(true) => self.children.forward(cx, record),
+                Ok(false) => {
+                    let without_result = Subscription {
+                        instruction: Instruction::ForgetAndAnswer,
+                        ..record.value.clone()
+                    };
+                    self.children.forward(cx, record.with_value(&without_result))
+                }
                 Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
             },
         }
@@ -132,6 +146,10 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
             Some(key) => self.foreign.get(cx, key, record.key_bytes)?,
         };
         if found.is_none() && subscription.instruction == Instruction::KeepAndAnswerIfFound {
+            return Ok(None);
+        }
+        if found.is_some() && subscription.instruction == Instruction::KeepAndAnswer && is_recheck(record.headers) {
+            // The stored subscription has had this response already.
             return Ok(None);
         }
         answer.hash = subscription.hash;

@@ -28,6 +28,7 @@ use crate::{
 use super::{
     answer::{AnswerAll, AnswerNow, Keep},
     keys::SubscriptionKeys,
+    recheck::{Recheck, SubscriptionSink},
     resolve::{Joiner, Resolve},
     subscribe::{Extractor, Subscribe},
     wire::{Answer, AnswerSerde, PrimaryKeySerde, Subscription, SubscriptionSerde, shared},
@@ -118,6 +119,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let (key, value, foreign_key) = (self.key.clone(), self.value.clone(), self.foreign_key.clone());
         let reuse_key_bytes = self.reuse_key_bytes && key.has_unique_encoding();
         let subscribe = factory(move |scope| {
+            let sink = scope.children()?;
+            scope
+                .context()
+                .shared::<SubscriptionSink<KO>>(scope.name())
+                .get_or_init(|| sink);
             Ok(table_port(Subscribe {
                 node: scope.name().clone(),
                 left,
@@ -277,6 +283,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 foreign_key: foreign_key.clone(),
                 joiner: joiner.clone(),
                 children: scope.children::<K, Option<VR>>()?,
+                recheck: Recheck {
+                    node: scope.name().clone(),
+                    extractor: extractor.clone(),
+                    key: key.clone(),
+                    value: value.clone(),
+                    foreign_key: foreign_key.clone(),
+                    sink: scope.context().shared(&subscribe),
+                },
                 buffer: RefCell::default(),
             }))
         });

@@ -11,6 +11,7 @@ mod graph;
 mod hash;
 mod keys;
 mod latest;
+mod recheck;
 mod resolve;
 mod subscribe;
 mod wire;

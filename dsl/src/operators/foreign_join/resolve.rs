@@ -11,6 +11,7 @@ use crate::{
 use super::{
     hash::hash128,
     latest::Latest,
+    recheck::{Recheck, take_rechecked},
     subscribe::Extractor,
     wire::{Answer, FOREIGN_KEY_HEADER},
 };
@@ -30,6 +31,7 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
     pub(super) children: Children<K, Option<VR>>,
+    pub(super) recheck: Recheck<K, V, KO>,
     pub(super) buffer: RefCell<Vec<u8>>,
 }
 
@@ -110,7 +112,15 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
 
 impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, Answer> for Resolve<K, V, KO, VO, VR> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, Answer>) -> ProcessResult {
-        match self.resolve(cx, &record) {
+        let rechecked = take_rechecked(record.headers);
+        let resolved = match self.resolve(cx, &record) {
+            Ok(None) if !self.left && record.value.foreign.is_empty() => {
+                let confirmed = self.recheck.confirm(cx, &*self.primary, &record, rechecked.as_deref());
+                confirmed.map(|has_no_result| has_no_result.then_some(None))
+            }
+            resolved => resolved,
+        };
+        match resolved {
             Ok(Some(result)) => self.children.forward(cx, record.with_value(&result)),
             Ok(None) => {
                 cx.count_dropped_as(DropReason::Superseded);

@@ -34,6 +34,8 @@ pub(super) enum Notice {
         row: Text,
         foreign: Text,
     },
+    /// The response to a recheck: no result exists for this foreign key.
+    Unmatched(Text),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +44,7 @@ pub(super) enum Ask {
     ForgetAndAnswer,
     KeepAndAnswer,
     KeepAndAnswerIfFound,
+    Recheck,
 }
 
 /// What a change of a row says, and to which foreign keys.
@@ -101,6 +104,15 @@ impl World {
         let place = (m.key.clone(), key.clone());
         let subscribers = &mut self.foreign[join].subscribers;
         match (&m.key, ask) {
+            (_, Ask::Recheck) => {
+                let (is_subscribed, found) = (subscribers.contains_key(&place), self.row(right, &m.key));
+                if !is_subscribed || found.is_none() {
+                    let time = found.map_or(m.time, |(_, time)| m.time.max(time));
+                    self.sent
+                        .push((response, said(m, key.clone(), time, Notice::Unmatched(m.key.clone()))));
+                }
+                return;
+            }
             (None, Ask::KeepAndAnswer) => {}
             (None, _) => {
                 self.dropped += 1;
@@ -140,19 +152,35 @@ impl World {
     }
 
     pub(super) fn respond(&mut self, join: usize, m: &Message) {
-        let Some(Notice::Answer { row, foreign }) = &m.notice else {
-            return;
-        };
         let ForeignJoin {
-            left, outer, result, ..
+            left,
+            outer,
+            registration,
+            result,
+            ..
         } = self.foreign[join];
         let current = self.row(left, &m.key).map(|(value, _)| value);
-        if current != *row {
-            self.dropped += 1;
-            return;
-        }
+        let wanted = current.as_deref().and_then(foreign_key);
+        let (is_current, foreign) = match &m.notice {
+            Some(Notice::Answer { row, foreign }) => (current == *row, foreign),
+            Some(Notice::Unmatched(rechecked)) => (wanted == *rechecked, &None),
+            _ => return,
+        };
         // An answer has no way to say that the foreign value is empty, but there.
         let foreign = foreign.as_ref().filter(|value| !value.is_empty());
+        let deletes = !outer && foreign.is_none();
+        if !(is_current || (deletes && wanted.is_none())) {
+            self.dropped += 1;
+            if deletes {
+                let notice = Notice::Subscription {
+                    ask: Ask::Recheck,
+                    key: m.key.clone(),
+                    row: current,
+                };
+                self.sent.push((registration, said(m, wanted, m.time, notice)));
+            }
+            return;
+        }
         let there = foreign.is_some() || (outer && current.is_some());
         let new = there.then(|| joined(current.as_deref(), foreign.map(String::as_str)));
         let node = self.tables[result].node;

@@ -1,0 +1,105 @@
+//! Keeps an inner join from losing the deletion of a result.
+//!
+//! A response for an outdated row is dropped. If it reported a missing foreign row, no later response may repeat that,
+//! because an inner join usually subscribes with `KeepAndAnswerIfFound`. The primary side therefore rechecks the row's
+//! current foreign key, and the foreign side responds only if the row has no result.
+//!
+//! A recheck is a subscription with a header. It is never stored: it may show a row that is still in the record cache,
+//! and no later update would cancel it.
+use std::{cell::OnceCell, rc::Rc, sync::Arc};
+
+use millstream_state::Headers;
+
+use crate::{
+    engine::{Children, ProcessError, ProcessErrorKind, Record, TaskContext},
+    operators::key_pair::KeyPair,
+    serde::{SharedSerde, write, write_key},
+    table::{faults, getter::ValueGetter},
+};
+
+use super::{
+    hash::hash128,
+    subscribe::Extractor,
+    wire::{Answer, Instruction, Subscription},
+};
+
+/// Holds the foreign key, and returns with the response.
+const HEADER: &str = "__millstream.fk.recheck";
+
+/// The task's sink for subscriptions. It is shared instead of linked, so that the topology keeps its description.
+pub(super) type SubscriptionSink<KO> = OnceCell<Children<Option<KO>, Subscription>>;
+
+pub(super) fn is_recheck(headers: &Headers) -> bool {
+    !headers.is_empty() && headers.last(HEADER).is_some()
+}
+
+/// Removes the header from a response, and returns the foreign key that was rechecked.
+pub(super) fn take_rechecked(headers: &Headers) -> Option<Rc<[u8]>> {
+    let header = headers.last(HEADER)?;
+    headers.remove(HEADER);
+    header.value
+}
+
+pub(super) struct Recheck<K, V, KO> {
+    pub(super) node: Arc<str>,
+    pub(super) extractor: Extractor<K, V, KO>,
+    pub(super) key: SharedSerde<K>,
+    pub(super) value: SharedSerde<V>,
+    pub(super) foreign_key: SharedSerde<KO>,
+    pub(super) sink: Rc<SubscriptionSink<KO>>,
+}
+
+impl<K: 'static, V: 'static, KO: 'static> Recheck<K, V, KO> {
+    /// Handles an outdated response without a foreign row. Returns true if the current row has no result either.
+    /// If that is unknown, sends a recheck.
+    pub(super) fn confirm(
+        &self,
+        cx: &TaskContext,
+        primary: &dyn ValueGetter<K, V>,
+        record: &Record<'_, K, Answer>,
+        rechecked: Option<&[u8]>,
+    ) -> Result<bool, Box<ProcessError>> {
+        let Some((row, _)) = primary.get(cx, record.key, record.key_bytes)? else {
+            return Ok(true);
+        };
+        // A failure of the extractor is reported when the row subscribes.
+        let extracted = cx.try_call(&self.node, || (self.extractor)(record.key, &row));
+        let Some(foreign_key) = extracted.ok().flatten().filter(|key| !self.foreign_key.is_null(key)) else {
+            return Ok(true);
+        };
+        let unwritten = |e| faults::write("subscription", &self.node, e);
+        if let Some(rechecked) = rechecked {
+            let rechecked = self
+                .foreign_key
+                .deserialize(rechecked)
+                .map_err(|e| faults::read(&self.node, e))?;
+            if KeyPair::default()
+                .same(&*self.foreign_key, &rechecked, &foreign_key)
+                .map_err(unwritten)?
+            {
+                return Ok(true);
+            }
+        }
+
+        let (headers, mut bytes) = (record.headers.clone(), Vec::new());
+        write_key(&*self.foreign_key, &foreign_key, &mut bytes).map_err(unwritten)?;
+        headers.add(HEADER, Some(&bytes));
+        write(&*self.value, &row, &mut bytes).map_err(unwritten)?;
+        let mut subscription = Subscription {
+            hash: Some(hash128(&bytes)),
+            instruction: Instruction::KeepAndAnswer,
+            primary_key: record.key_bytes.unwrap_or_default().to_vec(),
+            partition: Some(cx.partition()),
+        };
+        if record.key_bytes.is_none() {
+            write_key(&*self.key, record.key, &mut subscription.primary_key).map_err(unwritten)?;
+        }
+        let no_sink = || ProcessError::new(ProcessErrorKind::Other, &self.node, "the task has no subscription sink");
+        let sink = self.sink.get().ok_or_else(no_sink)?;
+        sink.forward(
+            cx,
+            Record::new(&Some(foreign_key), &subscription, record.timestamp, &headers),
+        )?;
+        Ok(false)
+    }
+}
