@@ -24,9 +24,25 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
     })
 }
 
+/// Windows PowerShell redirects output as UTF-16.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let unit = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes.to_vec()).ok(),
+    };
+    let (pairs, []) = bytes.as_chunks::<2>() else {
+        return None;
+    };
+    char::decode_utf16(pairs.iter().copied().map(unit))
+        .map(|c| c.ok())
+        .collect()
+}
+
 fn read(path: &Path) -> Result<Operators> {
     let wrong = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
-    let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+    let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let text = decode(&bytes).ok_or_else(|| wrong("the file is neither UTF-8 nor UTF-16".to_owned()))?;
     parse::operators(&text).map_err(|why| {
         wrong(format!(
             "this is no topology: {why}. It has to be the text that `Topology::describe()` gives"

@@ -18,19 +18,23 @@ pub(super) struct Operator {
 /// Reads the text; an error says in which line it is none.
 pub(super) fn operators(text: &str) -> Result<Operators, String> {
     let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    if lines.next().is_none_or(|(_, line)| line.trim() != "Topologies:") {
+    // A byte order mark or log output may precede it.
+    if !lines.any(|(_, line)| line.trim().ends_with("Topologies:")) {
         return Err("it does not begin with `Topologies:`".to_owned());
     }
     let mut operators = Operators::new();
     let (mut current, mut is_global): (Option<String>, bool) = (None, false);
+    let (mut children, mut last) = (Vec::new(), "");
     for (number, line) in lines {
         let line = line.trim();
+        last = line;
         let wrong = || format!("line {} is neither a sub-topology nor a part of one", number + 1);
         if line.starts_with("Sub-topology: ") {
             is_global = line.contains(" for global store");
             continue;
         }
-        if line.starts_with("-->") {
+        if let Some(names) = line.strip_prefix("-->") {
+            children.extend(list(names).into_iter().filter(|name| name != "none"));
             continue;
         }
         if let Some(parents) = line.strip_prefix("<--") {
@@ -48,6 +52,19 @@ pub(super) fn operators(text: &str) -> Result<Operators, String> {
     }
     if operators.is_empty() {
         return Err("it has no operators".to_owned());
+    }
+    // Lost operators would hide the state that they have.
+    let parents = operators.values().flat_map(|operator| &operator.parents);
+    if let Some(name) = children
+        .iter()
+        .chain(parents)
+        .find(|name| !operators.contains_key(*name))
+    {
+        return Err(format!("it is cut off: the operator `{name}` is missing"));
+    }
+    let is_linked = |name: &String| operators.get(name).is_some_and(|child| !child.parents.is_empty());
+    if !(last.starts_with("--> ") || last.starts_with("<-- ")) || !children.iter().all(is_linked) {
+        return Err("it is cut off: its last sub-topology is incomplete".to_owned());
     }
     Ok(operators)
 }

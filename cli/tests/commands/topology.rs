@@ -13,7 +13,7 @@ fn described(build: impl FnOnce(&StreamsBuilder)) -> String {
     builder.build().unwrap().describe()
 }
 
-fn diff(old: &str, new: &str) -> (Result<Exit, Failure>, String) {
+fn diff(old: &(impl AsRef<[u8]> + ?Sized), new: &str) -> (Result<Exit, Failure>, String) {
     let dir = tempfile::tempdir().unwrap();
     let paths = ["old", "new"].map(|name| dir.path().join(name).to_str().unwrap().to_owned());
     fs::write(&paths[0], old).unwrap();
@@ -101,4 +101,28 @@ fn enabling_ordering_keeps_the_state_and_asks_to_drain_the_repartition_topics() 
         text.contains("millstream lag") && text.ends_with("  words-repartition\n"),
         "{text}"
     );
+}
+
+#[test]
+fn log_prefixes_and_utf16_are_read() {
+    let text = described(counting);
+    let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+    let logged = format!("starting\n12:00:01 INFO shop: {text}").into_bytes();
+    for old in [
+        logged,
+        marked.clone().into_bytes(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+    ] {
+        assert_eq!(diff(&old, &text).0.unwrap(), Exit::Done);
+    }
+}
+
+#[test]
+fn a_description_that_is_cut_off_is_rejected() {
+    let text = described(counting);
+    for length in 0..text.trim_end().len() {
+        assert!(diff(&text[..length], &text).0.is_err(), "{}", &text[..length]);
+    }
 }
