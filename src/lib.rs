@@ -24,6 +24,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
+mod application_scope;
 mod assignor;
 pub mod client;
 mod clock;
@@ -50,6 +51,8 @@ mod streams;
 mod task;
 pub mod testing;
 
+#[doc(hidden)]
+pub use application_scope::current_application_id;
 /// For other crates of this project that speak TLS.
 #[doc(hidden)]
 pub use cluster::connection::crypto_provider;

@@ -4,6 +4,7 @@ mod cluster;
 mod group;
 mod outside;
 mod properties;
+mod registry;
 mod reserved;
 mod rules;
 mod streams;

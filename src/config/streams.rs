@@ -67,6 +67,8 @@ pub struct StreamsConfig {
     pub(crate) properties: Vec<Property>,
     pub(crate) sasl_tokens: Option<SaslTokens>,
     pub(crate) client: Option<Client>,
+    /// Contains secrets.
+    pub(crate) registry: Vec<(String, String)>,
     pub(crate) http_token: Option<String>,
     /// What was read from outside without effect.
     pub(crate) notes: Vec<String>,
@@ -108,6 +110,7 @@ impl StreamsConfig {
             properties: Vec::new(),
             sasl_tokens: None,
             client: None,
+            registry: Vec::new(),
             http_token: None,
             notes: Vec::new(),
         }

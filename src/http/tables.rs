@@ -120,7 +120,7 @@ pub(super) async fn one(
     let queries = shared.handle.running()?.queries.clone();
     let source = scope.apply(Source::of(&queries, &store)?);
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
-    let bytes = text.key_bytes(&key).map_err(|error| {
+    let bytes = source.in_application(|| text.key_bytes(&key)).map_err(|error| {
         let what = format!("{key:?} is no key of store `{store}`: {error}");
         Refusal(StatusCode::BAD_REQUEST, what)
     })?;

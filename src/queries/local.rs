@@ -91,6 +91,10 @@ impl<K, V> Local<K, V> {
         self
     }
 
+    pub(super) fn key(&self, key: &K) -> std::result::Result<QueryKey, SerdeError> {
+        self.source.in_application(|| self.format.key(key))
+    }
+
     fn shaping(&self) -> Shaping<'_, K, V> {
         Shaping {
             store: &self.source.store,
@@ -113,7 +117,7 @@ impl<K, V> Local<K, V> {
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
     /// search found different rows in two partitions. `State`: the disk cannot be read.
     pub fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
-        self.shaping().plain(self.ask(self.format.key(key), Question::Latest)?)
+        self.shaping().plain(self.ask(self.key(key), Question::Latest)?)
     }
 
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
@@ -121,7 +125,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// As [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
-        self.shaping().timed(self.ask(self.format.key(key), Question::Latest)?)
+        self.shaping().timed(self.ask(self.key(key), Question::Latest)?)
     }
 
     /// Returns the value that a key had at a time, in milliseconds since the epoch: of versioned tables.
@@ -129,7 +133,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// As [`get`](Self::get); `Topology` where no history is kept.
     pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
-        let found = self.ask(self.format.key(key), Question::AsOf(time_ms))?;
+        let found = self.ask(self.key(key), Question::AsOf(time_ms))?;
         self.shaping().version(found)
     }
 
@@ -138,7 +142,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// As [`get_as_of`](Self::get_as_of).
     pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
-        let found = self.ask(self.format.key(key), Question::History(from_ms, to_ms))?;
+        let found = self.ask(self.key(key), Question::History(from_ms, to_ms))?;
         self.shaping().versions(found)
     }
 
@@ -179,7 +183,7 @@ impl<K, V> Local<K, V> {
 
     fn bounds(&self, lo: Option<&K>, hi: Option<&K>) -> Result<Range> {
         let bytes = |key: Option<&K>| {
-            let key = key.map(|key| self.format.key(key)).transpose();
+            let key = key.map(|key| self.key(key)).transpose();
             let key = key.map_err(|error| unwritten(&self.source.store, &error))?;
             Ok::<_, Error>(key.map(|key| key.bytes))
         };
@@ -200,13 +204,17 @@ impl<K, V> Local<K, V> {
 }
 
 impl<K: 'static, V> Local<Windowed<K>, V> {
+    pub(super) fn key_of_windows(&self, key: &K) -> std::result::Result<QueryKey, SerdeError> {
+        self.source.in_application(|| self.format.key_of_windows(key))
+    }
+
     /// Returns the windows of a key that begin between two times, in milliseconds since the epoch, both included; of sessions
     /// those that have a moment between them. The earliest comes first.
     ///
     /// # Errors
     /// As [`get`](Self::get).
     pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
-        let found = self.ask(self.format.key_of_windows(key), Question::Windows(from_ms, to_ms))?;
+        let found = self.ask(self.key_of_windows(key), Question::Windows(from_ms, to_ms))?;
         self.shaping().windows(found)
     }
 }

@@ -110,7 +110,7 @@ impl<K, V> Remote<K, V> {
     /// `Retry` if no instance could answer in time, with the reason. `State`: its disk cannot be read.
     pub async fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
         self.shaping()
-            .plain(self.ask(self.local.format.key(key), Question::Latest).await?)
+            .plain(self.ask(self.local.key(key), Question::Latest).await?)
     }
 
     /// Works as [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
@@ -119,7 +119,7 @@ impl<K, V> Remote<K, V> {
     /// As [`get`](Self::get).
     pub async fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
         self.shaping()
-            .timed(self.ask(self.local.format.key(key), Question::Latest).await?)
+            .timed(self.ask(self.local.key(key), Question::Latest).await?)
     }
 
     /// Returns the value that a key had at a time, in milliseconds since the epoch: of versioned tables.
@@ -127,7 +127,7 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// As [`get`](Self::get); `Topology` where no history is kept.
     pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
-        let found = self.ask(self.local.format.key(key), Question::AsOf(time_ms)).await?;
+        let found = self.ask(self.local.key(key), Question::AsOf(time_ms)).await?;
         self.shaping().version(found)
     }
 
@@ -137,7 +137,7 @@ impl<K, V> Remote<K, V> {
     /// As [`get_as_of`](Self::get_as_of).
     pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
         let question = Question::History(from_ms, to_ms);
-        let found = self.ask(self.local.format.key(key), question).await?;
+        let found = self.ask(self.local.key(key), question).await?;
         self.shaping().versions(found)
     }
 }
@@ -149,7 +149,7 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
     /// As [`get`](Self::get).
     pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
         let question = Question::Windows(from_ms, to_ms);
-        let found = self.ask(self.local.format.key_of_windows(key), question).await?;
+        let found = self.ask(self.local.key_of_windows(key), question).await?;
         self.shaping().windows(found)
     }
 }

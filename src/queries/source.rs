@@ -92,6 +92,11 @@ impl Source {
         })
     }
 
+    /// Lets a key serde know its application, in case a query uses it before any task does.
+    pub(crate) fn in_application<T>(&self, serialize: impl FnOnce() -> T) -> T {
+        crate::application_scope::within(Some(self.queries.application_id.clone()), serialize)
+    }
+
     /// The kind of its rows.
     #[cfg(feature = "http")]
     pub(crate) fn kind(&self) -> Option<&crate::state::StoreKind> {

@@ -16,6 +16,7 @@ pub(crate) mod identity;
 mod leftovers;
 pub(crate) mod link;
 mod outdated;
+pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;
 pub(crate) mod positions;

@@ -320,9 +320,10 @@ impl Crew {
 }
 
 fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>> {
+    let application_id = crate::application_scope::current_application_id();
     std::thread::Builder::new()
         .name(name.to_owned())
-        .spawn(f)
+        .spawn(|| crate::application_scope::within(application_id, f))
         .map_err(|e| Error::new(ErrorKind::Fatal, "a thread cannot be started").caused_by(e))
 }
 

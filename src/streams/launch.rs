@@ -3,6 +3,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{CloseOptions, KafkaStreams, KafkaStreamsBuilder};
 use crate::{
+    application_scope,
     client::Progress,
     clock::Clock,
     cluster::Cluster,
@@ -15,6 +16,7 @@ use crate::{
     runtime::{
         assembly::{Blueprint, stream_threads},
         deployment::Deployment,
+        output_topics,
         pace::Ticks,
         patterns::Patterns,
         source_counts::SourceCounts,
@@ -54,7 +56,8 @@ impl KafkaStreamsBuilder {
             // A join waits for all members, also for one that was killed.
             limit += self.config.group.session_timeout();
         }
-        let app = blocking(move || self.launch_blocking(cluster, topology)).await?;
+        let id = Some(self.config.application_id.clone());
+        let app = blocking(|| application_scope::within(id, || self.launch_blocking(cluster, topology))).await?;
         let over = |s: &StateMachine| s.error().is_some() || s.state().is_final();
         // Takes as long as the global topics are large; whether it goes on is for the global thread to see.
         app.state.until(|s| s.are_globals_ready() || over(s)).await;
@@ -105,6 +108,7 @@ impl KafkaStreamsBuilder {
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         startup::check(&mut check, admin.as_mut(), clock)?;
         state_dir::belong_to_cluster(&engine, admin.as_mut())?;
+        output_topics::request(&topology, admin.as_mut());
         let mut deployment = Deployment::new(&topology, &config);
         if let Some(mut groups) = cluster.group_admin(&format!("{}-start", config.application_id))? {
             startup::deploy(&mut deployment, groups.as_mut(), admin.as_mut(), clock)?;

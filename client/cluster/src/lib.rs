@@ -635,6 +635,12 @@ pub trait Admin: Send {
     }
     /// Partition counts of the topics that exist.
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
+    /// Lets brokers with `auto.create.topics.enable` create missing topics. Returns those that are still missing.
+    fn auto_create_topics(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
+        let present = self.partition_counts(topics, timeout)?;
+        let is_missing = |topic: &&String| !present.iter().any(|(name, _)| name == *topic);
+        Ok(topics.iter().filter(is_missing).cloned().collect())
+    }
     /// Names of all topics that may be seen. By default this is refused.
     fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
         Err(ClusterError::new(

@@ -27,6 +27,7 @@ pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &T
     assert_eq!(admin.partitions(&asked, LIMIT)?, partitions);
     assert!(matches!(admin.topic_ids(&asked, LIMIT)?[..], [None, Some(_)]));
     assert!(!admin.single_replicas(&asked, LIMIT)?.contains(&asked[0]));
+    assert!(admin.auto_create_topics(slice::from_ref(&topic), LIMIT)?.is_empty());
 
     admin.delete_topics(slice::from_ref(&topic), LIMIT)?;
     eventually("the topic to be deleted", || {

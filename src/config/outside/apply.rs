@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{
     cluster::connection::{Verdict, judge},
-    config::{Property, StreamsConfig, rules},
+    config::{Property, StreamsConfig, registry, rules},
     error::{Error, ErrorKind, Result},
 };
 
@@ -110,6 +110,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         },
         Meaning::Elsewhere(instead, true) => Err(format!("use {instead}")),
         Meaning::Elsewhere(instead, false) => Ok(Some(without_effect(instead))),
+        Meaning::Unknown(_) if registry::is_setting(&entry.name) => Ok(registry::set(config, &entry.name, text)),
         Meaning::Unknown(Some(meant)) => Err(format!("is not known; did you mean {}?", (source.spelling)(&meant))),
         Meaning::Unknown(None) if source.ours_alone => Err("is not known".into()),
         // Not an error: the file or the environment may serve other libraries too.

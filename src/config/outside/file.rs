@@ -4,7 +4,9 @@ use std::path::Path;
 use super::{
     Found,
     apply::{Entry, Source},
-    java, text,
+    java,
+    names::{Meaning, meaning},
+    text,
 };
 
 /// A file that ends in `.toml` is TOML, any other a properties file.
@@ -45,7 +47,8 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
 /// A line that should belong to the one before may begin with a part of a key or a password.
 fn can_be_shown(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-');
-    name.len() <= 100 && name.contains(['.', '_', '-']) && name.chars().all(is_plain)
+    let is_known = || !matches!(meaning(name), Meaning::Unknown(_));
+    name.len() <= 100 && name.chars().all(is_plain) && (name.contains(['.', '_', '-']) || is_known())
 }
 
 #[cfg(feature = "toml")]

@@ -393,6 +393,35 @@ fn what_only_java_needs_does_not_stop_a_start() {
 }
 
 #[test]
+fn a_note_names_a_setting_of_one_word() {
+    let config = from("a.properties", "acks=all\ncanary=1").unwrap();
+    assert!(config.notes()[0].contains("a.properties:1: acks: "));
+    assert!(!config.notes()[1].contains("canary"));
+}
+
+#[test]
+fn registry_settings_are_read_from_every_source_and_never_shown() {
+    for config in [
+        from_variables(
+            "M_",
+            &[("M_SCHEMA_REGISTRY_URL", "u"), ("M_BASIC_AUTH_USER_INFO", "old")],
+        ),
+        from("a.properties", "schema.registry.url=u\nbasic.auth.user.info=old"),
+        #[cfg(feature = "toml")]
+        from("a.toml", "[schema_registry]\nurl = 'u'\nbasic_auth_user_info = 'old'"),
+    ] {
+        let (_folder, later) = with_file("b.properties", "basic.auth.user.info=canary");
+        let config = config.unwrap().read_file(later).unwrap();
+        let found: Vec<_> = config.schema_registry_properties().collect();
+        assert_eq!(
+            found,
+            [("schema.registry.url", "u"), ("basic.auth.user.info", "canary")]
+        );
+        assert!(!shown(&config).contains("canary") && config.properties.is_empty());
+    }
+}
+
+#[test]
 fn the_http_token_is_read_from_every_source_and_never_shown() {
     for config in [
         from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN", "canary")]),

@@ -17,7 +17,7 @@ const ORDERS: [(&str, &str); 3] = [
     (
         "src/",
         "manual testing http streams handle queries client runtime metrics hosting restore commit task membership \
-         assignor config error clock mutants cluster",
+         assignor config error application_scope clock mutants cluster",
     ),
 ];
 /// Public names that stay where programs look for them, though their home has moved up: the file with the `pub use`, and

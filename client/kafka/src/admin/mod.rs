@@ -1,4 +1,5 @@
 //! Topics: partition counts, creation, deletion, offsets, purging. Blocking, for the control plane only.
+mod auto_create;
 pub(crate) mod groups;
 #[cfg(feature = "rdkafka")]
 pub(crate) mod lookup;
@@ -334,6 +335,12 @@ impl Admin for WireAdmin {
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
             partition_counts(pool, topics).boxed()
+        })
+    }
+
+    fn auto_create_topics(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
+        self.run(timeout, topics.to_vec(), |pool, topics| {
+            auto_create::request(pool, topics.clone()).boxed()
         })
     }
 

@@ -1,0 +1,36 @@
+//! Missing output topics, at start-up.
+//!
+//! Producers never request automatic creation: it would recreate a deleted changelog without compaction.
+use std::time::Duration;
+
+use crate::cluster::Admin;
+use crate::dsl::engine::{TopicRef, Topology};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks the brokers to create them. Failure is not an error, because a sink may never get a record.
+pub(crate) fn request(topology: &Topology, admin: &mut dyn Admin) {
+    let sinks = topology
+        .subtopologies()
+        .iter()
+        .flat_map(|subtopology| &subtopology.sinks);
+    let mut topics: Vec<String> = sinks
+        .filter_map(|topic| match topic {
+            TopicRef::External(name) => Some(name.to_string()),
+            TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
+        })
+        .collect();
+    topics.sort();
+    topics.dedup();
+    if topics.is_empty() {
+        return;
+    }
+    match admin.auto_create_topics(&topics, TIMEOUT) {
+        Ok(missing) if missing.is_empty() => {}
+        Ok(missing) => tracing::warn!(
+            topics = missing.join(", "),
+            "output topics are missing or not authorized; create them, or their first record stops the application"
+        ),
+        Err(error) => tracing::warn!(%error, "could not check that the output topics exist"),
+    }
+}
