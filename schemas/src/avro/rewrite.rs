@@ -84,7 +84,7 @@ impl Rewriter<'_> {
             Step::Copy(id) => {
                 let start = input.rest;
                 input.skip(&plan.writer, *id, depth)?;
-                out.extend_from_slice(&start[..start.len() - input.rest.len()]);
+                self.copy_since(start);
             }
             Step::LongToFloat => out.extend((input.long()? as f32).to_le_bytes()),
             Step::LongToDouble => out.extend((input.long()? as f64).to_le_bytes()),
@@ -108,6 +108,7 @@ impl Rewriter<'_> {
                 put_size(*index, out);
                 self.run(*inner, depth)?;
             }
+            Step::Record(record) if record.reordered => self.reordered_record(record, deeper(depth)?)?,
             Step::Record(record) => self.record(record, deeper(depth)?)?,
             Step::Fail(error) => return Err(error.clone()),
         }
@@ -134,33 +135,65 @@ impl Rewriter<'_> {
             .try_for_each(|id| self.input.skip(&self.plan.writer, *id, depth))
     }
 
-    fn record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
-        let mut starts = Vec::new();
-        if record.reordered {
-            starts.reserve(record.written.len());
-            for id in &record.written {
-                starts.push(self.input);
-                self.input.skip(&self.plan.writer, *id, depth)?;
-            }
+    /// Copies the input that was passed over since `start`.
+    fn copy_since(&mut self, start: &[u8]) {
+        if start.len() > self.input.rest.len() {
+            self.out
+                .extend_from_slice(&start[..start.len() - self.input.rest.len()]);
         }
-        let (end, mut next) = (self.input, 0);
+    }
+
+    /// Adjacent unchanged fields are copied together.
+    fn record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
+        let (plan, mut uncopied, mut next) = (self.plan, self.input.rest, 0);
         for (name, source) in &record.fields {
+            if let FieldSource::Written(place, step) = source
+                && *place == next
+                && let Step::Copy(id) = plan.steps[*step]
+            {
+                self.input
+                    .skip(&plan.writer, id, depth)
+                    .map_err(|error| error.within(name))?;
+                next += 1;
+                continue;
+            }
+            self.copy_since(uncopied);
             match source {
                 FieldSource::Default(bytes) => self.out.extend_from_slice(bytes),
                 FieldSource::Written(place, step) => {
-                    match starts.get(*place) {
-                        Some(start) => self.input = *start,
-                        None => self.skip(&record.written[next..*place], depth)?,
-                    }
+                    self.skip(&record.written[next..*place], depth)?;
                     self.run(*step, depth).map_err(|error| error.within(name))?;
                     next = place + 1;
                 }
             }
+            uncopied = self.input.rest;
         }
-        if record.reordered {
-            self.input = end;
-            return Ok(());
-        }
+        self.copy_since(uncopied);
         self.skip(&record.written[next..], depth)
+    }
+
+    fn reordered_record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
+        let mut spans = Vec::with_capacity(record.written.len());
+        for id in &record.written {
+            let start = self.input;
+            self.input.skip(&self.plan.writer, *id, depth)?;
+            spans.push((start, start.rest.len() - self.input.rest.len()));
+        }
+        let end = self.input;
+        for (name, source) in &record.fields {
+            match source {
+                FieldSource::Default(bytes) => self.out.extend_from_slice(bytes),
+                FieldSource::Written(place, step) if matches!(self.plan.steps[*step], Step::Copy(_)) => {
+                    let (start, length) = spans[*place];
+                    self.out.extend_from_slice(&start.rest[..length]);
+                }
+                FieldSource::Written(place, step) => {
+                    self.input = spans[*place].0;
+                    self.run(*step, depth).map_err(|error| error.within(name))?;
+                }
+            }
+        }
+        self.input = end;
+        Ok(())
     }
 }

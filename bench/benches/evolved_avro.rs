@@ -1,0 +1,103 @@
+//! The cost of reading Avro records of an evolved schema, relative to records of the reader's own.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark")]
+
+use std::hint::black_box;
+use std::time::Instant;
+
+use millstream::dsl::serde::{Serde, SerdeContext};
+use millstream::prelude::Headers;
+use millstream_schemas::SchemaRegistry;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+const RECORDS: u32 = 2_000;
+/// The cases alternate and the fastest round counts, so that other load does not distort the ratio.
+const ROUNDS: usize = if cfg!(debug_assertions) { 5 } else { 300 };
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Order {
+    id: i64,
+    customer: String,
+    cents: i64,
+    note: Option<String>,
+    items: Vec<String>,
+    weight: f64,
+}
+
+/// The schema of a field, and its value.
+type Field = (Value, Value);
+
+fn field(name: &str, of: Value, value: Value) -> Field {
+    (json!({"name": name, "type": of}), value)
+}
+
+fn schema(fields: &[Field]) -> String {
+    let fields: Vec<&Value> = fields.iter().map(|(schema, _)| schema).collect();
+    json!({"type": "record", "name": "Order", "fields": fields}).to_string()
+}
+
+fn main() {
+    let own = vec![
+        field("id", json!("long"), json!(7_000_000_000_i64)),
+        field("customer", json!("string"), json!("customer-004711")),
+        (
+            json!({"name": "cents", "type": "long", "aliases": ["amount"]}),
+            json!(705),
+        ),
+        (
+            json!({"name": "note", "type": ["null", "string"], "default": null}),
+            Value::Null,
+        ),
+        field(
+            "items",
+            json!({"type": "array", "items": "string"}),
+            json!(["tea", "a cup with a handle"]),
+        ),
+        field("weight", json!("double"), json!(0.25)),
+    ];
+    let (registry, headers) = (SchemaRegistry::in_memory(), Headers::new());
+    let at = SerdeContext::value("orders", &headers);
+    let written = |evolve: fn(&mut Vec<Field>)| {
+        let (mut fields, mut bytes) = (own.clone(), Vec::new());
+        evolve(&mut fields);
+        let writer = registry.avro_of::<Value>(&schema(&fields)).unwrap();
+        let entry = |(schema, value): Field| (schema["name"].as_str().unwrap().to_owned(), value);
+        let record: Map<_, _> = fields.into_iter().map(entry).collect();
+        writer.serialize_at(&record.into(), &at, &mut bytes).unwrap();
+        bytes
+    };
+    let cases = [
+        ("identical", written(|_| ())),
+        (
+            "field added",
+            written(|fields| fields.push(field("channel", json!("string"), json!("web")))),
+        ),
+        ("field defaulted", written(|fields| drop(fields.remove(3)))),
+        (
+            "field renamed",
+            written(|fields| fields[2] = field("amount", json!("int"), json!(705))),
+        ),
+        ("type promoted", written(|fields| fields[5].0["type"] = json!("float"))),
+        ("fields reversed", written(|fields| fields.reverse())),
+    ];
+
+    let reader = registry.avro_of::<Order>(&schema(&own)).unwrap();
+    let expected = Some(reader.deserialize(&cases[0].1).unwrap());
+    let mut fastest = vec![f64::MAX; cases.len()];
+    for _ in 0..ROUNDS {
+        for ((_, bytes), nanos) in cases.iter().zip(&mut fastest) {
+            let (start, mut read) = (Instant::now(), None);
+            for _ in 0..RECORDS {
+                reader
+                    .deserialize_at(black_box(bytes), &at, black_box(&mut read))
+                    .unwrap();
+            }
+            *nanos = nanos.min(start.elapsed().as_secs_f64() * 1e9 / f64::from(RECORDS));
+            assert_eq!(read, expected);
+        }
+    }
+    println!("| Writer's schema | ns per record | Ratio (goal: at most 1.5) |\n|---|---|---|");
+    for ((name, _), nanos) in cases.iter().zip(&fastest) {
+        println!("| {name} | {nanos:.0} | {:.2} |", nanos / fastest[0]);
+    }
+}
