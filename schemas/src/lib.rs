@@ -61,7 +61,7 @@ pub use connect::{
 };
 pub use json::Json;
 #[cfg(feature = "protobuf")]
-pub use protobuf::Protobuf;
+pub use protobuf::{Protobuf, ProtobufEnum};
 pub use registry::{Reference, RegistryBuilder, RegistryError, Schema, SchemaKind, SchemaRegistry};
 pub use serde::{Format, SchemaSerde};
 pub use subject::SubjectName;

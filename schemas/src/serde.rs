@@ -154,7 +154,7 @@ impl<F: Format> SchemaSerde<F> {
     /// Names the subject for state stores and changelogs.
     ///
     /// By default, the serde reuses a registration under the name of the type or under the subject of the topic that it
-    /// reads. Otherwise, see [`RegistryBuilder::application_id`](crate::RegistryBuilder::application_id).
+    /// reads. Otherwise, a running application uses `APPLICATION-TYPE-state`.
     #[must_use]
     pub fn state_subject(mut self, subject: &str) -> Self {
         self.state_subject = Some(subject.to_owned());
@@ -248,7 +248,11 @@ impl<F: Format> SchemaSerde<F> {
     fn resolve_state(&self) -> Result<Target<F::Writer>, SerdeError> {
         self.check_state_context()?;
         let (name, source, input) = (self.format.name(), self.own_source(), self.input_subject.get());
-        let own = match (&self.state_subject, &self.registry.settings().application_id) {
+        let application = self.registry.settings().application_id.clone();
+        let own = match (
+            &self.state_subject,
+            application.or_else(millstream::current_application_id),
+        ) {
             (Some(subject), _) => return self.resolve(subject, source, false),
             (_, Some(application)) => format!("{application}-{name}-state"),
             _ if input.is_some() => of_content(name, &self.format.schema().text),

@@ -1,6 +1,7 @@
 //! JSON as Kafka Connect writes and wants it: plain, or with its schema in each record.
 mod column;
 mod debezium;
+mod literal;
 mod payload;
 mod raw;
 mod table;
@@ -74,6 +75,8 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// - A date or time type, for ISO 8601 text or an integer in the unit of that type.
     /// - `io.debezium.data.Json`, for JSON text or any other value.
     /// - `bytes`, for a `Vec<u8>`.
+    /// - `postgres.literal`, for a scalar or an array, and `postgres.datetime`, for ISO 8601 text or an array of it.
+    ///   Both send a string in PostgreSQL's input syntax, so the sink's JDBC URL needs `stringtype=unspecified`.
     ///
     /// A value that its type cannot hold exactly is a serialization error.
     ///

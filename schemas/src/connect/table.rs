@@ -147,7 +147,7 @@ where
         let columns =
             types.iter().map(
                 |(column, name)| match declared(name).map(|schema| Type::parse(&schema, &Value::Null)) {
-                    Ok(Type::Plain) => Err(format!("field `{column}`: unknown type `{name}`")),
+                    Ok(Type::Plain | Type::Literal { .. }) => Err(format!("field `{column}`: unknown type `{name}`")),
                     Ok(of) => Ok(((*column).to_owned(), of)),
                     Err(error) => Err(error.within(column).to_string()),
                 },
@@ -169,11 +169,11 @@ where
         let store: Arc<str> = format!("{}-columns", self.name.as_ref().unwrap_or(&topic)).into();
         let columns = Store::<K, String>::key_value(store.clone()).with(self.keys, StringSerde);
         source
-            .try_flat_map(move |key: &Option<K>, update: &Update<R>| {
-                primary_key(&topic, key.as_ref(), update).map(|key| key.map(|key| (key, update.clone())))
-            })
             .process_with(
-                move || KeepUnchanged { store: store.clone() },
+                move || KeepUnchanged {
+                    store: store.clone(),
+                    topic: topic.clone(),
+                },
                 Processing::new().with_store(columns),
             )
             .to_table_opt_with(self.materialized)
@@ -206,7 +206,7 @@ where
 }
 
 /// Returns `None` for a truncation, the only event that may lack a key.
-fn primary_key<K: Clone, R>(topic: &str, key: Option<&K>, update: &Update<R>) -> Result<Option<K>, String> {
+pub(super) fn primary_key<K: Clone, R>(topic: &str, key: Option<&K>, update: &Update<R>) -> Result<Option<K>, String> {
     if update.op == Some(Operation::Truncate) {
         tracing::warn!(topic, "the database table was truncated; the KTable keeps its rows");
         return Ok(None);

@@ -29,6 +29,10 @@ pub(crate) enum Type {
     /// A date or time in ISO 8601.
     Iso(Temporal),
     Json,
+    /// A string in PostgreSQL's input syntax. State keeps the unconverted value.
+    Literal {
+        is_datetime: bool,
+    },
     Document {
         optional: bool,
     },
@@ -92,6 +96,8 @@ impl Type {
                 scale: None,
             },
             JSON => Self::Json,
+            "postgres.literal" => Self::Literal { is_datetime: false },
+            "postgres.datetime" => Self::Literal { is_datetime: true },
             "io.debezium.data.VariableScaleDecimal" => Self::VariableDecimal,
             "org.apache.kafka.connect.data.Date" | "io.debezium.time.Date" => temporal(Temporal::Date),
             "org.apache.kafka.connect.data.Time" | "io.debezium.time.Time" => temporal(Temporal::Time(MILLIS)),

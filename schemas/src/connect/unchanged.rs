@@ -5,6 +5,7 @@ use millstream::prelude::*;
 use serde::de::DeserializeOwned;
 
 use super::raw::{entries, object};
+use super::table::primary_key;
 use super::table_source::Update;
 use super::{Operation, unreadable};
 use crate::value::{Mismatch, Result};
@@ -56,14 +57,21 @@ fn fill(row: &str, previous: &str) -> Result<String> {
 /// Completes rows from a store of their last values.
 pub(super) struct KeepUnchanged {
     pub(super) store: Arc<str>,
+    pub(super) topic: String,
 }
 
-impl<K: 'static, R: Clone + DeserializeOwned + 'static> Processor<K, Update<R>, K, Option<R>> for KeepUnchanged {
+impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option<K>, Update<R>, K, Option<R>>
+    for KeepUnchanged
+{
     fn process(
         &mut self,
         context: &ProcessorContext<'_, K, Option<R>>,
-        record: Record<'_, K, Update<R>>,
+        record: Record<'_, Option<K>, Update<R>>,
     ) -> std::result::Result<(), BoxError> {
+        let Some(key) = primary_key(&self.topic, record.key.as_ref(), record.value)? else {
+            return Ok(());
+        };
+        let record = record.with_key(&key);
         let (store, update) = (context.store::<KeyValueStore<K, String>>(&self.store)?, record.value);
         let Some(columns) = &update.columns else {
             store.put(record.key, &DELETED.to_owned())?;

@@ -3,6 +3,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+use super::literal::literal;
 use super::trace::trace;
 use super::types::{DOCUMENT, Type, declared, is_int32};
 use crate::value::{Datum, Mismatch, Result, Temporal, decimal};
@@ -69,6 +70,7 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
         Type::Plain => {}
         Type::Bytes if traced == "bytes" || field["items"]["type"] == "int16" => {}
         Type::Json if !is_text => kind = DOCUMENT.into(),
+        Type::Literal { is_datetime } => check_literal(field, is_datetime)?,
         _ if traced == "array" => return declare(&mut field["items"], declared),
         _ if is_text => {}
         Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
@@ -91,6 +93,16 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
     Ok(())
 }
 
+fn check_literal(field: &Value, is_datetime: bool) -> Result<()> {
+    match field["type"].as_str().unwrap_or_default() {
+        "array" => check_literal(&field["items"], is_datetime),
+        "string" => Ok(()),
+        _ if is_datetime => Err(Mismatch::new("`postgres.datetime` needs ISO 8601 text")),
+        "struct" | "map" | "bytes" | DOCUMENT => Err(Mismatch::new("`postgres.literal` needs a scalar or an array")),
+        _ => Ok(()),
+    }
+}
+
 /// Converts a value to the JSON form of its type.
 fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
     Ok(match (of, datum) {
@@ -101,6 +113,8 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
         (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner, is_state)?,
         // Connect never reads state, so its range does not apply.
         (Type::Plain, number @ Datum::Int(..)) if is_state => number,
+        (Type::Literal { .. }, datum) if is_state => datum,
+        (Type::Literal { is_datetime }, datum) => literal(&datum, *is_datetime)?.map_or(datum, Datum::Str),
         (Type::Struct(_), Datum::Struct(name, fields)) => {
             let fields = fields.into_iter().map(|(name, value)| {
                 // The schema lacks a field that the type does not deserialize.
@@ -157,6 +171,12 @@ fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
             let scale = Datum::Int(value.fractional_digit_count().into(), "int");
             Datum::Struct("", vec![("scale", scale), ("value", base64(decimal::to_bytes(&value)))])
         }
+        // The JDBC sink would store Debezium's number for infinity as an ordinary time.
+        (Type::Temporal { .. }, Datum::Str(text)) if text.ends_with("infinity") => {
+            return Err(Mismatch::new(
+                "this type has no infinity; for PostgreSQL, use `postgres.datetime`",
+            ));
+        }
         (Type::Temporal { of: temporal, .. }, Datum::Str(text)) => {
             scalar(of, Datum::Int(temporal.parse(text)?.into(), "long"))?
         }
@@ -181,7 +201,9 @@ fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
         (Type::Plain, Datum::F32(number)) if number.is_finite() => datum,
         (Type::Plain, Datum::F64(number)) if number.is_finite() => datum,
         (Type::Plain, Datum::F32(_) | Datum::F64(_)) => {
-            return Err(Mismatch::new("the JsonConverter cannot read NaN or infinity"));
+            return Err(Mismatch::new(
+                "the JsonConverter cannot read NaN or infinity; for PostgreSQL, use `postgres.literal`",
+            ));
         }
         (Type::Text | Type::Json | Type::Iso(_), Datum::Str(_) | Datum::Variant(_, None))
         | (Type::Plain, Datum::Bool(_)) => datum,

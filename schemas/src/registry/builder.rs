@@ -70,7 +70,7 @@ impl RegistryBuilder {
         self
     }
 
-    /// Registers the schemas of state stores under `APPLICATION-TYPE-state`, so that applications do not share subjects.
+    /// Sets the first part of the subjects of state, `APPLICATION-TYPE-state`. Default: the ID of the running application.
     #[must_use]
     pub fn application_id(mut self, id: &str) -> Self {
         self.serializer.application_id = Some(id.to_owned());

@@ -93,6 +93,15 @@ impl SchemaRegistry {
         RegistryBuilder::from_properties(settings)?.build()
     }
 
+    /// Applies the settings of [`from_properties`](Self::from_properties) that the application's configuration has read
+    /// from files and environment variables.
+    ///
+    /// # Errors
+    /// When `schema.registry.url` is missing, or a setting is invalid or unsupported.
+    pub fn from_config(config: &millstream::StreamsConfig) -> Result<Self> {
+        Self::from_properties(config.schema_registry_properties())
+    }
+
     /// Makes a registry inside the process, for tests: it takes every schema.
     ///
     /// ```

@@ -188,3 +188,14 @@ fn corrupt_events_never_panic_and_errors_quote_no_payload() {
     let maps = connect_json::<One<std::collections::BTreeMap<String, i32>>>();
     assert_fails(maps.deserialize(br#"{"x":{"secret":"secret"}}"#), "field `x.*`");
 }
+
+/// Rows are stored as JSON, and the default parser of `serde_json` can change the last bit of a float.
+#[test]
+fn floats_return_from_json_state_unchanged() -> Outcome {
+    let serde = millstream::dsl::serde::json::<f64>();
+    let numbers = (0..2_000_u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+    for number in numbers.filter(|number| number.is_finite()) {
+        assert_eq!(serde.deserialize(&write(&serde, &number)?)?.to_bits(), number.to_bits());
+    }
+    Ok(())
+}

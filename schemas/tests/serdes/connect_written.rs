@@ -164,3 +164,43 @@ fn the_json_converter_reads_what_is_written() -> Outcome {
     );
     Ok(())
 }
+
+#[test]
+fn postgres_literals_go_to_sinks_and_leave_state_unchanged() -> Outcome {
+    fn check<T: Serialize + DeserializeOwned + std::fmt::Debug>(x: T, name: &str, expected: Value) -> Outcome {
+        let (serde, row) = (connect_json().with_schema(&[("x", name)])?, One { x });
+        let record: Value = serde_json::from_slice(&write(&serde, &row)?)?;
+        assert_eq!(record["schema"]["fields"][0]["type"], "string");
+        assert_eq!(record["payload"]["x"], expected);
+        let mut stored = Vec::new();
+        serde.serialize(&row, &mut stored)?;
+        assert_eq!(format!("{:?}", serde.deserialize(&stored)?), format!("{row:?}"));
+        Ok(())
+    }
+    let (literal, datetime) = ("postgres.literal", "postgres.datetime");
+    check(None::<f64>, literal, Value::Null)?;
+    check(u64::MAX, literal, json!("18446744073709551615"))?;
+    check(
+        vec![vec![f64::NAN, -0.0, 5e-324]],
+        literal,
+        json!(r#"{{"NaN","-0.0","5e-324"}}"#),
+    )?;
+    check(
+        vec![Some(r#"a"\"#.to_owned()), None],
+        literal,
+        json!(r#"{"a\"\\",NULL}"#),
+    )?;
+    for (iso, postgres) in [
+        ("0000-12-31", "0001-12-31 BC"),
+        ("-004712-01-01T00:00:00Z", "4713-01-01T00:00:00Z BC"),
+        ("+5874897-12-31", "5874897-12-31"),
+        ("-infinity", "-infinity"),
+        ("10:00:00-05:00", "10:00:00-05:00"),
+    ] {
+        check(iso.to_owned(), datetime, json!(postgres))?;
+    }
+    assert_fails(written(vec![1_i64], Some(datetime)), "field `x`");
+    assert_fails(written(Key { id: 1 }, Some(literal)), "field `x`");
+    assert_fails(written("infinity".to_owned(), Some(DATE)), datetime);
+    Ok(())
+}

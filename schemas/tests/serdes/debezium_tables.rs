@@ -230,7 +230,9 @@ fn a_named_table_needs_no_generated_names() -> Outcome {
     builder.require_explicit_names();
     let rows = DebeziumTable::<i64, Key>::named("rows", "t", I64Serde);
     let _ = rows.keep_unchanged_columns().build(&builder);
-    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    let topology = builder.build()?;
+    assert_eq!(topology.warnings(), [""; 0]);
+    let driver = TopologyTestDriver::new(&topology)?;
     driver.input("t", StringSerde, StringSerde)?.pipe("1", postgres(4))?;
     let store = driver.key_value_store("rows", I64Serde, json::<Key>())?;
     assert_eq!(store.get(&1)?, Some(Key { id: 1 }));

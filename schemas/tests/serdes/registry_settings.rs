@@ -264,3 +264,25 @@ fn an_expired_token_is_renewed() -> Outcome {
     assert_eq!(provided.build()?.schema(1)?.text, KEY);
     Ok(())
 }
+
+#[test]
+fn the_settings_file_of_the_application_configures_the_registry() -> Outcome {
+    let url = serve(
+        |head| match head.contains("bearer secret") && !head.contains("/versions") {
+            true => (200, json!({"id": 9, "version": 1, "schema": KEY})),
+            false => (401, json!({})),
+        },
+    )?;
+    let file = tempfile::NamedTempFile::new()?;
+    let load = |text: &str| -> Outcome<SchemaRegistry> {
+        std::fs::write(&file, text)?;
+        Ok(SchemaRegistry::from_config(&StreamsConfig::from_file(&file)?)?)
+    };
+    let good = format!("schema.registry.url={url}\nbearer.auth.token=secret\nauto.register.schemas=false\n");
+    assert_eq!(write(&load(&good)?.avro_of(KEY)?, &Key { id: 7 })?, framed(9, &[14]));
+    assert_fails(load("application.id=app"), "schema.registry.url");
+    for name in ["schema.registry.colour", "use.schema.id"] {
+        assert_fails(load(&format!("{good}{name}=secret")), name);
+    }
+    Ok(())
+}

@@ -1,4 +1,6 @@
 //! Protocol Buffers: a schema is a file, and a record says which of its messages it is.
+mod variants;
+
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -9,6 +11,7 @@ use prost_types::{DescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
 use crate::registry::{Reference, RegistryError, Schema, SchemaKind, SchemaRegistry};
 use crate::serde::{Format, SchemaSerde};
+pub use variants::ProtobufEnum;
 
 /// Files that every registry has.
 const BUILT_IN: [&str; 2] = ["google/protobuf/", "google/type/"];
@@ -121,6 +124,19 @@ fn written(path: &[i32]) -> Vec<u8> {
     bytes
 }
 
+/// Splits the message indexes from the payload.
+fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
+    let short = || SerdeError::new("the bytes end before they have said which message they are");
+    let mut rest = bytes;
+    let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
+    // A path is no longer than messages are nested.
+    let count = number()? >> 1;
+    for _ in 0..count {
+        number()?;
+    }
+    bytes.split_at_checked(bytes.len() - rest.len()).ok_or_else(short)
+}
+
 /// From the text of a file or its descriptor: registries give either.
 fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
     let bytes = BASE64_STANDARD.decode(text.trim()).ok();
@@ -167,15 +183,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         &self.choice
     }
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
-        let short = || SerdeError::new("the bytes end before they have said which message they are");
-        let mut rest = bytes;
-        let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
-        // A path is no longer than messages are nested.
-        let count = number()? >> 1;
-        for _ in 0..count {
-            number()?;
-        }
-        bytes.split_at_checked(bytes.len() - rest.len()).ok_or_else(short)
+        split_indexes(bytes)
     }
     fn write(&self, (): &(), value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         value.encode(out).map_err(|error| SerdeError::new(error.to_string()))

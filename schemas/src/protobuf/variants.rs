@@ -1,0 +1,126 @@
+//! Several Protobuf messages in one topic, as the variants of an enum.
+use std::collections::HashMap;
+use std::sync::{Arc, RwLock};
+
+use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
+use prost::{Message, Name};
+
+use super::{Protobuf, split_indexes};
+use crate::framing::{SchemaId, header};
+use crate::registry::{get, put};
+use crate::serde::SchemaSerde;
+
+type Result<T> = std::result::Result<T, SerdeError>;
+/// `None` stands for state.
+type Place<'a> = Option<&'a SerdeContext<'a>>;
+type Read<E> = Box<dyn Fn(&[u8], Place<'_>) -> Result<E> + Send + Sync>;
+/// Returns `None` for another variant.
+type Write<E> = Box<dyn Fn(&E, Place<'_>, &mut Vec<u8>) -> Option<Result<()>> + Send + Sync>;
+
+/// A serde for an enum with one Protobuf message per variant. The message's full name selects the variant, and a
+/// record of any other message is a deserialization error.
+///
+/// To write messages of different `.proto` files to one topic, give their serdes
+/// [`SubjectName::TopicRecord`](crate::SubjectName::TopicRecord).
+pub struct ProtobufEnum<E> {
+    variants: Vec<(Read<E>, Write<E>)>,
+    /// The variant by schema ID and message indexes, for state and for topics.
+    known: [RwLock<HashMap<Vec<u8>, usize>>; 2],
+}
+
+impl<E> Default for ProtobufEnum<E> {
+    fn default() -> Self {
+        Self {
+            variants: Vec::new(),
+            known: Default::default(),
+        }
+    }
+}
+
+impl<E: 'static> ProtobufEnum<E> {
+    /// Adds a message. `wrap` is its variant, and `unwrap` returns the message if a value has that variant.
+    #[must_use]
+    pub fn variant<T: Message + Name + Default + 'static>(
+        mut self,
+        serde: SchemaSerde<Protobuf<T>>,
+        wrap: fn(T) -> E,
+        unwrap: fn(&E) -> Option<&T>,
+    ) -> Self {
+        let reader = Arc::new(serde);
+        let writer = reader.clone();
+        let read: Read<E> = Box::new(move |bytes, at| {
+            let Some(at) = at else {
+                return reader.deserialize(bytes).map(wrap);
+            };
+            let mut message = None;
+            reader.deserialize_at(bytes, at, &mut message)?;
+            message
+                .map(wrap)
+                .ok_or_else(|| SerdeError::new("the record has no message"))
+        });
+        let write: Write<E> = Box::new(move |value, at, out| {
+            unwrap(value).map(|message| match at {
+                Some(at) => writer.serialize_at(message, at, out),
+                None => writer.serialize(message, out),
+            })
+        });
+        self.variants.push((read, write));
+        self
+    }
+
+    fn write(&self, value: &E, at: Place<'_>, out: &mut Vec<u8>) -> Result<()> {
+        let written = self.variants.iter().find_map(|(_, write)| write(value, at, out));
+        written.ok_or_else(|| {
+            let name = std::any::type_name::<E>();
+            SerdeError::wrong_type(format!(
+                "a variant of `{name}` has no message; add it with `ProtobufEnum::variant`"
+            ))
+        })?
+    }
+
+    fn read(&self, bytes: &[u8], at: Place<'_>) -> Result<E> {
+        let in_header = at.and_then(|at| at.headers.last(header(at.is_key))?.value);
+        let framed = in_header.as_deref().unwrap_or(bytes);
+        let (_, payload) = split_indexes(SchemaId::split(framed)?.1)?;
+        let (prefix, known) = (
+            &framed[..framed.len() - payload.len()],
+            &self.known[usize::from(at.is_some())],
+        );
+        if let Some(index) = get(known, prefix) {
+            return self.variants[index].0(bytes, at);
+        }
+        // Each serde accepts only its own message.
+        let mut errors = Vec::new();
+        for (index, (read, _)) in self.variants.iter().enumerate() {
+            match read(bytes, at) {
+                Ok(value) => {
+                    put(known, prefix.to_vec(), index);
+                    return Ok(value);
+                }
+                Err(error) if error.is_unavailable() => return Err(error),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        let name = std::any::type_name::<E>();
+        Err(SerdeError::new(format!(
+            "the record fits no variant of `{name}`: {}",
+            errors.join("; ")
+        )))
+    }
+}
+
+impl<E: 'static> Serde<E> for ProtobufEnum<E> {
+    fn serialize(&self, value: &E, out: &mut Vec<u8>) -> Result<()> {
+        self.write(value, None, out)
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<E> {
+        self.read(bytes, None)
+    }
+    fn serialize_at(&self, value: &E, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<()> {
+        self.write(value, Some(at), out)
+    }
+    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<E>) -> Result<()> {
+        *value = Some(self.read(bytes, Some(at))?);
+        Ok(())
+    }
+}
