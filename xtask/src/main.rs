@@ -10,6 +10,7 @@ mod demo;
 mod lean;
 mod outside;
 mod paths;
+mod pipelines;
 mod prerequisites;
 mod progress;
 mod rocksdb;

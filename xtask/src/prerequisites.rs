@@ -30,6 +30,10 @@ pub(crate) enum Need {
     Browser,
     /// MIT Kerberos: its library with headers, and a server of a realm.
     Kerberos,
+    /// The server and `psql`.
+    Postgres,
+    /// The server.
+    RabbitMq,
 }
 
 impl Need {
@@ -47,6 +51,11 @@ impl Need {
             Self::Maven => succeeds("mvn", &["--version"]),
             Self::Valgrind => succeeds("valgrind", &["--version"]),
             Self::Browser => BROWSERS.iter().any(|name| succeeds(name, &["--version"])),
+            Self::Postgres => {
+                let versions = children(Path::new("/usr/lib/postgresql"));
+                versions.iter().any(|dir| dir.join("bin/initdb").exists()) || succeeds("initdb", &["--version"])
+            }
+            Self::RabbitMq => Path::new("/usr/lib/rabbitmq/bin/rabbitmq-server").exists(),
             Self::Kerberos => {
                 let servers = ["/usr/sbin/krb5kdc", "/usr/sbin/kadmin.local"];
                 succeeds("krb5-config", &["--libs", "gssapi"]) && servers.iter().all(|path| Path::new(path).exists())
@@ -66,6 +75,8 @@ impl Need {
             Self::Maven => "Maven",
             Self::Valgrind => "valgrind",
             Self::Browser => "Chromium",
+            Self::Postgres => "PostgreSQL",
+            Self::RabbitMq => "RabbitMQ",
             Self::Kerberos => "MIT Kerberos with its headers and servers",
         }
     }
@@ -81,6 +92,8 @@ impl Need {
             Self::Maven => "maven",
             Self::Valgrind => "valgrind",
             Self::Browser => "chromium",
+            Self::Postgres => "postgresql",
+            Self::RabbitMq => "rabbitmq-server",
             Self::Kerberos => "libkrb5-dev krb5-kdc krb5-admin-server",
         }
     }
@@ -151,7 +164,7 @@ fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
 }
 
 /// How to become root without being asked anything; `None` if we cannot.
-fn privilege() -> Option<&'static [&'static str]> {
+pub(crate) fn privilege() -> Option<&'static [&'static str]> {
     let id = Command::new("id").arg("-u").output().ok()?;
     if id.stdout.trim_ascii() == b"0" {
         return Some(&["sh"]);

@@ -8,7 +8,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, FAULT_FEATURES, RUST_FEATURES, Result, built, cargo, cargo_for_faults, cargo_for_tests};
 use crate::test_programs::Build;
-use crate::{api, lean, outside, paths, rocksdb, tidy};
+use crate::{api, lean, outside, paths, pipelines, rocksdb, tidy};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -49,6 +49,8 @@ enum Step {
     Secured,
     /// Old brokers, cluster failures, large state, Kerberos, Kafka Streams, the schema registry and the browser.
     Extended,
+    /// The examples with PostgreSQL, Kafka Connect and RabbitMQ.
+    Pipelines,
     /// Long simulation runs and mutation tests.
     Simulation,
     /// Clippy without RocksDB and librdkafka.
@@ -153,6 +155,7 @@ impl Options {
                 tests.env("MILLSTREAM_TEST_APP", built("counting-app").get_program());
                 self.run_and_prebuild(&mut tests, Step::RustLints, &pure_rust())
             }
+            Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Simulation => {
                 run::run(&mut optimised())?;
                 let results = SIMULATIONS.map(|arguments| run::run(built("simulate").args(arguments.split(' '))));

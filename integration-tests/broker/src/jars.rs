@@ -79,7 +79,7 @@ fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
 }
 
 /// What `fetch` puts into the folder `libs` of a directory, kept in the cache under this name.
-fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
+pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     let cache = cache_dir()?;
     let target = cache.join(name);
     if target.join(COMPLETE).is_file() {
@@ -103,7 +103,7 @@ fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     }
 }
 
-fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
+pub(crate) fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
     let dependencies = wanted.iter().map(|(group, artifact, version)| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId><version>{version}</version></dependency>"

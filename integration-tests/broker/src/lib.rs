@@ -2,14 +2,17 @@
 //!
 //! It has no client and compiles nothing but Rust, so that a person has a broker within seconds.
 mod config;
+mod connect;
 mod detached;
 mod error;
 mod jars;
 mod jvm;
 mod node;
 mod ports;
+mod postgres;
 mod process;
 mod properties;
+mod rabbitmq;
 mod realm;
 mod registry;
 mod server;
@@ -17,13 +20,16 @@ mod version;
 mod zookeeper;
 
 pub use config::{Listener, ServerConfig};
+pub use connect::ConnectWorker;
 pub use detached::{DetachedCluster, start_detached, stop_detached};
 pub use error::{Context, HarnessError, Result};
 pub use jars::{cache_dir, kafka_libs, kafka_libs_of, kafka_streams_libs};
 pub use jvm::JvmCluster;
 pub use ports::free_ports;
+pub use postgres::PostgresServer;
 pub use process::{Signal, send_signal};
 pub use properties::common as common_properties;
+pub use rabbitmq::RabbitServer;
 pub use realm::Realm;
 pub use registry::RegistryServer;
 pub use version::{KAFKA_VERSION, Version};

@@ -1,0 +1,6 @@
+//! The examples with real servers on loopback, and with crashes.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod database;
+mod queue;
+mod support;

@@ -1,0 +1,78 @@
+//! A standalone Kafka Connect worker with Debezium's PostgreSQL source and JDBC sink.
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::error::{Context, Result};
+use super::jars::{download, kafka_libs, once};
+use super::ports::free_ports;
+use super::server::Server;
+
+/// Later versions of the sink do not resolve from Maven Central.
+const PLUGINS: [(&str, &str); 2] = [
+    ("debezium-connector-postgres", "3.7.1.Final"),
+    ("debezium-connector-jdbc", "3.1.2.Final"),
+];
+/// The worker has these libraries, and a second copy in a plugin clashes with them.
+const PROVIDED: [&str; 3] = ["kafka-", "connect-", "jackson-"];
+const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+
+/// Logs errors to the standard output, and stops when this value is dropped.
+pub struct ConnectWorker {
+    _server: Server,
+    _dir: TempDir,
+}
+
+impl ConnectWorker {
+    /// Starts a worker with the given connectors, each the text of a properties file. Downloads the plugins once.
+    pub fn start(bootstrap: &str, connectors: &[String]) -> Result<Self> {
+        let what = || "starting Kafka Connect".to_owned();
+        let dir = TempDir::with_prefix("millstream-connect-").context(what)?;
+        for (name, version) in PLUGINS {
+            std::os::unix::fs::symlink(plugin(name, version)?, dir.path().join(name)).context(what)?;
+        }
+        let port = free_ports(1)?[0];
+        let worker = format!(
+            "bootstrap.servers={bootstrap}\nlisteners=http://127.0.0.1:{port}\noffset.storage.file.filename=offsets\n\
+             key.converter={CONVERTER}\nvalue.converter={CONVERTER}\nplugin.discovery=service_load\nplugin.path={}\n",
+            dir.path().display()
+        );
+        let mut java = Command::new("java");
+        java.args([
+            "-Xmx700m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-Duser.timezone=UTC",
+            "-cp",
+        ])
+        .arg(kafka_libs()?.join("*"))
+        .arg("org.apache.kafka.connect.cli.ConnectStandalone");
+        for (index, properties) in [&worker].into_iter().chain(connectors).enumerate() {
+            let path = dir.path().join(format!("{index}.properties"));
+            fs::write(&path, properties).context(what)?;
+            java.arg(path);
+        }
+        let child = java.current_dir(&dir).stdin(Stdio::null()).spawn().context(what)?;
+        let _server = Server::attend("Kafka Connect", child, port, Duration::from_secs(180))?;
+        Ok(Self { _server, _dir: dir })
+    }
+}
+
+fn plugin(name: &str, version: &str) -> Result<PathBuf> {
+    once(&format!("{name}-{version}"), |dir| {
+        download(&[("io.debezium", name, version)], dir)?;
+        let what = || format!("removing duplicate libraries from {name}");
+        for jar in fs::read_dir(dir.join("libs")).context(what)?.flatten() {
+            if PROVIDED
+                .iter()
+                .any(|prefix| jar.file_name().to_string_lossy().starts_with(prefix))
+            {
+                fs::remove_file(jar.path()).context(what)?;
+            }
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,121 @@
+//! PostgreSQL on loopback, with logical replication.
+use std::fs;
+use std::os::unix::{fs::MetadataExt, process::CommandExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+use super::error::{Context, HarnessError, Result};
+use super::ports::free_ports;
+use super::server::Server;
+
+const START_LIMIT: Duration = Duration::from_secs(120);
+/// PostgreSQL does not run as root.
+const UNPRIVILEGED: u32 = 65_534;
+const SETTINGS: [&str; 7] = [
+    "--listen_addresses=127.0.0.1",
+    "--unix_socket_directories=",
+    "--wal_level=logical",
+    "--fsync=off",
+    "--jit=off",
+    "--timezone=UTC",
+    "--log_min_messages=fatal",
+];
+
+/// A server with the user and database `postgres`, and no password. It stops when this value is dropped.
+pub struct PostgresServer {
+    _server: Server,
+    port: u16,
+    dir: TempDir,
+}
+
+impl PostgresServer {
+    /// Starts the server and waits until it accepts queries.
+    pub fn start() -> Result<Self> {
+        let what = || "preparing the directory of PostgreSQL".to_owned();
+        let dir = TempDir::with_prefix("millstream-postgres-").context(what)?;
+        if dir.path().metadata().context(what)?.uid() == 0 {
+            std::os::unix::fs::chown(&dir, Some(UNPRIVILEGED), Some(UNPRIVILEGED)).context(what)?;
+        }
+        let options = [
+            "--auth=trust",
+            "--username=postgres",
+            "--encoding=UTF8",
+            "--locale=C",
+            "--no-sync",
+        ];
+        output(program("initdb", dir.path())?.args(options))?;
+        let port = free_ports(1)?[0];
+        let child = program("postgres", dir.path())?
+            .arg(format!("--port={port}"))
+            .args(SETTINGS)
+            .spawn();
+        let child = child.context(|| "starting PostgreSQL".to_owned())?;
+        let _server = Server::attend("PostgreSQL", child, port, START_LIMIT)?;
+        let (server, start) = (Self { _server, port, dir }, Instant::now());
+        // The port opens before recovery ends.
+        while server.sql("").is_err() && start.elapsed() < START_LIMIT {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        server.sql("").map(|_| server)
+    }
+
+    /// Returns the port on 127.0.0.1.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Runs statements in one session. Returns a line per row, with `|` between columns.
+    pub fn sql(&self, statements: &str) -> Result<String> {
+        let script = self.dir.path().join("script.sql");
+        let script = fs::write(&script, statements).and_then(|()| fs::File::open(&script));
+        let script = script.context(|| "writing an SQL script".to_owned())?;
+        let address = format!("postgresql://postgres@127.0.0.1:{}/postgres", self.port);
+        output(
+            program("psql", self.dir.path())?
+                .args(["-XqAt", "-vON_ERROR_STOP=1", &address])
+                .stdin(script),
+        )
+    }
+}
+
+impl Drop for PostgresServer {
+    /// SIGKILL alone would leak shared memory.
+    fn drop(&mut self) {
+        if let Ok(mut control) = program("pg_ctl", self.dir.path()) {
+            let _ = control.args(["stop", "--mode=immediate"]).output();
+        }
+    }
+}
+
+/// A command that runs as the owner of `dir`, without the user's `PG*` variables.
+fn program(name: &str, dir: &Path) -> Result<Command> {
+    // Debian keeps the server's programs off the path.
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let folders = versions.map(|version| version.path().join("bin"));
+    let folder: Option<PathBuf> = folders.filter(|bin| bin.join("initdb").exists()).max();
+    let owner = dir.metadata().context(|| format!("reading {}", dir.display()))?;
+    let mut command = Command::new(folder.unwrap_or_default().join(name));
+    command
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+        .env("PGDATA", "data");
+    command
+        .current_dir(dir)
+        .uid(owner.uid())
+        .gid(owner.gid())
+        .stdin(Stdio::null());
+    Ok(command)
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let what = format!("running {}", command.get_program().display());
+    let output = command.output().context(|| what.clone())?;
+    if !output.status.success() {
+        let source = String::from_utf8_lossy(&output.stderr).into();
+        return Err(HarnessError::Failed { what, source });
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
