@@ -68,7 +68,7 @@ pub struct TaskOptions<'a> {
     /// The record cache of this task; 0 switches caching off for every store.
     pub cache_bytes: usize,
     /// Memory for committed rows of this task, so that they need not be read from the database again. See
-    /// [`row_cache_bytes`].
+    /// [`row_cache_bytes`](crate::row_cache_bytes).
     pub row_cache_bytes: usize,
     /// Stores every instance holds whole: the task reads them under their names.
     pub globals: Option<&'a GlobalReader>,
