@@ -5,6 +5,7 @@ mod client_traits;
 mod dependencies;
 mod examples;
 mod files;
+mod glossary;
 mod layers;
 mod lexer;
 mod links;
@@ -25,6 +26,7 @@ pub(crate) fn run() -> Result {
     findings.extend(layers::check(&files));
     findings.extend(text::check(&files));
     findings.extend(links::check(&files));
+    findings.extend(glossary::check(&files));
     findings.extend(examples::check(&files));
     findings.extend(metrics::check(&files));
     findings.extend(client_traits::check(&files));
