@@ -1,4 +1,4 @@
-//! The one public error: what went wrong, where, and what the caller must do next.
+//! The public error type, which reports what failed, where, and what to do.
 //!
 //! An error never carries a key, a value or a header of a record, and never the value of a configuration property.
 
@@ -12,7 +12,7 @@ use crate::{
 /// Result of the public API.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// What the caller has to do about an [`Error`].
+/// The category of an [`Error`], which determines the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -25,26 +25,26 @@ pub enum ErrorKind {
     MissingSourceTopic,
     /// Give the topics that are joined the same number of partitions, or repartition one side.
     IncorrectlyPartitioned,
-    /// The input of an application has more partitions than its state is spread over, because some were added. The message says how
-    /// the state can be kept.
+    /// Partitions were added to an input topic, so it has more than the state. The message explains how to keep the
+    /// state.
     PartitionsAdded,
-    /// The brokers cannot be reached: check `bootstrap_servers`, the network and the security settings; then start again.
+    /// The brokers are unreachable. Check `bootstrap_servers`, the network and the security settings, then restart.
     BrokerUnavailable,
-    /// The broker has no streams groups: choose `GroupProtocol::Classic`, or use Apache Kafka 4.2 or newer with the feature on.
+    /// The broker does not support streams groups. Use `GroupProtocol::Classic`, or enable them on Kafka 4.2 or newer.
     UnsupportedBroker,
     /// Another process, or another application in this one, uses the state directory: stop it or choose another directory.
     #[doc(alias = "LockException")]
     StateLocked,
-    /// The state directory cannot be used: check permissions and free space. Or a stored row cannot be deserialized:
-    /// see [`Error::advice`].
+    /// Local state is unusable, for example because of file permissions, a full disk or a row that cannot be
+    /// deserialized. See the message and [`Error::advice`].
     State,
-    /// The changelog of a store holds less than what has been written to it: the topic was deleted, created again or cut off. Bring
-    /// it back from a copy; or give the state up: reset the application's offsets and delete its state directories.
+    /// A changelog topic was deleted, recreated or truncated. Restore it from a backup, or discard the state by
+    /// resetting the application's offsets and deleting its state directories.
     #[doc(alias = "MissingInternalTopicException")]
     ChangelogLost,
-    /// The group of the application was made with another topology, and the message says why it is not simply made anew. Stop all
-    /// instances of the other version; give stores the names they had (`Materialized::named`, `Grouped::named`); or accept what is
-    /// lost with [`topology_changes`](crate::StreamsConfig::topology_changes).
+    /// The group was created with a different topology, and the message explains why it cannot be recreated. Stop all
+    /// instances of the other version, restore the previous store names (`Materialized::named`, `Grouped::named`), or
+    /// accept the loss with [`topology_changes`](crate::StreamsConfig::topology_changes).
     TopologyChanged,
     /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Set the offsets
     /// (`kafka-consumer-groups --reset-offsets --from-file FILE --execute`), or start over: delete the application's changelog and repartition topics.
@@ -52,34 +52,36 @@ pub enum ErrorKind {
     /// A record cannot be processed: correct the topology or the record, or install a handler that skips it.
     #[doc(alias = "StreamsException")]
     Processing,
-    /// A record cannot be written: check the topic, its limits and the permissions.
+    /// A record cannot be produced. Check the topic, its limits and the ACLs.
     Production,
-    /// Another instance took the tasks over; nothing to do, the application joins again by itself.
+    /// Another instance took over the tasks. No action is needed: the application rejoins automatically.
     #[doc(alias = "TaskMigratedException")]
     Migrated,
-    /// The broker's answer was not usable just now; nothing is lost, try again.
+    /// The failure is temporary and nothing was lost. Retry the call.
     Retry,
-    /// Another instance has what was asked for: ask that one.
+    /// Another instance hosts the requested data. Query that instance.
     NotHere,
-    /// Another instance of the application asked all of them to stop.
+    /// Another instance requested a shutdown of the whole application.
     ShutdownRequested,
-    /// The call does not fit the state the application is in, for instance a second `start`.
+    /// The call is invalid in the application's current state, for example a second `start`.
     IllegalState,
-    /// A time limit of the call has passed.
+    /// The call timed out.
     Timeout,
-    /// Nothing will help without a person; the message says what the broker or the client reported.
+    /// The failure requires manual intervention. The message contains the broker's or client's error.
     Fatal,
 }
 
 impl ErrorKind {
-    /// What to do next, as a sentence.
+    /// Returns the suggested remedy.
     pub fn advice(self) -> &'static str {
         match self {
             Self::Configuration => "correct the configuration",
             Self::Topology => "correct the topology",
             Self::MissingSourceTopic => "create the source topics or correct their names",
             Self::IncorrectlyPartitioned => "give joined topics the same number of partitions",
-            Self::PartitionsAdded => "spread the input over as many partitions as the state has, or start over",
+            Self::PartitionsAdded => {
+                "repartition the input to as many partitions as the state has, or reset the application"
+            }
             Self::BrokerUnavailable => "check bootstrap_servers, the network and the security settings",
             Self::UnsupportedBroker => {
                 "choose group_protocol(GroupProtocol::Classic), or use Apache Kafka 4.2 or newer with streams groups switched on"
@@ -87,25 +89,26 @@ impl ErrorKind {
             Self::StateLocked => "stop the other process or choose another state directory",
             Self::State => "check permissions and free space of the state directory",
             Self::ChangelogLost => {
-                "bring the changelog topic back from a copy, or reset the application's offsets and delete its state directories"
+                "restore the changelog topic from a backup, or reset the application's offsets and delete its state \
+                 directories"
             }
             Self::TopologyChanged => {
                 "stop all instances of the other version, give stores and repartition topics the names they had, or accept what is lost \
                  with topology_changes(TopologyChanges::Always)"
             }
             Self::OffsetsLost => {
-                "give the group its offsets back (kafka-consumer-groups --reset-offsets --from-file FILE --execute), or start over: delete the application's \
-                 changelog and repartition topics"
+                "restore the group's offsets (kafka-consumer-groups --reset-offsets --from-file FILE --execute), or \
+                 start over: delete the application's changelog and repartition topics"
             }
             Self::Processing => "correct the topology or the record, or install a handler that skips it",
-            Self::Production => "check the topic, its limits and the permissions",
+            Self::Production => "check the topic, its limits and the ACLs",
             Self::Migrated => "nothing, the application joins again by itself",
             Self::Retry => "try again",
-            Self::NotHere => "ask the instance that has it",
+            Self::NotHere => "query the instance that hosts the key",
             Self::ShutdownRequested => "start the application again when the cause is gone",
             Self::IllegalState => "correct the order of calls",
             Self::Timeout => "try again with a longer time limit",
-            Self::Fatal => "look at the message and at the broker's log",
+            Self::Fatal => "see the error message and the broker's log",
         }
     }
 }
@@ -114,7 +117,7 @@ impl ErrorKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorContext {
-    /// Topic the record or the request was about.
+    /// Topic of the record or request.
     pub topic: Option<Arc<str>>,
     /// Partition of the topic.
     pub partition: Option<i32>,
@@ -128,7 +131,7 @@ pub struct ErrorContext {
     pub operator: Option<Arc<str>>,
 }
 
-/// Anything that stops an application, a thread of it or a call.
+/// An error that stops an application, a thread or a call.
 #[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
@@ -150,22 +153,36 @@ impl Error {
         }
     }
 
-    /// What the caller must do next.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// What to do next, as a sentence: that of the [kind](ErrorKind::advice), or a better one where more is known.
+    /// Returns the suggested remedy: that of the [kind](ErrorKind::advice), or a more specific one.
     pub fn advice(&self) -> &'static str {
-        self.advice.unwrap_or_else(|| self.kind.advice())
+        self.advice
+            .or_else(|| self.state_advice())
+            .unwrap_or(self.kind.advice())
     }
 
-    /// What happened, without the place.
+    /// Returns advice for state errors that file permissions and free space do not explain.
+    fn state_advice(&self) -> Option<&'static str> {
+        match self.state_error().filter(|_| self.kind == ErrorKind::State)? {
+            StateError::Incompatible { .. } => Some("give the changed store a new name, or reset the application"),
+            StateError::Identity { .. } => Some("delete the file that the message names, then restart"),
+            StateError::ReadOnlyStore { .. } => Some("write to the store's source topic instead"),
+            StateError::MalformedRow { .. } => Some("check that the store's type matches the data in its changelog"),
+            StateError::Changelog(_) => Some("check the changelog topic, its limits and the ACLs"),
+            _ => None,
+        }
+    }
+
+    /// Returns the message without its context.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// Where it happened.
+    /// Returns where the error occurred.
     pub fn context(&self) -> &ErrorContext {
         &self.context
     }
@@ -212,8 +229,8 @@ impl Error {
         match self.kind {
             _ if self.advice.is_some() => self,
             ErrorKind::Migrated => self.advised(
-                "start the application again; if this comes back, see that no other process has a copy of its state directory, \
-                 and that records take less time than the transaction time-out",
+                "start the application again; if this recurs, check that no other process uses a copy of its state \
+                 directory, and that processing a record takes less than the transaction timeout",
             ),
             ErrorKind::Retry => self.advised("check the brokers and the network, then start the application again"),
             _ => self,
@@ -306,7 +323,10 @@ impl From<ClusterError> for Error {
         };
         let mut own = Self::new(kind, error.message.clone());
         if NOT_ALLOWED.contains(&error.code) {
-            own = own.advised("grant the user of the application the right that the message names, then start again");
+            own = own.advised("grant the user of the application the ACL that the message names, then start again");
+        }
+        if error.class == ErrorClass::Corrupted {
+            own = own.advised("check whether the topic was truncated or recreated, then restart");
         }
         if let Some(p) = &error.partition {
             own = own.at(p.topic.clone(), p.partition);
@@ -349,6 +369,23 @@ mod tests {
             !format!("{:?}", Error::from(cause("broken"))).contains("because"),
             "nothing is said twice"
         );
+    }
+
+    #[test]
+    fn only_disk_failures_advise_checking_the_disk() {
+        let advice = |cause| Error::new(ErrorKind::State, "x").caused_by(cause).advice();
+        let disk = ErrorKind::State.advice();
+        assert_eq!(advice(StateError::Database("x".into())), disk);
+        assert_ne!(advice(StateError::ReadOnlyStore { store: "s".into() }), disk);
+        assert_ne!(advice(StateError::MalformedRow { store: "s".into() }), disk);
+        assert_ne!(advice(StateError::Changelog("x".into())), disk);
+        let truncated = Error::from(ClusterError {
+            class: ErrorClass::Corrupted,
+            code: ClusterError::LOG_TRUNCATED,
+            message: "x".into(),
+            partition: None,
+        });
+        assert_ne!(truncated.advice(), disk);
     }
 
     #[test]

@@ -35,11 +35,10 @@ pub(crate) struct Running {
     pub(crate) reins: Reins,
 }
 
-/// A running instance, for everybody who does not own it: tasks that answer queries, probes of a supervisor, whoever waits.
-/// Cheap to clone.
+/// A non-owning handle to an instance, for interactive queries, health probes and waiting. Cheap to clone.
 ///
-/// [`KafkaStreamsBuilder::handle`](crate::KafkaStreamsBuilder::handle) gives one before the start, so that a probe is answered
-/// while state is restored; [`KafkaStreams::handle`](crate::KafkaStreams::handle) gives one of an application that runs.
+/// Get one from [`KafkaStreamsBuilder::handle`](crate::KafkaStreamsBuilder::handle) before start-up, to serve probes
+/// during restoration, or from [`KafkaStreams::handle`](crate::KafkaStreams::handle) afterwards.
 ///
 /// ```
 /// use millstream::prelude::*;
@@ -74,8 +73,8 @@ impl std::fmt::Debug for StreamsHandle {
 }
 
 fn not_started() -> Error {
-    let what = "the application has not got so far yet that it could be asked";
-    Error::new(ErrorKind::Retry, what).advised("ask again when its start has returned")
+    let what = "the application has not started yet";
+    Error::new(ErrorKind::Retry, what).advised("retry after `start` has returned")
 }
 
 impl StreamsHandle {
@@ -88,19 +87,19 @@ impl StreamsHandle {
         self.0.get().ok_or_else(not_started)
     }
 
-    /// What it is doing now; `Created` until there is something to be said.
+    /// Returns the current state, which is `Created` before start-up.
     pub fn state(&self) -> State {
         self.0.get().map_or(State::Created, |running| running.state.state())
     }
 
-    /// Whether there is a reason not to start it anew: it has not stopped, does not stop because of an error, and does not
-    /// [stand still](crate::KafkaStreams::standstill) with uncommitted work. For a supervisor's liveness probe. A partition
-    /// that cannot be read does not count, because a restart would not repair it.
+    /// Returns `false` if the instance needs a restart: it has stopped, is stopping after an error, or has reached a
+    /// [standstill](crate::KafkaStreams::standstill) with uncommitted work. Use it for liveness probes. An unreadable
+    /// partition does not count, because a restart would not repair it.
     pub fn is_live(&self) -> bool {
         self.what_is_wrong().is_none()
     }
 
-    /// Why [`is_live`](Self::is_live) is false.
+    /// Returns why [`is_live`](Self::is_live) is false.
     pub fn what_is_wrong(&self) -> Option<String> {
         let running = self.0.get()?;
         let state = running.state.state();
@@ -114,12 +113,12 @@ impl StreamsHandle {
         }
     }
 
-    /// Whether every thread has its tasks and processes them. For a supervisor's readiness probe: false while state is restored.
+    /// Returns whether every thread is processing its tasks; `false` during restoration. Use it for readiness probes.
     pub fn is_ready(&self) -> bool {
         self.state() == State::Running
     }
 
-    /// Stores of this instance's tasks whose state is being restored, with how much is left to read. Empty: every task is at work.
+    /// Returns this instance's stores that are being restored, with their progress. Empty if all tasks are running.
     #[doc(alias = "StateRestoreListener")]
     pub fn restoring(&self) -> Vec<StoreReport> {
         let Ok(metrics) = self.metrics() else {
@@ -138,18 +137,18 @@ impl StreamsHandle {
         Standstill::with_holdups(still, running.metrics.holdups()).filter(|_| !self.state().is_final())
     }
 
-    /// Its counters.
+    /// Returns a handle to the instance's metrics.
     ///
     /// # Errors
-    /// `Retry` until there are some.
+    /// `Retry` until start-up has made this available.
     pub fn metrics(&self) -> Result<MetricsHandle> {
         Ok(MetricsHandle(self.running()?.metrics.clone()))
     }
 
-    /// The topology that it runs.
+    /// Returns the instance's topology.
     ///
     /// # Errors
-    /// `Retry` until it has one.
+    /// `Retry` until start-up has made this available.
     pub fn topology(&self) -> Result<&Topology> {
         Ok(&self.running()?.queries.topology)
     }
@@ -157,17 +156,17 @@ impl StreamsHandle {
     /// See [`KafkaStreams::lag`](crate::KafkaStreams::lag).
     ///
     /// # Errors
-    /// When the cluster does not answer; `Retry` before the start.
+    /// Fails if the cluster does not respond, or with `Retry` before start-up.
     pub async fn lag(&self) -> Result<u64> {
         let progress = self.running()?.progress.clone();
         blocking(move || progress.lag()).await
     }
 
-    /// Waits until every record of the input topics is processed and committed by the whole application: the end of a back-fill, or of
-    /// a test. Instances in this process commit without waiting for their interval. Needs a tokio runtime with time enabled.
+    /// Waits until the whole application has processed and committed all input, for example after a backfill or in a
+    /// test. Instances in this process commit early. Requires a tokio runtime with time enabled.
     ///
     /// # Errors
-    /// What stopped the application; `Timeout` with the number of records that are left.
+    /// The error that stopped the application, or `Timeout` with the remaining lag.
     pub async fn caught_up(&self, timeout: Duration) -> Result<()> {
         let start = Instant::now();
         while self.0.get().is_none() {
@@ -236,30 +235,30 @@ impl StreamsHandle {
         }
     }
 
-    /// Stops processing in this instance. What has been processed is committed, and it keeps its tasks and its place in the group.
+    /// Pauses processing in this instance. It commits its work and keeps its tasks and group membership.
     ///
     /// # Errors
-    /// `Retry` before the start.
+    /// `Retry` before start-up.
     pub fn pause(&self) -> Result<()> {
         self.running()?.reins.pause(true);
         Ok(())
     }
 
-    /// Goes on after [`pause`](Self::pause).
+    /// Resumes processing after [`pause`](Self::pause).
     ///
     /// # Errors
-    /// `Retry` before the start.
+    /// `Retry` before start-up.
     pub fn resume(&self) -> Result<()> {
         self.running()?.reins.pause(false);
         Ok(())
     }
 
-    /// Changes how many stream threads this instance has. New ones join the group and get their share of the tasks; those that are too
-    /// many commit, give their tasks back and leave. Returns at once. The next start begins with
-    /// [`stream_threads`](crate::StreamsConfig::stream_threads) again.
+    /// Changes the number of stream threads and returns immediately. New threads join the group and receive tasks;
+    /// surplus threads commit, release their tasks and leave. A restart reverts to
+    /// [`stream_threads`](crate::StreamsConfig::stream_threads).
     ///
     /// # Errors
-    /// `Configuration` for none or more than 1,024; `Retry` before the start.
+    /// `Configuration` for 0 or more than 1,024 threads; `Retry` before start-up.
     #[doc(alias = "addStreamThread")]
     #[doc(alias = "removeStreamThread")]
     pub fn set_stream_threads(&self, threads: usize) -> Result<()> {
@@ -271,7 +270,7 @@ impl StreamsHandle {
         Ok(())
     }
 
-    /// Whether it has been told to [`pause`](Self::pause).
+    /// Returns whether [`pause`](Self::pause) is in effect.
     #[doc(alias = "isPaused")]
     pub fn is_paused(&self) -> bool {
         self.0.get().is_some_and(|running| running.reins.is_paused())
@@ -280,7 +279,7 @@ impl StreamsHandle {
     /// See [`KafkaStreams::local`](crate::KafkaStreams::local).
     ///
     /// # Errors
-    /// `Topology` if there is no such store; `Retry` before the start.
+    /// `Topology` if there is no such store; `Retry` before start-up.
     pub fn local<K: 'static, V: 'static>(&self, store: &Queryable<K, V>) -> Result<Local<K, V>> {
         self.running()?.queries.local(store)
     }
@@ -288,7 +287,7 @@ impl StreamsHandle {
     /// See [`KafkaStreams::remote`](crate::KafkaStreams::remote).
     ///
     /// # Errors
-    /// `Topology` if there is no such store; `Retry` before the start.
+    /// `Topology` if there is no such store; `Retry` before start-up.
     #[cfg(feature = "http")]
     #[cfg_attr(docsrs, doc(cfg(feature = "http")))]
     pub fn remote<K: 'static, V: 'static>(&self, store: &Queryable<K, V>) -> Result<crate::queries::Remote<K, V>> {
@@ -298,20 +297,20 @@ impl StreamsHandle {
     /// Makes a store queryable by its name: see [`Topology::queryable`].
     ///
     /// # Errors
-    /// `Topology` if there is no such store, or its rows are of other types; `Retry` before the start.
+    /// `Topology` if there is no such store, or its types differ; `Retry` before start-up.
     pub fn store<K: 'static, V: 'static>(&self, name: &str) -> Result<Queryable<K, V>> {
         self.topology()?.queryable(name).map_err(no_such_store)
     }
 
-    /// Makes a store of windows or sessions queryable by its name: see [`Topology::queryable_windows`].
+    /// Makes a store with windows or sessions queryable by its name: see [`Topology::queryable_windows`].
     ///
     /// # Errors
-    /// As [`store`](Self::store).
+    /// Same as [`store`](Self::store).
     pub fn windows<K: 'static, V: 'static>(&self, name: &str) -> Result<Queryable<Windowed<K>, V>> {
         self.topology()?.queryable_windows(name).map_err(no_such_store)
     }
 }
 
 fn no_such_store(what: String) -> Error {
-    Error::new(ErrorKind::Topology, what).advised("ask by the name and types that the topology has for the store")
+    Error::new(ErrorKind::Topology, what).advised("use the name and types that the store has in the topology")
 }

@@ -1,7 +1,7 @@
-//! Kafka Streams for Rust: typed stream processing with state, exactly once.
+//! Kafka Streams for Rust: typed, stateful stream processing with exactly-once semantics.
 //!
-//! A topology is written with a [`StreamsBuilder`](prelude::StreamsBuilder), is immutable once built, and runs in an
-//! ordinary binary. Start more copies of the binary to scale out: Kafka shares the partitions among them.
+//! Build an immutable topology with a [`StreamsBuilder`](prelude::StreamsBuilder) and run it in an ordinary binary. To
+//! scale out, start more instances: Kafka distributes the partitions among them.
 //!
 //! ```
 //! use millstream::prelude::*;
@@ -18,9 +18,9 @@
 //! assert_eq!(topology.subtopologies().len(), 2); // re-keyed records go through a repartition topic
 //! ```
 //!
-//! [`KafkaStreams`] runs it on a real cluster, or on [`MemoryCluster`](cluster::memory::MemoryCluster) inside the
-//! process; [`testing::TopologyTestDriver`] pipes single records through it. What the operators do is described in
-//! [`dsl`], what a task remembers in [`state`], and what a cluster is to us in [`cluster`].
+//! [`KafkaStreams`] runs a topology on a real cluster or on the in-process
+//! [`MemoryCluster`](cluster::memory::MemoryCluster), and [`testing::TopologyTestDriver`] tests it record by record.
+//! See [`dsl`] for operators, [`state`] for state stores and [`cluster`] for Kafka clients.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
@@ -68,7 +68,7 @@ pub use runtime::{Standstill, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
 pub use task::partition_of;
 
-/// What most applications need: the DSL and what runs it.
+/// Common imports: the DSL and the runtime.
 pub mod prelude {
     pub use crate::{
         CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, MetricsHandle, MetricsSnapshot,

@@ -8,49 +8,49 @@ use crate::{
     moment::{Begin, begin, moment},
 };
 
-const EXIT_CODES: &str = "\
-Exit codes: 0 done; 1 a deployment would lose state; 2 wrong arguments, settings or files; 3 refused or not confirmed; \
-4 no such group or topic; 5 cluster out of reach; 6 a right is missing; 7 anything else";
+const EXIT_CODES: &str = "Exit codes: 0 success; 1 a deployment would lose state; 2 invalid arguments, settings or \
+     files; 3 refused or not confirmed; 4 no such group or topic; 5 cluster unreachable; 6 \
+     missing ACL; 7 any other error";
 
-/// For people who run applications built on Millstream.
+/// Inspect and operate Millstream applications.
 #[derive(Parser)]
 #[command(name = "millstream", version, about, after_help = EXIT_CODES)]
 pub struct Arguments {
-    /// Which cluster.
+    /// The connection options.
     #[command(flatten)]
     pub connection: Connection,
-    /// JSON for programs, one value a line.
+    /// Print JSON, one value per line.
     #[arg(long, global = true)]
     pub json: bool,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The command to run.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Command {
-    /// Show the group of an application, its members, topology and topics.
+    /// Show an application's group, members, topology and topics.
     Describe {
-        /// The application id.
+        /// The application ID.
         #[arg(value_name = "APP")]
         application: String,
     },
-    /// Show how much an application has still to process.
+    /// Show an application's consumer lag.
     Lag {
-        /// The application id.
+        /// The application ID.
         #[arg(value_name = "APP")]
         application: String,
-        /// Look again every two seconds, until interrupted.
+        /// Refresh every two seconds until interrupted.
         #[arg(long)]
         watch: bool,
     },
-    /// Let an application start over: its committed offsets, its internal topics and its local state.
+    /// Reset an application's committed offsets, internal topics and local state.
     Reset(Reset),
-    /// Records that an application could not process.
+    /// List or replay records that an application could not process.
     #[command(subcommand)]
     DeadLetters(DeadLetters),
-    /// Topologies, as `Topology::describe()` prints them.
+    /// Compare topology descriptions from `Topology::describe()`.
     #[command(subcommand)]
     Topology(Topology),
 }
@@ -58,13 +58,13 @@ pub enum Command {
 /// Arguments of `reset`.
 #[derive(Args, Clone, Debug)]
 pub struct Reset {
-    /// The application id.
+    /// The application ID.
     #[arg(value_name = "APP")]
     pub application: String,
-    /// Where to begin: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration back (2h).
+    /// Where to restart: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration before now (2h).
     #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = begin)]
     pub from: Begin,
-    /// The state directory of the application on this machine; what it has of other applications stays.
+    /// Also delete the application's local state in this directory; other applications are not affected.
     #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
     /// Delete this internal topic as well, although another application may own it; may be repeated.
@@ -73,49 +73,49 @@ pub struct Reset {
     /// Only show what would be done.
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long)]
     pub yes: bool,
 }
 
-/// What to do with dead letters.
+/// Dead letter commands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum DeadLetters {
-    /// Show them.
+    /// List dead letters.
     List {
-        /// Which ones.
+        /// Selects the dead letters.
         #[command(flatten)]
         filter: Filter,
-        /// Show their values, too.
+        /// Include record values.
         #[arg(long)]
         values: bool,
     },
-    /// Write them back to the topics they came from, each once.
+    /// Write each dead letter back to its source topic once.
     Replay {
-        /// Which ones.
+        /// Selects the dead letters.
         #[command(flatten)]
         filter: Filter,
         /// Only show what would be written.
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask.
+        /// Skip the confirmation prompt.
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// Dead letters that are meant.
+/// Selects the dead letters.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Filter {
     /// The dead letter topic.
     pub topic: String,
-    /// Only with this text in the kind of the error or in its message.
+    /// Only records whose error kind or message contains this text.
     #[arg(long, value_name = "TEXT")]
     pub error: Option<String>,
-    /// Only with this key.
+    /// Only records with this key.
     #[arg(long)]
     pub key: Option<String>,
-    /// Only records of this time or later: 2026-01-31T12:00:00Z, or 2h for the last two hours.
+    /// Only records at or after this time: 2026-01-31T12:00:00Z, or 2h for the last two hours.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub since: Option<i64>,
     /// Only records before this time.
@@ -123,14 +123,14 @@ pub struct Filter {
     pub until: Option<i64>,
 }
 
-/// What to do with topologies.
+/// Topology commands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Topology {
-    /// Compare two, and say which state would be lost with the new one.
+    /// Compare two topologies and report which state the new one would lose.
     Diff {
-        /// The text of the version that runs.
+        /// File with the description of the running topology.
         old: PathBuf,
-        /// The text of the version that is to run.
+        /// File with the description of the new topology.
         new: PathBuf,
     },
 }

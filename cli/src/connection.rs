@@ -9,16 +9,16 @@ use crate::failure::{Exit, Failure, Result};
 /// In front of the names of environment variables, as in applications.
 const PREFIX: &str = "MILLSTREAM_";
 
-/// The settings that an application has for its connections.
+/// Connection settings, the same as an application's.
 #[derive(Args, Clone, Default)]
 pub struct Connection {
-    /// Brokers to begin with [environment: MILLSTREAM_BOOTSTRAP_SERVERS].
+    /// Bootstrap servers [environment: MILLSTREAM_BOOTSTRAP_SERVERS].
     #[arg(long, global = true, value_name = "HOST:PORT,...")]
     pub bootstrap: Option<String>,
-    /// A connection setting, under the name that the library or Kafka's own clients have for it; may be repeated.
+    /// A connection property, by its Millstream or Kafka client name; may be repeated.
     #[arg(long = "property", global = true, value_name = "KEY=VALUE")]
     pub property: Vec<String>,
-    /// The settings file of the application, for what others should not see: properties as Java writes them, or TOML.
+    /// The application's configuration file (Java properties or TOML); use it for secrets.
     #[arg(long, global = true, value_name = "FILE")]
     pub properties: Option<PathBuf>,
 }
@@ -43,7 +43,7 @@ impl Connection {
             config = config.bootstrap_servers(servers);
         }
         config.cluster().map_err(|error| {
-            let advice = "--bootstrap HOST:PORT, --property KEY=VALUE and --properties FILE say how to reach a cluster";
+            let advice = "set the connection with --bootstrap HOST:PORT, --property KEY=VALUE or --properties FILE";
             Failure::new(Exit::Usage, format!("{error}; {advice}"))
         })
     }

@@ -61,7 +61,7 @@ impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Self {
         let (exit, advice) = match error.code {
             // TOPIC_, GROUP_, CLUSTER_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-            29 | 30 | 31 | 53 => (Exit::Forbidden, "have the right granted to this user"),
+            29 | 30 | 31 | 53 => (Exit::Forbidden, "have the missing ACL granted to this principal"),
             // Not logged in, no TLS.
             -169 | -181 => (
                 Exit::Unreachable,
@@ -71,7 +71,7 @@ impl From<ClusterError> for Failure {
             -187 | -195 | -185 => (Exit::Unreachable, "check --bootstrap and the network"),
             _ if error.is_unknown_topic() => (Exit::Missing, "check the name and --bootstrap"),
             _ if error.class == ErrorClass::Retry => (Exit::Unreachable, "try again in a moment"),
-            _ => (Exit::Failed, "see the brokers' logs if the message does not say enough"),
+            _ => (Exit::Failed, "see the brokers' logs for details"),
         };
         Self::new(exit, format!("{}; {advice}", error.message))
     }

@@ -29,17 +29,17 @@ pub(crate) struct Options {
 // No doc comments on these two: clap would replace the description of the subcommand with them.
 #[derive(Args, Default)]
 pub(crate) struct ResetOptions {
-    /// Where one input topic begins, instead of --from: for example prices=earliest for a table; may be repeated.
+    /// Override --from for one input topic, for example prices=earliest for a table; may be repeated.
     #[arg(long, value_name = "TOPIC=WHERE", value_parser = topic_begin)]
     pub(crate) topic_from: Vec<(String, Begin)>,
 }
 
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct ReplayOptions {
-    /// Also send records whose effects are unknown: those in letters of earlier versions and of Kafka Streams.
+    /// Also replay records whose effects are unknown: dead letters from earlier versions or Kafka Streams.
     #[arg(long)]
     pub(crate) include_unknown: bool,
-    /// Also send records that already changed state or output, which repeats that; implies --include-unknown.
+    /// Also replay records that already changed state or output, repeating their effects; implies --include-unknown.
     #[arg(long)]
     pub(crate) force: bool,
 }

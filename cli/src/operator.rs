@@ -43,7 +43,8 @@ impl Operator {
     pub(crate) fn open(cluster: &dyn Cluster) -> Result<Self> {
         const CLIENT: &str = "millstream-cli";
         let groups = cluster.group_admin(CLIENT)?;
-        let groups = groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster lets nobody look at its groups"))?;
+        let groups =
+            groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster does not support group administration"))?;
         let admin = cluster.admin(CLIENT)?;
         Ok(Self { admin, groups })
     }
@@ -79,8 +80,8 @@ impl Operator {
         let application = self.application(name)?;
         if application.members.is_none() && application.committed.is_empty() {
             let message = format!(
-                "there is no group {name}: check the application id and --bootstrap. The group of an application that has not run \
-                 for a long time is forgotten"
+                "there is no group {name}: check the application ID and --bootstrap. The group of an application \
+                 expires after long inactivity"
             );
             return Err(Failure::new(Exit::Missing, message));
         }

@@ -61,7 +61,8 @@ impl<'a> Terminal<'a> {
             return Ok(());
         }
         let Some(answers) = &mut self.answers else {
-            let message = "nothing was changed: nobody can be asked here, so add --yes, or --dry-run to only look";
+            let message = "nothing was changed: there is no terminal for confirmation; add --yes, or --dry-run to \
+                 only show the plan";
             return Err(Failure::new(Exit::Refused, message));
         };
         write!(self.out, "Do this? [y/N] ")?;
@@ -70,7 +71,7 @@ impl<'a> Terminal<'a> {
         answers.read_line(&mut answer)?;
         match answer.trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),
-            _ => Err(Failure::new(Exit::Refused, "nothing was changed, as you wished")),
+            _ => Err(Failure::new(Exit::Refused, "nothing was changed: not confirmed")),
         }
     }
 

@@ -1,5 +1,5 @@
-//! The DSL: builder, operators, windows, serdes, processor API and the immutable `Topology`.
-//! Knows stores and the names of topics, but no broker.
+//! The DSL: builder, operators, windows, serdes, processor API and the immutable `Topology`. It uses state stores and
+//! topic names, but never contacts a broker.
 //!
 //! Modules use each other in one direction (`cargo xtask tidy` guards it): `driver`, `grouped`, `operators`, `options`,
 //! `table`, `stream`, `processor`, `store`, `topology`, `engine`, then `serde` and `window`.
@@ -19,7 +19,7 @@ pub mod testing;
 pub mod topology;
 pub mod window;
 
-/// What most topologies need.
+/// Common imports for writing a topology.
 pub mod prelude {
     pub use crate::{
         driver::TopologyTestDriver,

@@ -41,7 +41,8 @@ impl SchemaId {
         };
         split.ok_or_else(|| {
             SerdeError::new(
-                "the bytes do not begin with the number of a schema, so they were not written with a schema registry",
+                "the bytes do not begin with a magic byte and schema ID, so they were not written with a schema \
+                 registry",
             )
         })
     }

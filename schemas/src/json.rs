@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::registry::{RegistryError, Schema, SchemaKind, SchemaRegistry};
 use crate::serde::{Format, SchemaSerde};
 
-/// JSON with a schema. Values are not compared with it: what counts is whether the type takes them.
+/// The JSON Schema format. Values are not validated against the schema; they only have to deserialize.
 pub struct Json<T> {
     schema: Schema,
     name: String,
@@ -18,7 +18,8 @@ pub struct Json<T> {
 }
 
 impl SchemaRegistry {
-    /// Makes a serde for JSON records that registers this JSON Schema, which may be written by hand or by a crate such as `schemars`.
+    /// Creates a serde for JSON records that registers this JSON Schema, which may be written by hand or by a crate
+    /// such as `schemars`.
     ///
     /// ```
     /// use millstream::dsl::serde::Serde;
@@ -32,7 +33,7 @@ impl SchemaRegistry {
     /// ```
     ///
     /// # Errors
-    /// When the schema is not JSON.
+    /// Fails if the schema is not JSON.
     pub fn json<T>(&self, schema: &str) -> Result<SchemaSerde<Json<T>>, RegistryError>
     where
         T: Serialize + DeserializeOwned + 'static,

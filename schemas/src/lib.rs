@@ -1,7 +1,7 @@
-//! Avro, Protobuf and JSON Schema with a schema registry: serdes for topics whose records other programs write or read, too.
+//! Avro, Protobuf and JSON Schema serdes with a schema registry, for topics shared with other programs.
 //!
-//! A [`SchemaRegistry`] speaks the REST interface of Confluent's registry, which Apicurio, Karapace and Redpanda have as well.
-//! From it come serdes, which are used like any other:
+//! [`SchemaRegistry`] is a client for Confluent's REST API, which Apicurio, Karapace and Redpanda also implement. It
+//! creates serdes that work like any other:
 //!
 //! ```
 //! use apache_avro::AvroSchema;

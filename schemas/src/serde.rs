@@ -8,58 +8,58 @@ use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
 use crate::subject::{SubjectName, context_of, in_context_of, of_content};
 
-/// A language of schemas: how values of one type become bytes. Implemented by `Avro`, `Protobuf` and `Json`.
+/// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
 pub trait Format: Send + Sync + 'static {
     /// The type.
     type Value;
-    /// What it takes to write with one schema.
+    /// Prepared state for serializing with one schema.
     type Writer: Send + Sync + 'static;
-    /// What it takes to read what was written with one schema.
+    /// Prepared state for deserializing data written with one schema.
     type Reader: Send + Sync + 'static;
 
     /// The schema of the type. References have names only.
     fn schema(&self) -> &Schema;
     /// The full name of the type in its schema.
     fn name(&self) -> &str;
-    /// Schemas that it refers to, by their names; what others need comes first.
+    /// Returns the referenced schemas by name, dependencies first.
     fn needed(&self) -> &[(String, Schema)] {
         &[]
     }
-    /// Prepares for writing; with a schema that is not that of the type if there is one.
+    /// Prepares to serialize with `other`, if given, or with the type's own schema.
     ///
     /// # Errors
-    /// When the type cannot be written so.
+    /// Fails if the type cannot be serialized with that schema.
     fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError>;
     /// Prepares for reading.
     ///
     /// # Errors
-    /// When the type cannot be read from records with this schema.
+    /// Fails if the type cannot be read from records with this schema.
     fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Self::Reader, SerdeError>;
-    /// What stands between the number of the schema and the payload.
+    /// Returns the bytes between the schema ID and the payload, such as Protobuf message indexes.
     fn choice(&self) -> &[u8] {
         &[]
     }
-    /// Splits it off.
+    /// Splits that prefix from the payload.
     ///
     /// # Errors
-    /// When it is not there.
+    /// Fails if the prefix is missing.
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
         Ok((&[], bytes))
     }
     /// Appends the payload.
     ///
     /// # Errors
-    /// When the value does not fit the schema.
+    /// Fails if the value does not fit the schema.
     fn write(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError>;
     /// Reads a payload.
     ///
     /// # Errors
-    /// When it is none of the type.
+    /// Fails if the payload does not match the type.
     fn read(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError>;
     /// Appends a payload for a store or an internal topic. Default: [`write`](Self::write).
     ///
     /// # Errors
-    /// When the value does not fit the schema.
+    /// Fails if the value does not fit the schema.
     fn write_state(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.write(writer, value, out)
     }
@@ -71,20 +71,20 @@ pub trait Format: Send + Sync + 'static {
     /// Reads a payload from a store or an internal topic. Default: [`read`](Self::read).
     ///
     /// # Errors
-    /// When it does not fit the type.
+    /// Fails if the payload does not match the type.
     fn read_state(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError> {
         self.read(reader, choice, payload)
     }
-    /// As JSON, for people.
+    /// Renders a value as JSON for display.
     fn json(&self, _value: &Self::Value) -> Option<String> {
         None
     }
-    /// Reads what a person has typed, for example the key in the address of a query.
+    /// Parses user input, such as the key in a query URL.
     ///
     /// # Errors
-    /// When it is no value of the type.
+    /// Fails if the text is not a valid value.
     fn typed(&self, _text: &str) -> Result<Self::Value, SerdeError> {
-        Err(SerdeError::new("values of this format cannot be typed"))
+        Err(SerdeError::new("values of this format cannot be parsed from text"))
     }
 }
 
@@ -96,7 +96,7 @@ enum Source {
     Latest,
 }
 
-/// A serde whose records say which schema of a registry they were written with. Made by [`SchemaRegistry`].
+/// A serde that tags each record with its schema ID. Created by [`SchemaRegistry`].
 ///
 /// State stores and changelogs have the same bytes. [`state_subject`](Self::state_subject) describes their subject.
 pub struct SchemaSerde<F: Format> {
@@ -144,7 +144,7 @@ impl<F: Format> SchemaSerde<F> {
         }
     }
 
-    /// Registers the schema under another subject than `TOPIC-value` or `TOPIC-key`.
+    /// Sets the subject name strategy. Default: `TOPIC-value` or `TOPIC-key`.
     #[must_use]
     pub fn subject(mut self, subject: SubjectName) -> Self {
         self.subject = Some(subject);
@@ -161,14 +161,14 @@ impl<F: Format> SchemaSerde<F> {
         self
     }
 
-    /// Registers nothing: the schema must be there. Confluent: `auto.register.schemas=false`.
+    /// Requires the schema to be registered already. Confluent: `auto.register.schemas=false`.
     #[must_use]
     pub fn never_register(mut self) -> Self {
         self.source = Some(Source::Found);
         self
     }
 
-    /// Registers nothing, and writes with the latest schema of the subject, as far as the type fits it. Confluent:
+    /// Serializes with the subject's latest schema, which the type must match, and registers nothing. Confluent:
     /// `use.latest.version=true`.
     #[must_use]
     pub fn use_latest(mut self) -> Self {
@@ -176,8 +176,8 @@ impl<F: Format> SchemaSerde<F> {
         self
     }
 
-    /// Writes the schema's identifier into a header of the record instead of in front of the payload, which then can be read
-    /// without a registry. Needs a registry that gives such identifiers. Both ways are always read.
+    /// Writes the schema identifier to a record header instead of a payload prefix, so that the payload is readable
+    /// without a registry. The registry must support such identifiers. Both forms are always readable.
     #[must_use]
     pub fn id_in_header(mut self) -> Self {
         self.in_header = true;

@@ -1,7 +1,7 @@
 //! Under which name does a registry keep the schemas of a topic?
 use millstream::dsl::serde::SerdeContext;
 
-/// The name under which a schema is registered, and within which the registry compares versions.
+/// The subject name strategy. The registry checks compatibility between the versions of a subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SubjectName {
@@ -12,7 +12,7 @@ pub enum SubjectName {
     Record,
     /// `orders-shop.Order`: several types in a topic. Confluent: `TopicRecordNameStrategy`.
     TopicRecord,
-    /// Always this one.
+    /// A fixed subject.
     Named(String),
 }
 

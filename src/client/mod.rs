@@ -1,4 +1,4 @@
-//! Records written and read from outside of an application: what its neighbours and its tests do with a cluster.
+//! Produces and consumes records outside a topology, for tests and companion programs.
 //!
 //! The same calls work on [`MemoryCluster`](crate::cluster::memory::MemoryCluster) and on
 //! [`KafkaCluster`](crate::cluster::kafka::KafkaCluster):
@@ -15,8 +15,8 @@
 //! # Ok::<(), millstream::Error>(())
 //! ```
 //!
-//! They block while the cluster works: milliseconds on the one in memory, up to 30 s on one that does not answer. That is no harm
-//! to an application in the same process, which has threads of its own; in an async program much input is better written from
+//! The calls block: for milliseconds on the in-memory cluster, and up to 30 s on an unresponsive one. An application in
+//! the same process has its own threads and is not affected. In async code, write large inputs from
 //! `tokio::task::spawn_blocking`.
 mod markers;
 mod progress;
@@ -43,11 +43,11 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// Topics and typed records, for every [`Cluster`].
 pub trait ClusterExt: Cluster {
-    /// Makes those of the topics that do not exist, with so many partitions and the cluster's own replication factor. Returns when
-    /// they can be used.
+    /// Creates any missing topics with this partition count and the default replication factor, and waits until they
+    /// are usable.
     ///
     /// # Errors
-    /// When the cluster refuses one of them, or does not answer within 30 s.
+    /// Fails if the cluster rejects a topic or does not respond within 30 s.
     fn create_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
         let wanted: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut admin = self.admin("millstream-topics")?;
@@ -69,18 +69,18 @@ pub trait ClusterExt: Cluster {
         let start = Instant::now();
         while !self::missing(admin.as_mut(), &wanted)?.is_empty() {
             if start.elapsed() > PATIENCE {
-                return Err(silent("has made the topics, but does not show them"));
+                return Err(silent("has created the topics, but does not list them in its metadata"));
             }
             std::thread::sleep(LOOK);
         }
         Ok(())
     }
 
-    /// Writes records, and returns when all of them are acknowledged. Each gets the time of the call. The partition follows from
-    /// the key, as in Kafka Streams; records without a key go to all partitions in turn.
+    /// Writes records with the current time and waits until all are acknowledged. They are partitioned by key as in
+    /// Kafka Streams, or round-robin if the key is null.
     ///
     /// # Errors
-    /// `MissingSourceTopic` if there is no such topic; `Processing` for a key or value that its serde refuses.
+    /// `MissingSourceTopic` if there is no such topic; `Processing` if a key or value cannot be serialized.
     fn write<K, V>(
         &self,
         topic: &str,
@@ -95,12 +95,12 @@ pub trait ClusterExt: Cluster {
         writer.flush()
     }
 
-    /// Every committed record that is in the topic, by partition and offset. All of them are held in memory; see
-    /// [`reader`](Self::reader) for topics that are large.
+    /// Reads all committed records of a topic into memory, ordered by partition and offset. For large topics, use
+    /// [`reader`](Self::reader).
     ///
     /// # Errors
-    /// `MissingSourceTopic` if there is no such topic; `Processing` for bytes that are no key or value of these types. Use
-    /// [`OptionSerde`](crate::dsl::serde::OptionSerde) where they may be null.
+    /// `MissingSourceTopic` if there is no such topic; `Processing` if a key or value cannot be deserialized. Use
+    /// [`OptionSerde`](crate::dsl::serde::OptionSerde) for nullable keys or values.
     fn read<K, V>(&self, topic: &str, key: impl IntoSerde<K>, value: impl IntoSerde<V>) -> Result<Vec<(K, V)>> {
         let mut records = Vec::new();
         self.reader(topic, key, value, StartOffset::Earliest)?
@@ -109,7 +109,7 @@ pub trait ClusterExt: Cluster {
         Ok(records.into_iter().map(|record| (record.key, record.value)).collect())
     }
 
-    /// Writes records of one topic, one after the other.
+    /// Creates a writer for one topic.
     ///
     /// # Errors
     /// `MissingSourceTopic` if there is no such topic.
@@ -117,7 +117,7 @@ pub trait ClusterExt: Cluster {
         Writer::open(self, topic, key.into_serde(), value.into_serde())
     }
 
-    /// Reads the committed records of one topic, from its first one or only what comes from now on.
+    /// Creates a reader for the committed records of one topic, starting at its beginning or its current end.
     ///
     /// # Errors
     /// `MissingSourceTopic` if there is no such topic.

@@ -292,6 +292,6 @@ impl Clients {
                 None => self.waker.wait(LOOK),
             }
         }
-        Err(silent("has not said what the application has committed"))
+        Err(silent("has not returned the application's committed offsets"))
     }
 }

@@ -38,9 +38,9 @@ pub struct ReceivedRecord<K, V> {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Reads committed records of one topic, all partitions. Made by [`ClusterExt::reader`](super::ClusterExt::reader).
+/// Reads committed records of one topic, all partitions. Created by [`ClusterExt::reader`](super::ClusterExt::reader).
 ///
-/// Records of a partition come in order. After an error the rest of what had been fetched is lost: make another reader.
+/// Records are ordered within a partition. An error discards the other fetched records, so create a new reader.
 pub struct Reader<K, V> {
     consumer: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
@@ -99,10 +99,10 @@ impl<K, V> Reader<K, V> {
         })
     }
 
-    /// The next record; None if none comes within this time.
+    /// Returns the next record, or `None` on timeout.
     ///
     /// # Errors
-    /// `Processing` for bytes that are no key or value of these types; else what the cluster says.
+    /// `Processing` if a key or value cannot be deserialized; otherwise the cluster's error.
     pub fn next(&mut self, within: Duration) -> Result<Option<ReceivedRecord<K, V>>> {
         let start = Instant::now();
         loop {
@@ -123,10 +123,10 @@ impl<K, V> Reader<K, V> {
         }
     }
 
-    /// Hands out every record up to where the topic ends at the moment of the call.
+    /// Passes every record up to the topic's current end to `each`.
     ///
     /// # Errors
-    /// As [`next`](Self::next); `Timeout` when the cluster gives nothing for 30 s.
+    /// Same as [`next`](Self::next), and `Timeout` if nothing arrives for 30 s.
     pub fn read_to_end(&mut self, mut each: impl FnMut(ReceivedRecord<K, V>)) -> Result<()> {
         let bounds = self
             .admin
@@ -151,7 +151,7 @@ impl<K, V> Reader<K, V> {
             if self.positions != before {
                 heard = Instant::now();
             } else if heard.elapsed() > PATIENCE {
-                return Err(silent("has given no more records, although there are some"));
+                return Err(silent("has not delivered the remaining records"));
             } else {
                 self.waker.wait(LOOK);
             }

@@ -16,10 +16,10 @@ use crate::{
     task::{Sticky, partition_of},
 };
 
-/// Writes records of one topic. Made by [`ClusterExt::writer`](super::ClusterExt::writer).
+/// Writes records of one topic. Created by [`ClusterExt::writer`](super::ClusterExt::writer).
 ///
-/// Records are on their way when a call returns, and safe after [`flush`](Self::flush). Dropping it flushes, too, but cannot say
-/// whether that went well.
+/// Sends are asynchronous: [`flush`](Self::flush) waits for acknowledgement. Dropping the writer also flushes, but
+/// cannot report errors.
 pub struct Writer<K, V> {
     producer: Box<dyn Producer>,
     waker: Arc<ThreadWaker>,
@@ -71,26 +71,27 @@ impl<K, V> Writer<K, V> {
         })
     }
 
-    /// Sends a record with the time of now. Waits while the client has no room.
+    /// Sends a record with the current time. Blocks while the producer's buffer is full.
     ///
     /// # Errors
-    /// `Processing` for a key or value that its serde refuses; else what an earlier record came to, or the cluster.
+    /// `Processing` if the key or value cannot be serialized; otherwise an earlier delivery error or the cluster's
+    /// error.
     pub fn send(&mut self, key: impl Into<K>, value: impl Into<V>) -> Result<()> {
         self.put(&key.into(), &value.into(), None, None)
     }
 
-    /// Sends a record with a time of its own, in milliseconds since the epoch.
+    /// Sends a record with an explicit timestamp, in milliseconds since the epoch.
     ///
     /// # Errors
-    /// As [`send`](Self::send).
+    /// Same as [`send`](Self::send).
     pub fn send_at(&mut self, key: impl Into<K>, value: impl Into<V>, timestamp_ms: i64) -> Result<()> {
         self.put(&key.into(), &value.into(), Some(timestamp_ms), None)
     }
 
-    /// Sends a record with headers. Without a time it gets that of now.
+    /// Sends a record with headers. The timestamp defaults to the current time.
     ///
     /// # Errors
-    /// As [`send`](Self::send).
+    /// Same as [`send`](Self::send).
     pub fn send_with_headers(
         &mut self,
         key: impl Into<K>,
@@ -104,7 +105,7 @@ impl<K, V> Writer<K, V> {
     /// Waits until every record is acknowledged.
     ///
     /// # Errors
-    /// When one could not be delivered; `Timeout` after 30 s.
+    /// Fails if a record could not be delivered, or with `Timeout` after 30 s.
     pub fn flush(&mut self) -> Result<()> {
         // One try: what cannot be delivered is said once.
         self.under_way = false;
@@ -147,7 +148,7 @@ impl<K, V> Writer<K, V> {
         while let Sent::Full = self.producer.send(&record)? {
             self.producer.serve()?;
             if start.elapsed() > PATIENCE {
-                return Err(silent("still takes no more records"));
+                return Err(silent("still accepts no more records"));
             }
             self.waker.wait(LOOK);
         }

@@ -121,8 +121,8 @@ impl CommitMachine {
             State::Flush => "brokers to acknowledge records",
             State::SendOffsets | State::AwaitOffsets(..) => "the group coordinator to commit offsets",
             State::Transaction => "the transaction coordinator to commit, or brokers to acknowledge records",
-            State::Renew | State::Init => "the transaction coordinator to take a producer in",
-            State::SendReadBack | State::AwaitReadBack(_) => "the group coordinator to say what is committed",
+            State::Renew | State::Init => "the transaction coordinator to initialize a producer",
+            State::SendReadBack | State::AwaitReadBack(_) => "the group coordinator to return the committed offsets",
         }
     }
 

@@ -6,11 +6,11 @@ use crate::{
 };
 
 impl StreamsConfig {
-    /// The cluster behind [`bootstrap_servers`](Self::bootstrap_servers), reached as the application reaches it: for tools that look at
-    /// it with the settings of the application. Connects when something is asked.
+    /// Returns a client for the cluster at [`bootstrap_servers`](Self::bootstrap_servers) with the application's
+    /// connection settings, for use in tools. It connects on the first request.
     ///
     /// # Errors
-    /// `Configuration` without brokers, and for properties that are wrong or not known.
+    /// `Configuration` if no brokers are set, or if a property is invalid or unknown.
     pub fn cluster(&self) -> Result<KafkaCluster> {
         if !rules::names_brokers(&self.bootstrap_servers) {
             return Err(Error::new(ErrorKind::Configuration, rules::BROKERS));

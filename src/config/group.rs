@@ -3,15 +3,15 @@ use std::time::Duration;
 
 use super::StreamsConfig;
 
-/// How the instances of an application find each other and share its tasks. All of them have the same.
+/// The protocol for group membership and task assignment. All instances must use the same one.
 #[doc(alias = "group.protocol")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GroupProtocol {
-    /// Streams groups: the brokers share the tasks out. Needs Apache Kafka 4.2 or newer with `streams.version` at 1.
+    /// Streams groups: the brokers assign tasks. Requires Apache Kafka 4.2 or newer with `streams.version` at 1.
     #[default]
     Streams,
-    /// Classic consumer groups: one of the instances shares the tasks out. For Apache Kafka 2.5 or newer, and managed clusters.
+    /// Classic consumer groups: one instance assigns tasks. For Apache Kafka 2.5 or newer, and managed clusters.
     Classic,
 }
 
@@ -69,63 +69,64 @@ impl GroupSettings {
 }
 
 impl StreamsConfig {
-    /// How the instances share the tasks. Default: streams groups. A running application cannot be changed over: stop all instances,
-    /// and start them with the other protocol; offsets and state are kept.
+    /// Sets the group protocol. Default: streams groups. To switch, stop all instances and restart them with the other
+    /// protocol. Offsets and state are kept.
     #[doc(alias = "group.protocol")]
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
         self.group.protocol = protocol;
         self
     }
 
-    /// Instances may join the group of a running Kafka Streams application, and share its tasks, offsets and internal topics with it, as
-    /// long as both have the same topology: to change an application over without a stop. Only for classic groups; off by default,
-    /// so that a wrong application id is refused.
+    /// Allows instances to join a running Kafka Streams application with the same topology and share its tasks, offsets
+    /// and internal topics, to migrate without downtime. Classic groups only. Off by default, so that a wrong
+    /// application ID is rejected.
     pub fn join_kafka_streams(mut self, yes: bool) -> Self {
         self.group.with_kafka_streams = yes;
         self
     }
 
-    /// Copies of the state of each task on other instances, so that such a task goes on at once when its instance is lost. Default: none,
-    /// or what a streams group has been configured with. For a streams group the start changes that, if the user may: it needs the right
-    /// `ALTER_CONFIGS` on the group.
+    /// Sets the number of standby replicas per task, which other instances maintain for fast failover. Default: none,
+    /// or the streams group's configured value. For a streams group, start-up changes that value if the principal has
+    /// the `ALTER_CONFIGS` ACL on the group.
     #[doc(alias = "num.standby.replicas")]
     pub fn standby_replicas(mut self, replicas: usize) -> Self {
         self.group.standby_replicas = Some(replicas);
         self
     }
 
-    /// After such a silence an instance counts as dead, and others get its tasks. Default: 45 s. Brokers have limits for it
-    /// (`group.min.session.timeout.ms`, for streams groups `group.streams.min.session.timeout.ms`).
+    /// Sets how long the group waits for a heartbeat before it removes an instance and reassigns its tasks. Default: 45
+    /// s. Brokers limit it (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams
+    /// groups).
     #[doc(alias = "session.timeout.ms")]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.group.session_timeout = Some(timeout);
         self
     }
 
-    /// How many tasks at a time are moved by first making a copy of their state at the new place. Default: 2. Only for classic groups.
+    /// Limits the warm-up replicas, which restore a task's state before it moves. Default: 2. Classic groups only.
     #[doc(alias = "max.warmup.replicas")]
     pub fn warmup_replicas(mut self, replicas: usize) -> Self {
         self.group.warmup_replicas = replicas;
         self
     }
 
-    /// With so many records left to restore, an instance may take a task over at once. Default: 10,000. Only for classic groups.
+    /// Sets the largest changelog lag, in records, at which an instance can take over a task without warming up.
+    /// Default: 10,000. Classic groups only.
     #[doc(alias = "acceptable.recovery.lag")]
     pub fn acceptable_recovery_lag(mut self, records: u64) -> Self {
         self.group.acceptable_recovery_lag = records;
         self
     }
 
-    /// How often the group looks whether copies that are being made are ready to take their tasks over. Default: 1 min. Only for classic
-    /// groups.
+    /// Sets how often the group checks whether warm-up replicas have caught up. Default: 1 min. Classic groups only.
     #[doc(alias = "probing.rebalance.interval.ms")]
     pub fn probing_interval(mut self, interval: Duration) -> Self {
         self.group.probing_interval = interval;
         self
     }
 
-    /// Copies of a task are kept on instances that differ in the value of this [`client_tag`](Self::client_tag), as far as there are
-    /// such. For several tags, call it for each. Only for classic groups.
+    /// Places a task's replicas on instances with different values of this [`client_tag`](Self::client_tag), where
+    /// possible. Call it once per tag. Classic groups only.
     #[doc(alias = "rack.aware.assignment.tags")]
     pub fn spread_standbys_over(mut self, tag: impl Into<String>) -> Self {
         self.group.standby_tags.push(tag.into());

@@ -1,4 +1,4 @@
-//! What a user may set, with defaults: [`StreamsConfig`], and the table of rules it must obey.
+//! Application settings: [`StreamsConfig`], its defaults and its validation.
 
 mod cluster;
 mod group;

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// A property handed to the Kafka clients as it is; its value is hidden in `Debug` unless it is known to be harmless.
+/// A Kafka client property. `Debug` hides its value unless it is known not to be secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Property {
-    /// Name, as librdkafka knows it.
+    /// The librdkafka property name.
     pub key: String,
     /// Value.
     pub value: String,

@@ -68,7 +68,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("upgrade.from", "TopologyConfig::upgrade_from", NOTHING),
     row("processor.wrapper.class", "a processor supplier that wraps the others",
         |_, value| is(value, "NoOpProcessorWrapper")),
-    row("default.client.supplier", "nothing: classes of Java cannot be loaded",
+    row("default.client.supplier", "nothing: Java classes cannot be loaded",
         |_, value| is(value, "DefaultKafkaClientSupplier")),
     row("config.providers", "environment variables; references in values are not looked up", NOTHING),
     row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",
@@ -77,7 +77,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANYTHING),
     row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANYTHING),
     row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANYTHING),
-    row("task.timeout.ms", "KafkaStreams::standstill(), which tells of tasks that do not get on", ANYTHING),
+    row("task.timeout.ms", "KafkaStreams::standstill(), which reports stalled tasks", ANYTHING),
     row("task.assignor.class rack.aware.assignment.strategy rack.aware.assignment.traffic_cost \
         rack.aware.assignment.non_overlap_cost",
         "nothing: tasks are shared out by the group, which looks at state, load and client tags", ANYTHING),

@@ -94,7 +94,8 @@ const RULES: &[Rule] = &[
     },
     Rule {
         setting: "session_timeout",
-        must: "must not be longer than rebalance_timeout in a classic group, or the group gives the tasks of a living instance away",
+        must: "must not be longer than rebalance_timeout in a classic group, or the group reassigns the tasks of a \
+             live instance",
         holds: |c| !c.group.is_classic() || c.group.session_timeout() <= c.rebalance_timeout,
     },
     Rule {

@@ -5,35 +5,36 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 use super::{GroupSettings, Property, SaslToken, SaslTokens, rules};
 use crate::{cluster::kafka::Client, dsl::engine::Handlers, error::Result};
 
-/// How often a record may take effect.
+/// The processing guarantee: at-least-once or exactly-once.
 #[doc(alias = "processing.guarantee")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ProcessingGuarantee {
     /// Every record takes effect; after a failure some take effect twice. Java: `at_least_once`.
     #[default]
     AtLeastOnce,
-    /// Every record takes effect once, in state and in what readers of committed records see. Java: `exactly_once_v2`.
+    /// Every record takes effect once, in state and in the output that `read_committed` consumers see. Java:
+    /// `exactly_once_v2`.
     #[doc(alias = "exactly_once_v2")]
     ExactlyOnce,
 }
 
-/// Whether a version of the application with another topology may go on where the one before stopped. The group of an application
-/// keeps the topology it was made with; the first instance that finds it empty makes it anew and takes the committed offsets along.
+/// Controls whether a changed topology may resume where the previous version stopped. A group keeps the topology it was
+/// created with. The first instance that finds the group empty recreates it and carries over its offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TopologyChanges {
-    /// Never: the start fails with an error of kind [`TopologyChanged`](crate::ErrorKind::TopologyChanged) that says what differs.
+    /// Start-up fails with a [`TopologyChanged`](crate::ErrorKind::TopologyChanged) error that lists the differences.
     Never,
-    /// If no state and no record is left behind. Give stores and repartition topics names: generated ones move with the operators
-    /// in front of them, and a store with another name begins empty.
+    /// Allows changes that abandon no state or records. Name stores and repartition topics: generated names change with
+    /// upstream operators, and a renamed store starts empty.
     #[default]
     WhenNothingIsLost,
-    /// Also if state or records are left behind, as the error says that comes without it.
+    /// Allows changes even if they abandon state or records. Without this setting, the error lists what would be lost.
     Always,
 }
 
-/// Settings of an application. Made with defaults by [`StreamsConfig::new`], changed by its methods, checked by
-/// [`StreamsConfig::validate`] (and by `start`).
+/// The settings of an application. [`StreamsConfig::new`] creates the defaults; [`StreamsConfig::validate`] and `start`
+/// check the result.
 #[derive(Clone)]
 pub struct StreamsConfig {
     pub(crate) application_id: String,
@@ -75,7 +76,7 @@ pub struct StreamsConfig {
 }
 
 impl StreamsConfig {
-    /// Defaults for an application. The id names the group, the internal topics, the transactional ids and the state directory.
+    /// Creates default settings. The ID names the group, internal topics, transactional IDs and state directory.
     #[doc(alias = "application.id")]
     pub fn new(application_id: impl Into<String>) -> Self {
         Self {
@@ -116,65 +117,65 @@ impl StreamsConfig {
         }
     }
 
-    /// The id that [`new`](Self::new) is given, for settings that came [without one](Self::from_file).
+    /// Sets the application ID, as [`new`](Self::new) does, for settings loaded [without one](Self::from_file).
     #[doc(alias = "application.id")]
     pub fn application_id(mut self, id: impl Into<String>) -> Self {
         self.application_id = id.into();
         self
     }
 
-    /// Brokers to ask first, as `host:port,host:port`. Needed unless a cluster is given to `start_on`.
+    /// Sets the bootstrap servers, as `host:port,host:port`. Required unless a cluster is passed to `start_on`.
     #[doc(alias = "bootstrap.servers")]
     pub fn bootstrap_servers(mut self, servers: impl Into<String>) -> Self {
         self.bootstrap_servers = servers.into();
         self
     }
 
-    /// Prefix of the client ids brokers see. Default: `<application id>-<process id>`.
+    /// Sets the client ID prefix. Default: `<application id>-<process id>`.
     #[doc(alias = "client.id")]
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.client_id = Some(id.into());
         self
     }
 
-    /// Default: at least once.
+    /// Sets the processing guarantee. Default: at-least-once.
     #[doc(alias = "processing.guarantee")]
     pub fn processing_guarantee(mut self, guarantee: ProcessingGuarantee) -> Self {
         self.guarantee = guarantee;
         self
     }
 
-    /// How often results are committed. Default: 30 s at least once, 100 ms exactly once.
+    /// Sets the commit interval. Default: 30 s under at-least-once, 100 ms under exactly-once.
     #[doc(alias = "commit.interval.ms")]
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.commit_interval = Some(interval);
         self
     }
 
-    /// Threads that process records. Default: 1.
+    /// Sets the number of threads that process records. Default: 1.
     #[doc(alias = "num.stream.threads")]
     pub fn stream_threads(mut self, threads: usize) -> Self {
         self.stream_threads = threads;
         self
     }
 
-    /// Folder of the state; the application makes a folder of its own in it. Default: `millstream` in the system's folder
-    /// for temporary files, which a restart of the machine may empty.
+    /// Sets the state directory, in which each application creates a subdirectory. Default: `millstream` in the
+    /// system's temporary directory, which a reboot may clear.
     #[doc(alias = "state.dir")]
     pub fn state_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.state_dir = dir.into();
         self
     }
 
-    /// How long the state of a task stays on this disk after the task has left for another instance. If the task comes back in time, only
-    /// what has changed is restored. Default: 10 min.
+    /// Sets how long local state is kept after its task moves to another instance. If the task returns in time, only
+    /// the changes are restored. Default: 10 min.
     #[doc(alias = "state.cleanup.delay.ms")]
     pub fn state_cleanup_delay(mut self, delay: Duration) -> Self {
         self.state_cleanup_delay = delay;
         self
     }
 
-    /// Memory of the persistent stores of the process: rows kept in memory (a quarter), write buffers and block cache.
+    /// Sets the process's memory budget for persistent stores: cached rows (a quarter), write buffers and block cache.
     /// Default: 64 MiB.
     #[doc(alias = "rocksdb.config.setter")]
     pub fn state_memory_bytes(mut self, bytes: usize) -> Self {
@@ -182,66 +183,66 @@ impl StreamsConfig {
         self
     }
 
-    /// Record cache of the process, shared out evenly to its threads and their tasks. 0 switches caching off: every update is
-    /// forwarded. Default: 10 MiB.
+    /// Sets the process's record cache size, divided evenly among threads and their tasks. 0 disables caching, so that
+    /// every update is forwarded. Default: 10 MiB.
     #[doc(alias = "statestore.cache.max.bytes")]
     pub fn record_cache_bytes(mut self, bytes: usize) -> Self {
         self.record_cache_bytes = bytes;
         self
     }
 
-    /// Memory that what the tasks of one thread have written to their stores may take before a commit is forced, with
-    /// what the commit itself will take. Default: 16 MiB.
+    /// Limits the memory for uncommitted store writes per stream thread, including what the commit itself needs.
+    /// Reaching the limit forces a commit. Default: 16 MiB.
     #[doc(alias = "statestore.uncommitted.max.bytes")]
     pub fn uncommitted_bytes(mut self, bytes: usize) -> Self {
         self.uncommitted_bytes = bytes;
         self
     }
 
-    /// Records of one partition a task holds ready. Default: 1000.
+    /// Sets how many records a task buffers per partition. Default: 1000.
     #[doc(alias = "buffered.records.per.partition")]
     pub fn buffered_records_per_partition(mut self, records: usize) -> Self {
         self.buffered_records = records;
         self
     }
 
-    /// How long a task with several partitions waits for an empty one whose topic has no more records. Zero (the default): it
-    /// waits only for records known to be on the broker. `None`: it never waits. Several empty ones are waited for one after the
-    /// other.
+    /// Sets how long a task with several inputs waits for new records on an empty partition. With zero (the default),
+    /// it waits only for records known to be on the broker; with `None`, it never waits. It waits for several empty
+    /// partitions in turn.
     #[doc(alias = "max.task.idle.ms")]
     pub fn max_task_idle(mut self, idle: impl Into<Option<Duration>>) -> Self {
         self.max_task_idle = idle.into();
         self
     }
 
-    /// After how long a broker ends the transaction of a silent instance. Default: 10 s.
+    /// Sets how long a transaction may stay open before the broker aborts it. Default: 10 s.
     #[doc(alias = "transaction.timeout.ms")]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.transaction_timeout = timeout;
         self
     }
 
-    /// How long an instance may take to hand tasks over before the group goes on without it. Default: 300 s.
+    /// Sets how long an instance may take to release revoked tasks before the group removes it. Default: 300 s.
     #[doc(alias = "max.poll.interval.ms")]
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.rebalance_timeout = timeout;
         self
     }
 
-    /// How long `start` may take to reach the brokers and to join the group. Default: 25 s.
+    /// Sets how long `start` may take to reach the brokers and join the group. Default: 25 s.
     pub fn startup_timeout(mut self, timeout: Duration) -> Self {
         self.startup_timeout = timeout;
         self
     }
 
-    /// How long missing source topics are waited for, at the start and while they are read, before they are an error of kind
+    /// Sets how long to wait for missing source topics, at start-up or later, before failing with
     /// [`MissingSourceTopic`](crate::ErrorKind::MissingSourceTopic). Default: 10 s.
     pub fn missing_topic_timeout(mut self, timeout: Duration) -> Self {
         self.missing_topic_timeout = timeout;
         self
     }
 
-    /// Changelog records applied to a store in one batch while restoring. Default: 1000.
+    /// Sets the number of changelog records per batch during restoration. Default: 1000.
     #[doc(alias = "restore.consumer.max.poll.records")]
     pub fn restore_batch_records(mut self, records: usize) -> Self {
         self.restore_batch_records = records;
@@ -256,36 +257,36 @@ impl StreamsConfig {
         self
     }
 
-    /// Longest sleep of a thread that has nothing to do. Default: 100 ms.
+    /// Sets the longest time that an idle thread sleeps. Default: 100 ms.
     #[doc(alias = "poll.ms")]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
         self
     }
 
-    /// How often records of repartition topics that have been processed are deleted. Default: 30 s.
+    /// Sets how often processed records are deleted from repartition topics. Default: 30 s.
     #[doc(alias = "repartition.purge.interval.ms")]
     pub fn repartition_purge_interval(mut self, interval: Duration) -> Self {
         self.repartition_purge_interval = interval;
         self
     }
 
-    /// How long partitions that are added to output topics and global topics may go unnoticed. Default: 30 s.
+    /// Sets how often output and global topics are checked for new partitions. Default: 30 s.
     #[doc(alias = "metadata.max.age.ms")]
     pub fn metadata_max_age(mut self, age: Duration) -> Self {
         self.metadata_max_age = age;
         self
     }
 
-    /// Replicas of the changelogs and repartition topics that are created for the application. Default: what the brokers give a topic
-    /// (`default.replication.factor`). Topics that exist keep what they have.
+    /// Sets the replication factor of new changelog and repartition topics. Existing topics are not changed. Default:
+    /// the broker's `default.replication.factor`.
     #[doc(alias = "replication.factor")]
     pub fn replication_factor(mut self, replicas: i16) -> Self {
         self.replication_factor = Some(replicas);
         self
     }
 
-    /// Whether a changed topology may take over the group of the version before. Default: when nothing is lost by it.
+    /// Sets whether a changed topology may take over the previous version's group. Default: only if nothing is lost.
     pub fn topology_changes(mut self, changes: TopologyChanges) -> Self {
         self.topology_changes = changes;
         self
@@ -298,29 +299,29 @@ impl StreamsConfig {
         self
     }
 
-    /// Where other instances reach this one for interactive queries.
+    /// Sets the address at which other instances reach this one for interactive queries.
     #[doc(alias = "application.server")]
     pub fn application_server(mut self, host: impl Into<String>, port: u16) -> Self {
         self.application_server = Some((host.into(), port));
         self
     }
 
-    /// Tag of this instance that the broker sees.
+    /// Adds a tag that this instance reports to the group.
     #[doc(alias = "client.tag.")]
     pub fn client_tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.client_tags.push((key.into(), value.into()));
         self
     }
 
-    /// Handlers of records that cannot be read, processed or written. Default: stop.
+    /// Sets the deserialization, processing and production error handlers. Default: fail.
     #[doc(alias = "deserialization.exception.handler")]
     pub fn handlers(mut self, handlers: Handlers) -> Self {
         self.handlers = Arc::new(handlers);
         self
     }
 
-    /// A property for the Kafka clients, as librdkafka or Java knows it (`security.protocol`, `sasl.password`, `linger.ms`,
-    /// `sasl.jaas.config` ...). Properties Millstream sets itself are refused by `validate` with what to use instead.
+    /// Sets a Kafka client property by its librdkafka or Java name (`security.protocol`, `sasl.password`, `linger.ms`,
+    /// `sasl.jaas.config` ...). `validate` rejects properties that Millstream manages and names the alternative.
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push(Property {
             key: key.into(),
@@ -329,9 +330,10 @@ impl StreamsConfig {
         self
     }
 
-    /// Where tokens come from with `sasl.mechanism=OAUTHBEARER`. Asked for one before the last expires; see [`SaslTokens::new`].
+    /// Sets the token provider for `sasl.mechanism=OAUTHBEARER`. It is called before the current token expires; see
+    /// [`SaslTokens::new`].
     ///
-    /// Amazon MSK with IAM, where the crate `aws-msk-iam-sasl-signer` makes the tokens:
+    /// For Amazon MSK with IAM, generate tokens with the `aws-msk-iam-sasl-signer` crate:
     ///
     /// ```
     /// # use std::time::{Duration, UNIX_EPOCH};
@@ -356,14 +358,14 @@ impl StreamsConfig {
         self
     }
 
-    /// What reads and writes records on the cluster behind `bootstrap_servers`. Default: Millstream's own client, and
-    /// librdkafka where a property needs it.
+    /// Selects the client that consumes and produces records. Default: the native client, or librdkafka if a property
+    /// requires it.
     pub fn client(mut self, client: Client) -> Self {
         self.client = Some(client);
         self
     }
 
-    /// Checks every rule and reports all that are violated in one error of kind `Configuration`.
+    /// Validates the settings and reports all violations in one `Configuration` error.
     pub fn validate(&self) -> Result<()> {
         rules::check(self, true)
     }

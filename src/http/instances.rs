@@ -32,7 +32,7 @@ pub(super) async fn rows(
 ) -> Result<Response, Refusal> {
     shared.state_is_shown()?;
     let unknown = || {
-        let what = "this instance does not know such a question: it may be of an older version";
+        let what = "this instance does not support the query: it may run an older version";
         Refusal(StatusCode::BAD_REQUEST, what.into())
     };
     let (question, window) = hop::read(&asked.ask, asked.from, asked.to).ok_or_else(unknown)?;

@@ -1,10 +1,10 @@
-//! A running application over HTTP: is it well, what does it measure, what does it know?
+//! The HTTP service: health probes, metrics, interactive queries and the web UI.
 //!
-//! - `service`: connections, limits, and who may ask.
+//! - `service`: connections, limits and authentication.
 //! - `health`: probes, metrics, the topology.
-//! - `tables`: rows of stores for people, whichever instance has them.
-//! - `instances`: the same for other instances of the application.
-//! - `page`: what people look at in a browser.
+//! - `tables`: interactive queries, routed to the instance that hosts the key.
+//! - `instances`: queries between instances.
+//! - `page`: the web UI.
 mod health;
 mod instances;
 mod json;

@@ -24,7 +24,7 @@ async function ask(path) {
   if (answer.ok) return { text, value: JSON.parse(text) };
   let why = text;
   try { why = JSON.parse(text).error; } catch { /* It is no JSON: shown as it is. */ }
-  throw new Error(why || `the instance answers ${answer.status}`);
+  throw new Error(why || `the instance returned HTTP ${answer.status}`);
 }
 
 // ---- the picture of the topology
@@ -165,7 +165,7 @@ function show(status) {
   const rate = pace(status.processed, last?.processed, seconds);
   const lag = status.tasks.reduce((sum, task) => sum + task.lag, 0);
   byId("summary").textContent =
-    `${number.format(Math.round(rate))} records a second, ${number.format(lag)} waiting, ${status.tasks.length} tasks here`;
+    `${number.format(Math.round(rate))} records/s, lag ${number.format(lag)}, ${status.tasks.length} local tasks`;
 
   for (const [id, note] of notes) {
     const tasks = status.tasks.filter((task) => task.task.startsWith(`${id}_`));
@@ -173,9 +173,9 @@ function show(status) {
     const waiting = tasks.reduce((sum, task) => sum + task.lag, 0);
     const restoring = tasks.filter((task) => !task.running).length;
     note.textContent = tasks.length
-      ? `${number.format(Math.round(rates))} records a second, ${number.format(waiting)} waiting, ${tasks.length} tasks here` +
+      ? `${number.format(Math.round(rates))} records/s, lag ${number.format(waiting)}, ${tasks.length} local tasks` +
         (restoring ? `, ${restoring} restoring` : "")
-      : "no task here";
+      : "no local tasks";
   }
 
   const left = new Map();
@@ -190,12 +190,12 @@ function show(status) {
   }));
 
   const rows = status.instances.map((instance) => element("tr", "",
-    element("td", "", instance.address + (instance.address === status.address ? " (this one)" : "")),
+    element("td", "", instance.address + (instance.address === status.address ? " (this instance)" : "")),
     element("td", "number", String(instance.active)), element("td", "number", String(instance.standby))));
   byId("instances").replaceChildren(rows.length
-    ? element("table", "", element("tr", "", element("th", "", "Address"), element("th", "number", "Partitions"),
-      element("th", "number", "Copies")), ...rows)
-    : element("p", "legend", "No instance says where it answers: application_server is not set."));
+    ? element("table", "", element("tr", "", element("th", "", "Address"), element("th", "number", "Active partitions"),
+      element("th", "number", "Standby partitions")), ...rows)
+    : element("p", "legend", "No instance advertises an address: application_server is not set."));
   last = status;
 }
 
@@ -209,7 +209,7 @@ async function follow() {
     }
     show((await ask("status")).value);
   } catch (error) {
-    byId("state").textContent = "no answer";
+    byId("state").textContent = "unreachable";
     byId("state").className = "state wrong";
     byId("wrong").hidden = false;
     byId("wrong").textContent = error.message;

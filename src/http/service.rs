@@ -37,18 +37,18 @@ const LAST_ANSWER: Duration = Duration::from_secs(30);
 /// The largest key that can be asked for.
 const KEY_BYTES: usize = 1 << 20;
 
-/// Answers HTTP requests about a running application:
+/// Serves HTTP endpoints for a running application:
 ///
 /// | | |
 /// |---|---|
-/// | `/live`, `/ready` | probes for a supervisor |
-/// | `/metrics` | for Prometheus |
-/// | `/topology` | as text, or as JSON |
-/// | `/tables`, `/tables/NAME`, `/tables/NAME/KEY` | what the application knows, whichever instance has the key |
-/// | `/` | a page to look at |
+/// | `/live`, `/ready` | liveness and readiness probes |
+/// | `/metrics` | Prometheus metrics |
+/// | `/topology` | the topology as text or JSON |
+/// | `/tables`, `/tables/NAME`, `/tables/NAME/KEY` | interactive queries, routed to the instance that hosts the key |
+/// | `/` | the web UI |
 ///
-/// Give every instance an [`application_server`](crate::StreamsConfig::application_server) with the port that it answers at: instances
-/// then ask each other, also for [`KafkaStreams::remote`](crate::KafkaStreams::remote).
+/// Set each instance's [`application_server`](crate::StreamsConfig::application_server) to the address of this service,
+/// so that instances can forward queries, including those of [`KafkaStreams::remote`](crate::KafkaStreams::remote).
 ///
 /// ```
 /// use millstream::{http::HttpService, prelude::*};
@@ -87,15 +87,15 @@ impl Shared {
             false => Ok(()),
             true => Err(Refusal(
                 StatusCode::FORBIDDEN,
-                "this instance does not show its state".into(),
+                "interactive queries are disabled on this instance".into(),
             )),
         }
     }
 }
 
 impl HttpService {
-    /// Answers for this application. Where its settings have an [`http_token`](crate::StreamsConfig::http_token), everything but
-    /// `/live` and `/ready` asks for it: as `Authorization: Bearer TOKEN`, or as the password that a browser asks for.
+    /// Creates the service. If [`http_token`](crate::StreamsConfig::http_token) is set, every route except `/live` and
+    /// `/ready` requires it, as `Authorization: Bearer TOKEN` or as the Basic authentication password.
     pub fn new(handle: StreamsHandle) -> Self {
         Self {
             handle,
@@ -103,14 +103,14 @@ impl HttpService {
         }
     }
 
-    /// Answers no question about rows, also none of other instances.
+    /// Disables interactive queries, including those from other instances.
     #[must_use]
     pub fn hide_state(mut self) -> Self {
         self.hides_state = true;
         self
     }
 
-    /// The routes, for a server of one's own.
+    /// Returns the routes, for use in a custom server.
     pub fn router(&self) -> Router {
         let shared = Shared {
             handle: self.handle.clone(),
@@ -136,24 +136,24 @@ impl HttpService {
             .with_state(shared)
     }
 
-    /// Answers at this port, to clients on the same machine, until the future is dropped.
+    /// Listens on this port on the loopback interface until the future is dropped.
     ///
     /// # Errors
-    /// `Configuration` if the port is taken.
+    /// `Configuration` if the port is in use.
     pub async fn serve(self, port: u16) -> Result<()> {
         self.serve_at((Ipv4Addr::LOCALHOST, port)).await
     }
 
-    /// Answers at this address, for instance `"0.0.0.0:8080"` for clients anywhere: see
-    /// [`http_token`](crate::StreamsConfig::http_token), and mind that nothing is encrypted.
+    /// Listens on this address, for example `"0.0.0.0:8080"` for all interfaces. Traffic is not encrypted. See
+    /// [`http_token`](crate::StreamsConfig::http_token) for authentication.
     ///
     /// # Errors
-    /// `Configuration` if the address is taken, or none of this machine.
+    /// `Configuration` if the address is in use or not local.
     pub async fn serve_at(self, address: impl ToSocketAddrs) -> Result<()> {
         let listener = TcpListener::bind(address).await.map_err(|error| {
             Error::new(
                 ErrorKind::Configuration,
-                format!("HTTP requests cannot be answered there: {error}"),
+                format!("cannot listen for HTTP requests at this address: {error}"),
             )
             .advised("choose an address of this machine and a port that is free")
             .caused_by(error)
@@ -176,7 +176,7 @@ impl HttpService {
                 }
                 // Out of files, for instance: others may end meanwhile.
                 Err(error) => {
-                    tracing::warn!(%error, "a client could not be let in");
+                    tracing::warn!(%error, "could not accept an HTTP connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -217,7 +217,7 @@ async fn only_with_token(
     if token.is_none_or(|token| knows(request.headers(), &token)) {
         return Ok(next.run(request).await);
     }
-    let what = "this instance wants a token: `Authorization: Bearer TOKEN`, or the token as password";
+    let what = "this instance requires a token: `Authorization: Bearer TOKEN`, or the token as password";
     let mut refusal = Refusal(StatusCode::UNAUTHORIZED, what.into()).into_response();
     let ask = HeaderValue::from_static("Basic realm=\"millstream\", charset=\"UTF-8\"");
     refusal.headers_mut().insert(header::WWW_AUTHENTICATE, ask);

@@ -156,7 +156,7 @@ pub(super) async fn one(
             fields.extend((row.from_ms >= 0).then(|| ("timestamp", row.from_ms.to_string())));
         }
         (_, []) => {
-            let what = format!("store `{store}` has no row of this key");
+            let what = format!("store `{store}` has no row for this key");
             return Err(Refusal(StatusCode::NOT_FOUND, what));
         }
     }
@@ -168,6 +168,6 @@ pub(super) async fn one(
 }
 
 fn no_types(store: &str) -> Refusal {
-    let what = format!("nobody knows how the rows of store `{store}` are read");
+    let what = format!("the serdes for the rows of store `{store}` are unknown");
     Refusal(StatusCode::NOT_FOUND, what)
 }

@@ -68,7 +68,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A member that has not joined: the first `step` gives the join request.
+    /// Creates a member. The first `step` returns the join request.
     pub fn new(config: MemberConfig) -> Self {
         Self {
             config,
@@ -95,7 +95,7 @@ impl Membership {
         }
     }
 
-    /// One step. `answer`: what became of the heartbeat of the last [`Action::Send`], once it is known.
+    /// Advances the state machine. `answer` is the result of the last [`Action::Send`], once it is known.
     pub fn step(&mut self, now_ms: i64, answer: Option<Result<HeartbeatResponse>>) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(answer) = answer {
@@ -114,7 +114,7 @@ impl Membership {
         actions
     }
 
-    /// When `step` wants to be called if nothing happens before; `i64::MAX`: only an answer or a call changes anything.
+    /// Returns the deadline for the next `step`, or `i64::MAX` if only a response or a call can change the state.
     pub fn next_wake_ms(&self) -> i64 {
         match self.phase {
             Phase::Finished => i64::MAX,
@@ -124,7 +124,7 @@ impl Membership {
         }
     }
 
-    /// The driver has done what it was asked to and owns exactly these tasks now. Call `step` soon after.
+    /// Reports that the driver has completed its actions and owns exactly these tasks. Call `step` soon after.
     pub fn acknowledge(&mut self, owned: TaskLists) {
         self.owned = tasks::normalized(owned);
         let done = match self.asked {
@@ -153,7 +153,7 @@ impl Membership {
         self.next_beat_ms = i64::MIN;
     }
 
-    /// What became of [`Action::Describe`]; None: the group does not know this member. Call `step` soon after.
+    /// Reports the result of [`Action::Describe`]: `None` if the member is unknown. Call `step` soon after.
     pub fn described(&mut self, now_ms: i64, answer: Result<Option<MemberDescription>>) {
         self.audit.end(now_ms, &self.config.timing);
         // Who is no member any more will hear it with the next heartbeat.
@@ -164,13 +164,13 @@ impl Membership {
             // seen is not taken over: under it, a commit would be accepted for tasks that are not ours any more.
             tracing::warn!(
                 member = self.config.member_id,
-                "the group answered a heartbeat of this member that nobody waited for: joining again"
+                "this member missed a heartbeat response from the group; rejoining"
             );
             self.uncertain = true;
         }
     }
 
-    /// Leaves the group: gives back what is owned ([`Action::Revoke`]), then [`Action::Left`]. Call `step` soon after.
+    /// Leaves the group: emits [`Action::Revoke`] for owned tasks, then [`Action::Left`]. Call `step` soon after.
     pub fn leave(&mut self) {
         if !matches!(self.phase, Phase::Finished | Phase::Leaving) {
             self.phase = Phase::Leaving;
@@ -184,7 +184,7 @@ impl Membership {
         self.next_beat_ms = i64::MIN;
     }
 
-    /// The identity commits are made under at this moment: take it when the commit is built. None: not a member.
+    /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
     pub fn identity(&self) -> Option<GroupIdentity> {
         (self.epoch > requests::JOIN).then(|| GroupIdentity {
             group_id: self.config.group_id.clone(),
@@ -193,7 +193,7 @@ impl Membership {
         })
     }
 
-    /// What the group last said it waits for.
+    /// Returns the last reported group status.
     pub fn status(&self) -> &[GroupStatus] {
         &self.status
     }
@@ -203,7 +203,7 @@ impl Membership {
         &self.target
     }
 
-    /// Everything the broker gave is owned, acknowledged and certain.
+    /// Returns whether the whole assignment is owned, acknowledged and confirmed.
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Member
             && self.asked == Asked::Nothing

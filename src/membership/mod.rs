@@ -1,16 +1,14 @@
-//! Who owns which task: one member of a streams group (KIP-1071), as a stepped machine.
+//! A member of a streams group (KIP-1071), as a sans-I/O state machine.
 //!
-//! The machine reads no clock and does no I/O. Whoever drives it (a stream thread, the simulator) calls
-//! [`Membership::step`] with the time and the answer of the heartbeat that was under way, carries out the
-//! [`Action`]s it gets back, and calls again at [`Membership::next_wake_ms`] or when something happened.
+//! It reads no clock and does no I/O. The driver calls [`Membership::step`] with the time and any heartbeat response,
+//! performs the returned [`Action`]s, and calls again at [`Membership::next_wake_ms`] or after an event.
 //!
-//! The rules behind it, as a real broker has them:
-//! - an assignment is sent once, in the answer that changes it; an answer that may have been lost means that
-//!   we no longer know what is ours (see `machine::Membership::on_failure`);
-//! - a heartbeat may also be answered when nobody listens any more, so the group is asked now and then what it believes
-//!   (see `audit`);
-//! - lists count, epochs do not: an assignment may arrive without a new epoch and the other way round;
-//! - only heartbeats carry news, so they are frequent while anything is unsettled (see [`Timing`]).
+//! The design follows from this broker behaviour:
+//! - an assignment is sent only once, so after a lost response the member no longer knows its tasks (see
+//!   `machine::Membership::on_failure`);
+//! - a response may go to a client that no longer exists, so the member periodically describes the group (see `audit`);
+//! - task lists are authoritative, not epochs: either can change without the other;
+//! - only heartbeats deliver changes, so they are frequent while the group is unsettled (see [`Timing`]).
 mod audit;
 pub(crate) mod changes;
 pub(crate) mod classic;
@@ -28,47 +26,46 @@ pub use timing::Timing;
 
 use crate::cluster::{ClusterError, HeartbeatRequest, TaskLists, TopologyDescription};
 
-/// What a member is. Nothing of it may change while it lives, or the broker would rebalance the group.
+/// A member's configuration. It must not change, or the broker would rebalance the group.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// The group, i.e. the application id.
+    /// The group, i.e. the application ID.
     pub group_id: String,
-    /// Unique, kept for life (also across rejoins): a base64url UUID, as Java has it. One per stream thread.
+    /// A unique ID per stream thread, kept across rejoins. Java uses a base64url UUID.
     pub member_id: String,
-    /// The process the member lives in: the UUID of the state directory. Never empty, or standbys land beside their actives.
+    /// The UUID from the state directory. If empty, standby replicas could share a process with their active tasks.
     pub process_id: String,
-    /// What the application consists of; every list in it sorted.
+    /// The topology description, with every list sorted.
     pub topology: Arc<TopologyDescription>,
-    /// How long giving tasks back may take before the broker removes the member. Kafka's default: 300 000.
+    /// The time allowed for revoking tasks before the broker removes the member. Kafka's default: 300 000.
     pub rebalance_timeout_ms: i32,
-    /// Where interactive queries are answered (`application.server`).
+    /// The endpoint for interactive queries (`application.server`).
     pub user_endpoint: Option<(String, u16)>,
     /// Rack-aware standby placement (`client.tag.*`).
     pub client_tags: Vec<(String, String)>,
-    /// How often to beat.
+    /// The heartbeat intervals.
     pub timing: Timing,
 }
 
-/// What the driver has to do. In the order given.
+/// An action for the driver. Perform actions in order.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Send it; hand the answer (or the error) to the next `step`. At most one is under way.
+    /// Send this heartbeat and pass the result to the next `step`. At most one is in flight.
     Send(HeartbeatRequest),
-    /// Ask for the [description](crate::cluster::GroupRequest::DescribeMember) of this member; hand the answer, or the error, to
-    /// [`Membership::described`]. No heartbeat is under way meanwhile.
+    /// Request this member's [description](crate::cluster::GroupRequest::DescribeMember) and pass the result to
+    /// [`Membership::described`]. No heartbeat is in flight meanwhile.
     Describe,
-    /// Stop these tasks, commit them (with [`Membership::identity`]: still valid), close them; then
-    /// [`Membership::acknowledge`] with what is still owned.
-    /// No commit may be under way any more when it is acknowledged.
+    /// Stop, commit (with [`Membership::identity`], which is still valid) and close these tasks. Once no commit is in
+    /// flight, call [`Membership::acknowledge`] with the remaining tasks.
     Revoke(TaskLists),
     /// Create these tasks in addition to those owned; then [`Membership::acknowledge`] with all that are owned.
     Assign(TaskLists),
-    /// All tasks belong to somebody else: drop them without committing, abort what is open; then
-    /// [`Membership::acknowledge`] with nothing.
+    /// All tasks were reassigned. Drop them without committing, abort any open transaction, then call
+    /// [`Membership::acknowledge`] with no tasks.
     Lost,
-    /// What the group waits for, complete, whenever it changes; empty when all is well.
+    /// The full group status, whenever it changes; empty if the group is healthy.
     Status(Vec<GroupStatus>),
-    /// Nothing will help without a person. The machine is finished: tasks are to be closed (commits may still work).
+    /// An unrecoverable error ended the state machine. Close the tasks; commits may still succeed.
     Fatal(ClusterError),
     /// The group has been left; the machine is finished.
     Left,
@@ -77,9 +74,9 @@ pub enum Action {
 /// One line of a group's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// What it is about.
+    /// The status code.
     pub code: StatusCode,
-    /// The broker's words: names the topics.
+    /// The broker's message, which names the topics.
     pub detail: String,
 }
 
@@ -87,9 +84,9 @@ pub struct GroupStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatusCode {
-    /// The topology of this member is older than the group's; tasks are assigned all the same.
+    /// This member's topology is older than the group's. Tasks are still assigned.
     StaleTopology,
-    /// Source topics do not exist: all tasks are taken away until they do.
+    /// Source topics are missing. All tasks are revoked until they exist.
     MissingSourceTopics,
     /// Topics that are joined, or a changelog, have the wrong number of partitions.
     IncorrectlyPartitionedTopics,
@@ -99,7 +96,7 @@ pub enum StatusCode {
     ShutdownApplication,
     /// The broker waits for more members before it assigns.
     AssignmentDelayed,
-    /// Newer than this library.
+    /// A code that this library does not know.
     Other(i8),
 }
 

@@ -3,23 +3,22 @@
 /// Heartbeat intervals, all in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// While something is unsettled, for the first [`Timing::eager_for_ms`]. Default 100.
+    /// The interval during the first [`Timing::eager_for_ms`] of an unsettled period. Default: 100.
     pub eager_interval_ms: i64,
-    /// How long eagerly. Default 5 000.
+    /// The length of the eager phase. Default: 5 000.
     pub eager_for_ms: i64,
-    /// While something is still unsettled after that. Default 500.
+    /// The interval for the rest of an unsettled period. Default: 500.
     pub unsettled_interval_ms: i64,
-    /// After that long it counts as settled: an idle member, or a topic nobody creates. Default 60 000.
+    /// The time after which an idle member or a missing topic counts as settled. Default: 60 000.
     pub unsettled_for_ms: i64,
-    /// When all is well; the broker's interval if that is shorter. A second halves the time a joining member
-    /// waits for the one that has to give tasks away and cannot know. Default 1 000.
+    /// The interval in a stable group, or the broker's if that is shorter. It determines how long a joining member
+    /// waits for others to learn of a revocation. Default: 1 000.
     pub steady_interval_ms: i64,
     /// First wait after a failed heartbeat, doubled up to `steady_interval_ms`. Default 100.
     pub retry_ms: i64,
-    /// How long after joining, or after a heartbeat without an answer, the group is asked what it believes; each next look waits
-    /// twice as long. Default 5 000.
+    /// The delay before verifying the assignment after a join or a lost response. It doubles each time. Default: 5 000.
     pub first_look_ms: i64,
-    /// The longest wait between two looks. Default 300 000.
+    /// The maximum delay between verifications. Default: 300 000.
     pub longest_look_ms: i64,
 }
 

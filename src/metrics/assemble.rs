@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl MetricsHandle {
-    /// How the instance is doing, in all that is known. Costs the threads next to nothing; call it as often as you like.
+    /// Returns a report of all metrics. It barely affects the stream threads, so it can be called often.
     pub fn report(&self) -> MetricsReport {
         self.0.report(Clock::new().now().wall_ms)
     }

@@ -43,33 +43,33 @@ pub struct MetricsSnapshot {
     /// Successful commits.
     #[doc(alias = "commit-total")]
     pub commits: u64,
-    /// Commits and transactions that were given up and repeated.
+    /// Commits and transactions that were aborted and retried.
     pub aborts: u64,
-    /// Commits made before their time because the state held too many uncommitted bytes.
+    /// Early commits forced by the limit on uncommitted bytes.
     pub forced_commits: u64,
     /// Changelog records read to restore state.
     #[doc(alias = "restore-total")]
     pub records_restored: u64,
     /// Tasks whose state was brought up to date.
     pub tasks_restored: u64,
-    /// Changelog records read to keep copies of the state of tasks that run elsewhere.
+    /// Changelog records read by standby replicas.
     #[doc(alias = "standby-restore")]
     pub standby_records: u64,
-    /// Tasks that came to run where a copy of their state was kept.
+    /// Standby replicas that were promoted to active tasks.
     pub standby_takeovers: u64,
-    /// Those of them that read again what the copy had already: it did not fit.
+    /// Promotions that had to reread records that the standby replica had already applied.
     pub standby_misfits: u64,
     /// Stream threads that ended with an error.
     #[doc(alias = "failed-stream-threads")]
     pub failed_threads: u64,
 }
 
-/// Reads the counters, also while and after somebody else owns the application.
+/// A non-owning handle to an instance's metrics. It remains usable after the instance closes.
 #[derive(Clone, Debug)]
 pub struct MetricsHandle(pub(crate) Arc<Metrics>);
 
 impl MetricsHandle {
-    /// The counters now.
+    /// Returns the current counters.
     pub fn snapshot(&self) -> MetricsSnapshot {
         self.0.snapshot()
     }

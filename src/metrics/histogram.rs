@@ -43,7 +43,7 @@ impl Samples {
     }
 }
 
-/// How often something took how long.
+/// A distribution of durations.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Histogram {
@@ -51,12 +51,12 @@ pub struct Histogram {
     pub count: u64,
     /// Their sum, in seconds.
     pub sum_seconds: f64,
-    /// Upper bounds in seconds, the last one infinite, each with the number of samples up to it.
+    /// Upper bounds in seconds with cumulative sample counts. The last bound is infinite.
     pub buckets: Vec<(f64, u64)>,
 }
 
 impl Histogram {
-    /// The bound, in seconds, that this part of the samples (0.99: all but one of a hundred) stayed below. `None`: there are no samples.
+    /// Returns the bucket bound, in seconds, for a quantile such as 0.99, or `None` if there are no samples.
     pub fn quantile(&self, part: f64) -> Option<f64> {
         let wanted = self.count as f64 * part.clamp(0.0, 1.0);
         let reached = |(_, count): &&(f64, u64)| *count > 0 && *count as f64 >= wanted;

@@ -2,19 +2,19 @@
 
 use crate::{config::StreamsConfig, state::row_cache_bytes};
 
-/// Memory of the state of an instance, in bytes.
+/// The memory usage and limits of an instance's state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryReport {
-    /// Rows that wait for the next commit, those in record caches included.
+    /// Uncommitted rows, including those in record caches.
     pub uncommitted_bytes: u64,
-    /// A stream thread commits before its time when it holds more than this.
+    /// The limit per stream thread that forces an early commit.
     pub uncommitted_limit_bytes: u64,
-    /// What the record caches may hold together.
+    /// The limit for all record caches together.
     pub record_cache_limit_bytes: u64,
-    /// What committed rows may take on the stream threads.
+    /// The limit for committed rows cached by the stream threads.
     pub row_cache_limit_bytes: u64,
-    /// What the databases may take for write buffers and blocks: RocksDB, where it is there.
+    /// The limit for RocksDB's write buffers and block cache, if RocksDB is used.
     pub database_limit_bytes: u64,
 }
 

@@ -1,7 +1,7 @@
-//! How is the instance doing? One report, made when somebody asks for it.
+//! The metrics of an instance, assembled on demand.
 //!
-//! Threads leave notes once a commit and every 100 ms, never for a record. [`MetricsHandle::report`] puts them together, and
-//! [`MetricsReport::openmetrics`] writes them for Prometheus.
+//! Threads publish metrics after each commit and every 100 ms, never per record. [`MetricsHandle::report`] combines
+//! them, and [`MetricsReport::openmetrics`] formats them for Prometheus.
 
 #[cfg(any(feature = "metrics", feature = "opentelemetry"))]
 mod adapters;

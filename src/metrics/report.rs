@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::{DroppedRecords, Histogram, MemoryReport, MetricsSnapshot, UnreadablePartition};
 
-/// How an instance is doing. What threads tell of themselves is up to 100 ms old; a thread that stands still has told nothing since.
+/// The metrics of an instance. Thread metrics are up to 100 ms old, or older if the thread is stalled.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct MetricsReport {
-    /// When it was made, in milliseconds since the epoch.
+    /// The time of the report, in milliseconds since the epoch.
     pub at_ms: i64,
     /// Counters since the start of the instance.
     pub counters: MetricsSnapshot,
@@ -16,11 +16,11 @@ pub struct MetricsReport {
     pub dropped: DroppedRecords,
     /// Stream threads, by number.
     pub threads: Vec<ThreadReport>,
-    /// The tasks that these threads have now.
+    /// The tasks currently assigned to these threads.
     pub tasks: Vec<TaskReport>,
-    /// Stores with a changelog: of the tasks, and the copies kept of those that run elsewhere.
+    /// Stores with a changelog, of both active tasks and standby replicas.
     pub stores: Vec<StoreReport>,
-    /// Memory of the state.
+    /// State memory usage and limits.
     pub memory: MemoryReport,
     /// Open connections of this process to brokers; those of librdkafka are not counted.
     pub broker_connections: usize,
@@ -32,20 +32,20 @@ pub struct MetricsReport {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ThreadReport {
-    /// Its number, from 1, as in its name.
+    /// The thread number, starting at 1, as in the thread's name.
     pub thread: usize,
     /// Records it has processed.
     pub records_processed: u64,
     /// Commits that succeeded.
     pub commits: u64,
-    /// When the last one did, in milliseconds since the epoch.
+    /// The time of the last successful commit, in milliseconds since the epoch.
     pub last_commit_ms: Option<i64>,
-    /// How long commits took: from flushing the caches to the answer of the brokers.
+    /// Commit latency, from the cache flush to the brokers' response.
     #[doc(alias = "commit-latency-avg")]
     pub commit_latency: Histogram,
 }
 
-/// A task that a stream thread has.
+/// The metrics of a task.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TaskReport {
@@ -53,13 +53,13 @@ pub struct TaskReport {
     pub task: Arc<str>,
     /// Number of its thread, from 1.
     pub thread: usize,
-    /// False: its state is being restored.
+    /// `false` while its state is being restored.
     pub is_running: bool,
     /// Records its operators dropped since it was opened.
     pub dropped: DroppedRecords,
     /// Its stream time in milliseconds since the epoch, once it has one.
     pub stream_time_ms: Option<i64>,
-    /// Bytes of its state that wait for the next commit.
+    /// Bytes of uncommitted state.
     pub uncommitted_bytes: u64,
     /// The partitions it reads.
     pub partitions: Vec<PartitionReport>,
@@ -75,20 +75,20 @@ pub struct PartitionReport {
     pub topic: Arc<str>,
     /// Number of the partition.
     pub partition: i32,
-    /// Records of it that were processed since the task was opened.
+    /// Records processed since the task was opened.
     pub records_processed: u64,
     /// Offset of the next record to process.
     pub position: Option<i64>,
     /// The committed offset.
     pub committed: Option<i64>,
-    /// Where the log ended when a broker last spoke of it.
+    /// The log end offset last reported by a broker.
     pub end: Option<i64>,
     /// Offsets between the position and the end.
     #[doc(alias = "records-lag")]
     pub lag_records: Option<u64>,
-    /// Age of the next record to process, in seconds. 0: all are processed.
+    /// Age of the next record to process, in seconds; 0 when caught up.
     pub lag_seconds: Option<f64>,
-    /// For each commit with records of this partition, the age of the newest of them when it was committed.
+    /// The age of this partition's newest record at each commit that includes any.
     #[doc(alias = "record-e2e-latency-avg")]
     pub end_to_end_latency: Histogram,
 }
@@ -103,22 +103,22 @@ pub struct StoreReport {
     pub store: Arc<str>,
     /// The topic it is restored from.
     pub topic: Arc<str>,
-    /// Number of the partition there.
+    /// The partition of that topic.
     pub partition: i32,
-    /// Whether it is a copy of the state of a task that runs elsewhere.
+    /// Whether this is a standby replica.
     pub is_copy: bool,
-    /// About how many rows it has, as of the last commit. `None`: it has just been opened or closed.
+    /// Approximate row count at the last commit; `None` just after the store opens or closes.
     #[doc(alias = "estimate-num-keys")]
     pub rows: Option<u64>,
-    /// About how much of the disk they take; 0 for stores in memory.
+    /// Approximate size on disk; 0 for in-memory stores.
     #[doc(alias = "total-sst-files-size")]
     pub disk_bytes: Option<u64>,
-    /// Records that were read into it since it was opened.
+    /// Records restored since the store was opened.
     pub restored_records: u64,
     /// Offsets that are left to read. `None`: not known yet.
     #[doc(alias = "restore-remaining-records-total")]
     pub remaining_records: Option<u64>,
-    /// How long that takes at the pace so far. `None`: there is no pace yet.
+    /// Estimated time left at the restoration rate so far; `None` until a rate is known.
     pub remaining_seconds: Option<f64>,
 }
 
@@ -136,19 +136,19 @@ impl MetricsReport {
         }
     }
 
-    /// All partitions of all tasks together, in records.
+    /// Returns the consumer lag in records, summed over all tasks and partitions.
     pub fn lag_records(&self) -> u64 {
         let partitions = self.tasks.iter().flat_map(|task| &task.partitions);
         partitions.filter_map(|partition| partition.lag_records).sum()
     }
 
-    /// Stores of tasks that do not run yet, because their state is being restored.
+    /// Returns the stores of active tasks that are still being restored.
     pub fn restoring(&self) -> impl Iterator<Item = &StoreReport> {
         let runs = |store: &StoreReport| self.tasks.iter().any(|task| task.task == store.task && task.is_running);
         self.stores.iter().filter(move |store| !store.is_copy && !runs(store))
     }
 
-    /// Age of the oldest record that waits to be processed, in seconds.
+    /// Returns the age of the oldest unprocessed record, in seconds.
     pub fn lag_seconds(&self) -> f64 {
         let partitions = self.tasks.iter().flat_map(|task| &task.partitions);
         partitions

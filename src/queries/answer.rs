@@ -9,23 +9,23 @@ use crate::{
 
 use super::lookup::FoundRow;
 
-/// How much of what the application has committed is in an answer.
+/// How up to date a query result is, relative to the committed state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Freshness {
-    /// All of it: the task runs where the answer comes from.
+    /// The result comes from the active task and reflects everything committed.
     Current,
-    /// It comes from a copy that is at most so far behind: so long ago nothing was missing in it. `None`: that is not known yet.
+    /// The result comes from a standby replica that was last caught up this long ago; `None` if not yet known.
     Copy(Option<Duration>),
 }
 
-/// What an instance knows. Stands for its value, and says how far behind that may be.
+/// A query result and its freshness. Dereferences to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer<T> {
-    /// What was asked for.
+    /// The result.
     pub value: T,
-    /// How much of what the application has committed is in it. Records that it has not processed yet are never in it: see
+    /// How up to date the result is. It never reflects unprocessed input; see
     /// [`KafkaStreams::lag`](crate::KafkaStreams::lag).
     pub freshness: Freshness,
 }
@@ -43,7 +43,8 @@ pub(crate) type Found = (Vec<FoundRow>, Freshness);
 
 pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> Error {
     let what = format!("a row of store `{store}` cannot be read: {error}");
-    Error::new(ErrorKind::Processing, what).advised("ask with the types and serdes that the topology has for the store")
+    Error::new(ErrorKind::Processing, what)
+        .advised("query with the types and serdes that the store has in the topology")
 }
 
 /// Shapes rows as the kind of question wants them.

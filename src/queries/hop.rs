@@ -67,15 +67,15 @@ pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, lim
         })?;
         let (head, body) = answer.into_parts();
         let body = Limited::new(body, MOST_BYTES).collect().await;
-        let body = body.map_err(|error| silent(format!("has stopped in the middle of its answer: {error}")))?;
+        let body = body.map_err(|error| silent(format!("sent an incomplete response: {error}")))?;
         Ok((head, body.to_bytes()))
     };
     let answered = tokio::time::timeout(limit, exchange).await;
-    let (head, body) = answered.unwrap_or_else(|_| Err(silent(format!("has not answered within {limit:?}"))))?;
+    let (head, body) = answered.unwrap_or_else(|_| Err(silent(format!("has not responded within {limit:?}"))))?;
     let text = || String::from_utf8_lossy(&body).trim().to_owned();
     match head.status {
         StatusCode::OK => {
-            let rows = decode(&body).ok_or_else(|| silent("answers something that is no answer".into()))?;
+            let rows = decode(&body).ok_or_else(|| silent("sent a malformed response".into()))?;
             let behind = head.headers.get(BEHIND).and_then(|value| value.to_str().ok());
             let freshness = behind.map_or(Freshness::Current, |behind| {
                 Freshness::Copy(behind.parse().ok().map(Duration::from_millis))
@@ -85,13 +85,17 @@ pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, lim
         StatusCode::MISDIRECTED_REQUEST | StatusCode::SERVICE_UNAVAILABLE => Err(silent(format!("says: {}", text()))),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Error::new(
             ErrorKind::Configuration,
-            format!("the instance at {host}:{port} does not let us ask: {}", text()),
+            format!(
+                "the instance at {host}:{port} rejected the query as unauthorized: {}",
+                text()
+            ),
         )
         .advised("give all instances the same http_token")),
         status => Err(Error::new(
             ErrorKind::State,
             format!("the instance at {host}:{port} cannot answer ({status}): {}", text()),
-        )),
+        )
+        .advised("check the log of that instance")),
     }
 }
 
@@ -159,8 +163,10 @@ pub(crate) fn behind(freshness: Freshness) -> Option<String> {
 pub(crate) fn encode(rows: &[FoundRow]) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for row in rows {
-        let length = u32::try_from(row.value.len())
-            .map_err(|_| Error::new(ErrorKind::State, "a row is too long to be sent to another instance"))?;
+        let length = u32::try_from(row.value.len()).map_err(|_| {
+            Error::new(ErrorKind::State, "a row is too long to be sent to another instance")
+                .advised("query it on the instance that hosts it")
+        })?;
         bytes.extend_from_slice(&row.from_ms.to_be_bytes());
         bytes.extend_from_slice(&row.to_ms.unwrap_or(NO_END).to_be_bytes());
         bytes.extend_from_slice(&length.to_be_bytes());

@@ -14,10 +14,11 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The rows of a table or store that this instance holds. Made by [`KafkaStreams::local`](crate::KafkaStreams::local).
+/// Interactive queries on the partitions that this instance hosts. Created by
+/// [`KafkaStreams::local`](crate::KafkaStreams::local).
 ///
-/// It sees what has been committed, from any thread, and holds up no processing. Reads take microseconds where rows are in
-/// memory, and a read of the disk where they are not.
+/// Queries read committed state from any thread and never block processing. A lookup takes microseconds for rows in
+/// memory, and a disk read otherwise.
 ///
 /// ```
 /// use millstream::prelude::*;
@@ -64,7 +65,7 @@ impl<K, V> std::fmt::Debug for Local<K, V> {
 }
 
 impl<K, V> Local<K, V> {
-    /// Copies of the state of tasks that run elsewhere may answer, too. [`Answer::freshness`] then says how far behind one is.
+    /// Allows standby replicas to serve queries. [`Answer::freshness`] reports their staleness.
     #[doc(alias = "enableStaleStores")]
     #[must_use]
     pub fn with_copies(mut self) -> Self {
@@ -108,7 +109,7 @@ impl<K, V> Local<K, V> {
             .find_here(self.format.partition_bytes(&key.bytes), &key, question)
     }
 
-    /// Returns the latest value of a key; in a table of windows that of the key's window.
+    /// Returns the latest value of a key, or of a key and window in a windowed table.
     ///
     /// If the partition that murmur2 selects does not have the key, the others are searched. `None` means that no
     /// partition has it; see also [`assume_default_partitioner`](Self::assume_default_partitioner).
@@ -123,59 +124,59 @@ impl<K, V> Local<K, V> {
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
         self.shaping().timed(self.ask(self.key(key), Question::Latest)?)
     }
 
-    /// Returns the value that a key had at a time, in milliseconds since the epoch: of versioned tables.
+    /// Returns a key's value in a versioned table as of a timestamp, in milliseconds since the epoch.
     ///
     /// # Errors
-    /// As [`get`](Self::get); `Topology` where no history is kept.
+    /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
         let found = self.ask(self.key(key), Question::AsOf(time_ms))?;
         self.shaping().version(found)
     }
 
-    /// Returns the values that a key had between two times, both included, the earliest first: of versioned tables.
+    /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
     ///
     /// # Errors
-    /// As [`get_as_of`](Self::get_as_of).
+    /// Same as [`get_as_of`](Self::get_as_of).
     pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
         let found = self.ask(self.key(key), Question::History(from_ms, to_ms))?;
         self.shaping().versions(found)
     }
 
-    /// Walks through all rows that are here, partition by partition, each by the bytes of its keys. Rows are read page by page: a
-    /// slow reader holds nothing up, and may see some as they are later.
+    /// Scans all local rows, partition by partition, in key byte order. Rows are read in pages, so a slow reader blocks
+    /// nothing but may see later updates.
     pub fn all(&self) -> Scan<K, V> {
         self.scan(Range::default(), Order::Forward)
     }
 
-    /// Works as [`all`](Self::all), with the last key of each partition first.
+    /// Like [`all`](Self::all), in descending key order within each partition.
     #[doc(alias = "reverseAll")]
     pub fn reverse_all(&self) -> Scan<K, V> {
         self.scan(Range::default(), Order::Backward)
     }
 
-    /// Walks through rows with `lo <= key <= hi` (None = open) by the bytes of the key. Not for tables of windows.
+    /// Scans rows with `lo <= key <= hi` in key byte order (`None` is unbounded). Not for windowed tables.
     ///
     /// # Errors
-    /// When a bound cannot be written.
+    /// Fails if a bound cannot be serialized.
     pub fn range(&self, lo: Option<&K>, hi: Option<&K>) -> Result<Scan<K, V>> {
         Ok(self.scan(self.bounds(lo, hi)?, Order::Forward))
     }
 
-    /// Works as [`range`](Self::range), with the last key of each partition first.
+    /// Like [`range`](Self::range), in descending key order within each partition.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// Same as [`range`](Self::range).
     #[doc(alias = "reverseRange")]
     pub fn reverse_range(&self, lo: Option<&K>, hi: Option<&K>) -> Result<Scan<K, V>> {
         Ok(self.scan(self.bounds(lo, hi)?, Order::Backward))
     }
 
-    /// Walks through rows whose key bytes begin with `prefix`. Not for tables of windows.
+    /// Scans rows whose key bytes start with `prefix`. Not for windowed tables.
     #[doc(alias = "prefixScan")]
     pub fn prefix(&self, prefix: &[u8]) -> Scan<K, V> {
         self.scan(Range::Prefix(prefix.to_vec()), Order::Forward)
@@ -208,11 +209,11 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
         self.source.in_application(|| self.format.key_of_windows(key))
     }
 
-    /// Returns the windows of a key that begin between two times, in milliseconds since the epoch, both included; of sessions
-    /// those that have a moment between them. The earliest comes first.
+    /// Returns a key's windows that start in an inclusive time range, or its sessions that overlap it, oldest first.
+    /// Times are milliseconds since the epoch.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
         let found = self.ask(self.key_of_windows(key), Question::Windows(from_ms, to_ms))?;
         self.shaping().windows(found)
@@ -220,6 +221,6 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
 }
 
 pub(super) fn unwritten(store: &str, error: &SerdeError) -> Error {
-    let what = format!("the key cannot be one of store `{store}`: {error}");
-    Error::new(ErrorKind::Processing, what).advised("ask for a key that the serde of the store can write")
+    let what = format!("invalid key for store `{store}`: {error}");
+    Error::new(ErrorKind::Processing, what).advised("use a key that the store's serde can serialize")
 }

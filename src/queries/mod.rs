@@ -1,8 +1,8 @@
-//! Questions to a running application: what does it know of a key?
+//! Interactive queries on the state of a running application.
 //!
-//! Databases hold committed rows only, so whoever asks reads them beside the thread that processes, and neither waits for the other.
+//! Databases hold only committed rows, so queries and processing run concurrently without blocking each other.
 //! - `source`, `search`: which partitions a query needs, and whether their results are complete.
-//! - `local`, `scan`: typed questions to this process; `remote` ones go to whoever has the key.
+//! - `local`, `scan`: typed queries in this process; `remote` routes them to the instance that hosts the key.
 mod answer;
 #[cfg(feature = "http")]
 pub(crate) mod hop;
@@ -78,7 +78,7 @@ impl Queries {
 
     pub(crate) fn local<K: 'static, V: 'static>(self: &Arc<Self>, store: &Queryable<K, V>) -> Result<Local<K, V>> {
         let format = store.format(&self.topology).map_err(|what| {
-            Error::new(ErrorKind::Topology, what).advised("ask with what `queryable()` of the table gave")
+            Error::new(ErrorKind::Topology, what).advised("use the handle from the table's `queryable()`")
         })?;
         let source = Source::of(self, store.store_name())?;
         Ok(Local { source, format })

@@ -28,10 +28,10 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
 /// Limits the requests in flight for one lookup.
 const CONCURRENT_REQUESTS: usize = 16;
 
-/// The rows of a table or store, whichever instance holds them. Made by [`KafkaStreams::remote`](crate::KafkaStreams::remote).
+/// Interactive queries across all instances. Created by [`KafkaStreams::remote`](crate::KafkaStreams::remote).
 ///
-/// A question about a key that lies here is answered here. Any other goes to the instance that has the key, over HTTP. If its task is
-/// just moving, the question follows it.
+/// Local keys are read directly. Other queries go over HTTP to the instance that hosts the key, and follow a task that
+/// is moving.
 pub struct Remote<K, V> {
     local: Local<K, V>,
     patience: Duration,
@@ -60,29 +60,29 @@ impl<K, V> Remote<K, V> {
         }
     }
 
-    /// How long an answer may take. Default: 5 s, in which a task moves from an instance that stops to another.
+    /// Sets the query timeout. Default: 5 s, enough for a task to move from an instance that is shutting down.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.patience = timeout;
         self
     }
 
-    /// Works as [`Local::with_copies`]: while a task moves, a copy of its state answers.
+    /// Like [`Local::with_copies`]: a standby replica serves queries while a task moves.
     #[must_use]
     pub fn with_copies(mut self) -> Self {
         self.local = self.local.with_copies();
         self
     }
 
-    /// Works as [`Local::assume_default_partitioner`]: an absent key costs one request instead of one per partition,
-    /// and needs only one instance to be available.
+    /// Like [`Local::assume_default_partitioner`]: an absent key costs one request instead of one per partition, and
+    /// needs only one instance to be available.
     #[must_use]
     pub fn assume_default_partitioner(mut self) -> Self {
         self.local = self.local.assume_default_partitioner();
         self
     }
 
-    /// Works as [`Local::in_partition`].
+    /// Like [`Local::in_partition`].
     #[must_use]
     pub fn in_partition(mut self, partition: i32) -> Self {
         self.local = self.local.in_partition(partition);
@@ -104,37 +104,37 @@ impl<K, V> Remote<K, V> {
         source.find_anywhere(partition_bytes, &key, question, deadline).await
     }
 
-    /// Returns the latest value of a key; in a table of windows that of the key's window.
+    /// Returns the latest value of a key, or of a key and window in a windowed table.
     ///
     /// # Errors
-    /// `Retry` if no instance could answer in time, with the reason. `State`: its disk cannot be read.
+    /// `Retry`, with the reason, if no instance responded in time; `State` if the host cannot read its disk.
     pub async fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
         self.shaping()
             .plain(self.ask(self.local.key(key), Question::Latest).await?)
     }
 
-    /// Works as [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
+    /// Like [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub async fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
         self.shaping()
             .timed(self.ask(self.local.key(key), Question::Latest).await?)
     }
 
-    /// Returns the value that a key had at a time, in milliseconds since the epoch: of versioned tables.
+    /// Returns a key's value in a versioned table as of a timestamp, in milliseconds since the epoch.
     ///
     /// # Errors
-    /// As [`get`](Self::get); `Topology` where no history is kept.
+    /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
         let found = self.ask(self.local.key(key), Question::AsOf(time_ms)).await?;
         self.shaping().version(found)
     }
 
-    /// Returns the values that a key had between two times, both included, the earliest first: of versioned tables.
+    /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
     ///
     /// # Errors
-    /// As [`get_as_of`](Self::get_as_of).
+    /// Same as [`get_as_of`](Self::get_as_of).
     pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
         let question = Question::History(from_ms, to_ms);
         let found = self.ask(self.local.key(key), question).await?;
@@ -143,10 +143,10 @@ impl<K, V> Remote<K, V> {
 }
 
 impl<K: 'static, V> Remote<Windowed<K>, V> {
-    /// Works as [`Local::fetch`].
+    /// Like [`Local::fetch`].
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
         let question = Question::Windows(from_ms, to_ms);
         let found = self.ask(self.local.key_of_windows(key), question).await?;
@@ -188,7 +188,7 @@ impl Source {
             if search.is_decided() || Instant::now() + BETWEEN_LOOKS >= deadline {
                 return search
                     .finish()
-                    .map_err(|error| error.after("no instance has answered in time"));
+                    .map_err(|error| error.after("no instance responded in time"));
             }
             tokio::time::sleep(BETWEEN_LOOKS).await;
             pending = search.take_unavailable();
@@ -250,7 +250,7 @@ fn no_host(source: &Source, partition: i32) -> Error {
         source.store
     );
     Error::new(ErrorKind::Retry, what).advised(
-        "try again if a task is just moving; otherwise set application_server(host, port) on every instance, and answer there with \
-         HttpService",
+        "try again if a task is moving; otherwise set application_server(host, port) on every instance and run \
+         HttpService at that address",
     )
 }

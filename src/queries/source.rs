@@ -325,10 +325,10 @@ impl Source {
         let lacks = match question {
             Question::AsOf(_) | Question::History(..) => "keeps no history: make it with Materialized::versioned",
             Question::Windows(..) => "has no windows",
-            Question::Latest => "has rows by key and window: ask for the windows of a key",
+            Question::Latest => "has rows by key and window: query the windows of a key",
         };
         let what = format!("store `{}` {lacks}", self.store);
-        Error::new(ErrorKind::Topology, what).advised("ask what the store can answer")
+        Error::new(ErrorKind::Topology, what).advised("use a query that this type of store supports")
     }
 }
 
@@ -340,11 +340,11 @@ pub(super) fn not_caught_up(store: &str, partition: i32) -> Error {
 fn no_store(queries: &Queries, store: &str) -> Error {
     let names = queries.stores();
     let what = match names.is_empty() {
-        true => format!("there is no store `{store}`: the topology has none that can be asked"),
+        true => format!("there is no store `{store}`: the topology has no queryable stores"),
         false => format!(
-            "there is no store `{store}` that can be asked; there are: {}",
+            "there is no store `{store}` that can be queried; there are: {}",
             names.join(", ")
         ),
     };
-    Error::new(ErrorKind::Topology, what).advised("ask for one of these, or name the store in the topology")
+    Error::new(ErrorKind::Topology, what).advised("query one of these, or name the store in the topology")
 }

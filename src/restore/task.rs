@@ -30,7 +30,10 @@ impl Changelog {
         StorePlan::checked(stored, self.bounds, self.limit, self.logged).map_err(|Lost { stored, end }| {
             let known = stored.map_or("records of it are committed".to_owned(), |stored| {
                 let place = database.directory().map(|path| format!(" in {}", path.display()));
-                format!("the state{} stands for offset {stored}", place.unwrap_or_default())
+                format!(
+                    "the state{} is checkpointed at offset {stored}",
+                    place.unwrap_or_default()
+                )
             });
             let message = format!("the changelog ends at offset {end}, but {known}: it was deleted, or lost records");
             Error::new(ErrorKind::ChangelogLost, message).at(self.partition.topic.clone(), self.partition.partition)
@@ -149,7 +152,7 @@ impl RestoringTask {
                         stored,
                         first = bounds.first,
                         end = bounds.end,
-                        "the local state does not fit its changelog; it is restored from the beginning"
+                        "the local state does not match its changelog; it is restored from the beginning"
                     );
                 }
                 // Costs nothing where there is nothing.
@@ -360,7 +363,7 @@ impl RestoringTask {
     /// The database as far as it has come; the consumer lets go of what was not finished.
     pub(crate) fn finish(mut self, consumer: &mut dyn Consumer) -> TaskDatabase {
         if let Err(error) = self.database.settle() {
-            tracing::warn!(task = &*self.task, %error, "a part of what was restored is not written; it is read again");
+            tracing::warn!(task = &*self.task, %error, "some restored rows could not be written; reading them again");
         }
         for store in self.stores.iter().filter(|s| !s.done) {
             consumer.unassign(&store.partition);

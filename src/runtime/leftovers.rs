@@ -39,7 +39,7 @@ impl Leftovers {
         }
         let mut idle = match engine.idle_tasks() {
             Ok(idle) => idle,
-            Err(e) => return tracing::warn!(error = %e, "state of tasks that have left cannot be looked for"),
+            Err(e) => return tracing::warn!(error = %e, "could not list the local state of unassigned tasks"),
         };
         idle.retain(|task| !wanted(task));
         self.idle.retain(|task, _| idle.contains(task));
@@ -49,8 +49,8 @@ impl Leftovers {
                 continue;
             }
             match engine.wipe_idle_task(&task) {
-                Ok(()) => tracing::info!(task, "the task has left: its state here is deleted"),
-                Err(e) => tracing::warn!(task, error = %e, "the state of a task that has left cannot be deleted"),
+                Ok(()) => tracing::info!(task, "deleted the local state of an unassigned task"),
+                Err(e) => tracing::warn!(task, error = %e, "could not delete the local state of an unassigned task"),
             }
             self.idle.remove(&task);
         }

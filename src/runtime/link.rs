@@ -60,7 +60,7 @@ impl Joining {
     pub(crate) fn tell(&self, news: ToThread) {
         tracing::debug!(member = self.config.member_id, ?news, "group");
         if self.to_thread.send(news).is_err() {
-            tracing::debug!("news for a thread that has ended");
+            tracing::debug!("received a message for a thread that has ended");
         }
         self.waker.wake();
     }

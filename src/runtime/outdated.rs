@@ -34,7 +34,7 @@ impl DeletionsKept {
                     .or_insert(value.unwrap_or(DELETIONS_KEPT_MS))
             }
             Err(e) => {
-                tracing::debug!(topic = &**topic, error = %e, "how long the topic keeps deletions is not known");
+                tracing::debug!(topic = &**topic, error = %e, "the topic's delete.retention.ms is not known");
                 DELETIONS_KEPT_MS
             }
         }
@@ -66,7 +66,8 @@ impl DeletionsKept {
                     task,
                     topic = &**topic,
                     age_s = age_ms / 1000,
-                    "the local state is so old that its changelog may have forgotten deletions; it is restored from the beginning"
+                    "the local state is so old that tombstones may have been compacted out of its changelog; it is \
+                     restored from the beginning"
                 );
                 database.wipe(changelog.store).map_err(failed)?;
             } else {

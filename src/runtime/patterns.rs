@@ -48,7 +48,7 @@ impl Patterns {
                 let whole = Regex::new(&format!("^(?:{text})$")).map_err(|error| {
                     Error::new(
                         ErrorKind::Topology,
-                        format!("the pattern {text} of a source is none: {error}"),
+                        format!("invalid source topic pattern `{text}`: {error}"),
                     )
                 })?;
                 patterns.push(Pattern {

@@ -89,7 +89,9 @@ impl UpdaterParts {
             let Some(subtopology) = subtopology else { continue };
             match self.open_database(subtopology, &name) {
                 Ok(database) => self.close(&name, database),
-                Err(error) => tracing::debug!(task = name, %error, "nobody is told of its state"),
+                Err(error) => {
+                    tracing::debug!(task = name, %error, "could not report the task's changelog offsets to the group")
+                }
             }
         }
         positions.survey_is_over();

@@ -217,7 +217,7 @@ pub(crate) fn is_one_ending() -> bool {
 impl Drop for Rest {
     fn drop(&mut self) {
         if !self.0.join_within(Duration::from_secs(10)) {
-            tracing::warn!("closing takes too long, the threads are stopped where they are");
+            tracing::warn!("closing takes too long; forcing the threads to stop");
             self.0.kill();
             self.0.join_within(Duration::from_secs(2));
         }
@@ -344,7 +344,7 @@ pub(crate) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + 
     let (sender, receiver) = futures::channel::oneshot::channel();
     spawn("millstream-start", move || {
         if sender.send(f()).is_err() {
-            tracing::debug!("nobody waits for the start any more");
+            tracing::debug!("start-up was cancelled");
         }
     })?;
     receiver

@@ -54,7 +54,7 @@ pub(super) struct Standbys {
 
 impl Standbys {
     pub(super) fn keep(&mut self, task: TaskId, owner: usize, now: Now) {
-        tracing::info!(task = task_name(task), "a copy of the state is kept here");
+        tracing::info!(task = task_name(task), "started a standby replica");
         let standby = self.tasks.entry(task).or_insert(Standby {
             owner,
             stage: Stage::Opening(now.elapsed),
@@ -132,7 +132,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
             Err(e) => {
                 // Usually: the task ran here and is still being closed, or its changelogs are being created.
                 let wait = if e.kind() == ErrorKind::Retry { SOON } else { LATER };
-                tracing::debug!(task = task_name(task), error = %e, "the copy is opened again soon");
+                tracing::debug!(task = task_name(task), error = %e, "could not open the standby replica; retrying");
                 (Some(Stage::Opening(now.elapsed + wait)), at(wait))
             }
         },
@@ -215,7 +215,7 @@ fn subtopology(topology: &Topology, task: TaskId) -> Result<&Subtopology> {
     found.ok_or_else(|| {
         Error::new(
             ErrorKind::Topology,
-            "the group assigned a copy of a task this topology does not have",
+            "the group assigned a standby task that this topology does not have",
         )
     })
 }
@@ -242,7 +242,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<RestoringTas
 
 fn give_up(task: TaskId, copy: RestoringTask, error: &Error, parts: &mut UpdaterParts) {
     let name = task_name(task);
-    tracing::warn!(task = name, error = %error, "the copy of the state cannot be kept up to date; it is opened again");
+    tracing::warn!(task = name, error = %error, "could not update the standby replica; reopening it");
     let database = copy.finish(parts.consumer.as_mut());
     parts.close(&name, database);
     if error.state_error().is_some_and(StateError::is_damage) {

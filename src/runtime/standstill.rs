@@ -16,14 +16,13 @@ use crate::{cluster::UnreadablePartition, metrics::Holdup};
 /// may be unreadable.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// An instance that does not get on, although its state may still be `Running`: it has done work that it cannot commit, or it
-/// cannot read a partition.
+/// A stall: the instance cannot commit its work or cannot read a partition, although it may still be `Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standstill {
-    /// Nothing has been committed, or read from the partition, for so long.
+    /// The time since the last commit, or since the last read from the partition.
     pub lasting: Duration,
-    /// What it waits for, as a part of a sentence.
+    /// A phrase that describes what the instance is waiting for.
     pub waits_for: &'static str,
     /// The partitions that cannot be read, the longest failure first.
     pub unreadable: Vec<UnreadablePartition>,

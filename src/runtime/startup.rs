@@ -141,8 +141,8 @@ fn global_topics(topology: &Topology) -> impl Iterator<Item = &str> {
 pub(crate) fn patterns_refused() -> Error {
     Error::new(
         ErrorKind::Topology,
-        "a source reads topics by a pattern, which streams groups do not know: choose group_protocol(GroupProtocol::Classic), or name \
-         the topics",
+        "a source reads topics by a pattern, which streams groups do not support: choose \
+         group_protocol(GroupProtocol::Classic), or name the topics",
     )
 }
 

@@ -23,7 +23,7 @@ fn keeps_state(topology: &Topology) -> bool {
 pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_bytes) {
         Err(reason) if !keeps_state(topology) => {
-            tracing::info!(%reason, "the application has no state to keep: it goes on without a state directory");
+            tracing::info!(%reason, "the application has no state; continuing without a state directory");
             Ok(StateEngine::in_memory())
         }
         opened => opened.map_err(unusable),
@@ -48,7 +48,7 @@ pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> 
         Ok(Some(id)) => engine.belong_to(&id).map_err(unusable),
         Ok(None) => Ok(()),
         Err(e) => {
-            tracing::debug!(error = %e, "which cluster this is cannot be told");
+            tracing::debug!(error = %e, "could not determine the cluster ID");
             Ok(())
         }
     }

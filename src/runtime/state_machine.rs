@@ -12,28 +12,29 @@ use tokio::sync::Notify;
 use super::standstill::{Pulse, Standstill};
 use crate::error::Error;
 
-/// What an application instance is doing. Names and transitions are those of `KafkaStreams.State`.
+/// The lifecycle state of an instance. Names and transitions match `KafkaStreams.State`.
 #[doc(alias = "KafkaStreams.State")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum State {
-    /// Made, not started.
+    /// Created but not started.
     Created,
-    /// Joins the group, takes or gives tasks, restores state.
+    /// Joining the group, receiving or releasing tasks, or restoring state.
     Rebalancing,
-    /// Every thread has its tasks and processes.
+    /// Every thread is processing its tasks.
     Running,
-    /// Commits and gives its tasks back.
+    /// Committing and releasing its tasks.
     PendingShutdown,
     /// Stopped.
     NotRunning,
-    /// Stops because of an error.
+    /// Stopping because of an error.
     PendingError,
     /// Stopped because of an error.
     Error,
 }
 
 impl State {
-    /// Stopped, for whatever reason. The stores are closed and the state directory is free: the application may start again.
+    /// Returns whether the instance has stopped. Its stores are then closed and its state directory is free for a
+    /// restart.
     pub fn is_final(self) -> bool {
         matches!(self, Self::NotRunning | Self::Error)
     }

@@ -606,10 +606,10 @@ fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Resul
 pub(super) fn wipe(engine: &StateEngine, name: &str) {
     tracing::warn!(
         task = name,
-        "the state of the task is damaged; it is restored from its changelogs"
+        "the task's state is corrupt; it is restored from its changelogs"
     );
     if let Err(e) = engine.wipe_task(name) {
-        tracing::warn!(task = name, error = %e, "the damaged state could not be removed");
+        tracing::warn!(task = name, error = %e, "could not remove the corrupt state");
     }
 }
 

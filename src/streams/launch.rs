@@ -30,8 +30,8 @@ use crate::{
 };
 
 impl KafkaStreamsBuilder {
-    /// Starts an instance on the cluster behind `bootstrap_servers`. Returns when it has filled its global stores, which takes as
-    /// long as their topics are large, and has joined the group; a set-up that cannot work is an error within 30 s. Needs a
+    /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores, which
+    /// takes time proportional to their size, and joined the group. An invalid setup fails within 30 s. Requires a
     /// tokio runtime with time enabled.
     ///
     /// # Errors
@@ -44,7 +44,7 @@ impl KafkaStreamsBuilder {
         self.launch(Arc::new(cluster), topology).await
     }
 
-    /// Starts an instance on a given cluster, for instance the one in memory. Like `start` otherwise.
+    /// Like `start`, on the given cluster, for example an in-memory one.
     pub async fn start_on(self, cluster: impl Cluster + 'static, topology: Topology) -> Result<KafkaStreams> {
         self.config.validate_for_given_cluster()?;
         self.launch(Arc::new(cluster), topology).await

@@ -22,7 +22,7 @@ use crate::{
 use crate::queries::Remote;
 pub use crate::runtime::stream::UncaughtAction;
 
-/// How to close.
+/// Options for closing an instance.
 #[derive(Clone, Copy, Debug)]
 pub struct CloseOptions {
     timeout: Duration,
@@ -39,17 +39,17 @@ impl Default for CloseOptions {
 }
 
 impl CloseOptions {
-    /// How long finishing the record in hand, committing, giving tasks back and leaving the group may take. Afterwards the threads
-    /// stop where they are; what was not committed is done again by whoever gets the tasks. Zero: they stop at once. Default: 30 s.
+    /// Limits the time to finish the current record, commit, release tasks and leave the group. After that the threads
+    /// stop, and the tasks' next owner reprocesses uncommitted work. Zero stops them immediately. Default: 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Commits and closes everything, but remains a member of the group: for a restart. An instance that starts again on the same
-    /// state directory has its tasks at once, and no state moves meanwhile. Until then nobody processes these tasks; if it does
-    /// not come back, the others get them when its session has timed out (`streams.session.timeout.ms` of the group, 45 s unless
-    /// configured). Default: the group is left.
+    /// Commits and closes without leaving the group, for a restart. An instance that restarts on the same state
+    /// directory gets its tasks back immediately, and no state moves. Until then the tasks are not processed. If it
+    /// does not return, they are reassigned after the session timeout (the group's `streams.session.timeout.ms`, 45 s
+    /// unless configured). Default: leave the group.
     #[doc(alias = "REMAIN_IN_GROUP")]
     #[doc(alias = "leaveGroup")]
     pub fn remain_in_group(mut self) -> Self {
@@ -58,8 +58,8 @@ impl CloseOptions {
     }
 }
 
-/// A running instance of an application. Dropping it closes it cleanly, within 10 s. A thread of a tokio runtime does not wait for
-/// that, the runtime does when it ends; any other thread waits. Call [`close`](KafkaStreams::close) to know when it is over.
+/// A running application instance. Dropping it closes it cleanly within 10 s. The drop blocks, except on a tokio
+/// thread, where the runtime waits at shutdown instead. Call [`close`](KafkaStreams::close) to await completion.
 #[must_use = "dropping the handle closes the application"]
 pub struct KafkaStreams {
     instance: Instance,
@@ -78,13 +78,13 @@ impl std::fmt::Debug for KafkaStreams {
 }
 
 impl KafkaStreams {
-    /// Settings of an instance of the application with this id.
+    /// Returns a builder for an instance of the application with this ID.
     pub fn builder(application_id: impl Into<String>) -> KafkaStreamsBuilder {
         Self::with_config(StreamsConfig::new(application_id))
     }
 
-    /// An instance with settings made elsewhere, for instance [from a file](StreamsConfig::from_file) or [from environment
-    /// variables](StreamsConfig::from_env).
+    /// Returns a builder with existing settings, for example [from a file](StreamsConfig::from_file) or
+    /// [from environment variables](StreamsConfig::from_env).
     pub fn with_config(config: StreamsConfig) -> KafkaStreamsBuilder {
         KafkaStreamsBuilder {
             config,
@@ -93,76 +93,77 @@ impl KafkaStreams {
         }
     }
 
-    /// What it is doing now.
+    /// Returns the current lifecycle state.
     pub fn state(&self) -> State {
         self.state.state()
     }
 
-    /// Every change of state from now on; ends after the last one.
+    /// Returns a stream of future state changes, which ends after the final state.
     #[doc(alias = "setStateListener")]
     pub fn state_changes(&self) -> impl Stream<Item = State> + Send + Unpin + 'static {
         self.state.listen()
     }
 
-    /// The id kept in the state directory. Transactional ids are `<application id>-<process id>-<thread from 1>`.
+    /// Returns the ID stored in the state directory. Transactional IDs are
+    /// `<application id>-<process id>-<thread from 1>`.
     pub fn process_id(&self) -> &str {
         &self.process_id
     }
 
-    /// Whether it has done work that it cannot commit, for longer than a commit interval and half a minute: because brokers do not
-    /// answer, a partition has no leader, or a function of the topology does not return. Its [state](Self::state) does not tell:
-    /// ask this, too, where a supervisor asks whether the instance is well.
+    /// Reports a stall if work has been uncommitted for longer than the commit interval plus 30 s, because brokers are
+    /// unresponsive, a partition has no leader, or a user function does not return. The [state](Self::state) does not
+    /// show stalls, so include this in health checks.
     ///
     /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error.
     pub fn standstill(&self) -> Option<Standstill> {
         self.handle.standstill()
     }
 
-    /// Counters since the start.
+    /// Returns the counters since start-up.
     pub fn metrics(&self) -> MetricsSnapshot {
         self.metrics.snapshot()
     }
 
-    /// Counters for whoever wants to read them later, for instance while `until_stopped` runs.
+    /// Returns a handle for reading metrics later, for example while `until_stopped` runs.
     pub fn metrics_handle(&self) -> MetricsHandle {
         MetricsHandle(self.metrics.clone())
     }
 
-    /// Why it stopped, if it stopped because of an error.
+    /// Returns the error that stopped the instance, if any.
     pub fn error(&self) -> Option<Error> {
         self.state.error()
     }
 
-    /// Waits until every thread processes, at most this long.
+    /// Waits up to `timeout` until every thread is processing.
     pub async fn until_running(&self, timeout: Duration) -> Result<()> {
         self.handle.until_running(timeout).await
     }
 
-    /// How many records of the input topics, repartition topics included, are not yet processed and committed by the whole
-    /// application. Results that wait for a commit (see [`StreamsConfig::commit_interval`]) count as not processed.
+    /// Returns the whole application's consumer lag: the records in input and repartition topics that are not yet
+    /// committed. This includes processed records that await a commit (see [`StreamsConfig::commit_interval`]).
     ///
     /// # Errors
-    /// When the cluster does not answer.
+    /// Fails if the cluster does not respond.
     pub async fn lag(&self) -> Result<u64> {
         self.handle.lag().await
     }
 
-    /// Waits until every record of the input topics is processed and committed by the whole application, so that its results can
-    /// be read. Instances in this process commit without waiting for their interval. Needs a tokio runtime with time enabled.
+    /// Waits until the whole application has processed and committed all input, so that the results are readable.
+    /// Instances in this process commit early. Requires a tokio runtime with time enabled.
     ///
     /// # Errors
-    /// What stopped the application; `Timeout` with the number of records that are left.
+    /// The error that stopped the application, or `Timeout` with the remaining lag.
     pub async fn until_caught_up(&self, timeout: Duration) -> Result<()> {
         self.handle.caught_up(timeout).await
     }
 
-    /// For everybody who does not own the application: probes, tasks that answer queries. See [`StreamsHandle`].
+    /// Returns a non-owning [`StreamsHandle`] for health probes and interactive queries.
     pub fn handle(&self) -> StreamsHandle {
         self.handle.clone()
     }
 
-    /// Asks for the rows of a table or store that this instance has: committed ones, from any thread, without a wait for those that
-    /// process. `store` is what `queryable()` of the table gave while the topology was made.
+    /// Opens a table or store for interactive queries on this instance. They read committed rows from any thread
+    /// without blocking. Get `store` from the table's `queryable()` while building the topology.
     ///
     /// # Errors
     /// `Topology` if the topology has no such store.
@@ -172,8 +173,8 @@ impl KafkaStreams {
         self.handle.local(store)
     }
 
-    /// Asks for the rows of a table or store, whichever instance has them: see [`Remote`]. Every instance has to say where it answers
-    /// ([`StreamsConfig::application_server`]), and to answer there ([`HttpService`](crate::http::HttpService)).
+    /// Opens a table or store for interactive queries across all instances; see [`Remote`]. Every instance must set
+    /// [`StreamsConfig::application_server`] and run an [`HttpService`](crate::http::HttpService) at that address.
     ///
     /// # Errors
     /// `Topology` if the topology has no such store.
@@ -183,22 +184,21 @@ impl KafkaStreams {
         self.handle.remote(store)
     }
 
-    /// Makes a store queryable by its name, where the topology was made by names. For those of windows see
-    /// [`StreamsHandle::windows`].
+    /// Makes a store queryable by name. For window stores, see [`StreamsHandle::windows`].
     ///
     /// # Errors
-    /// `Topology` if there is no such store, or its rows are of other types.
+    /// `Topology` if there is no such store, or its types differ.
     pub fn store<K: 'static, V: 'static>(&self, name: &str) -> Result<Queryable<K, V>> {
         self.handle.store(name)
     }
 
-    /// Runs until ctrl-c, SIGTERM (closes cleanly, `Ok`), or until the instance has stopped by itself (its error, if any).
-    /// Needs a tokio runtime with time and I/O enabled.
+    /// Runs until Ctrl-C or SIGTERM, then closes cleanly and returns `Ok`. If the instance stops first, returns its
+    /// error, if any. Requires a tokio runtime with time and I/O enabled.
     pub async fn until_stopped(self) -> Result<()> {
         self.until_stopped_with(CloseOptions::default()).await
     }
 
-    /// The same, closing as these options say: a service that is restarted by its supervisor may want to
+    /// Like `until_stopped`, with close options. A service that a supervisor restarts can
     /// [remain in the group](CloseOptions::remain_in_group).
     pub async fn until_stopped_with(self, options: CloseOptions) -> Result<()> {
         let over = self.state.until(|s| s.state().is_final());
@@ -212,11 +212,11 @@ impl KafkaStreams {
         self.state.error().map_or(Ok(()), Err)
     }
 
-    /// Finishes the records in hand, commits, gives the tasks back, leaves the group and makes the state durable, so that the next
-    /// start restores nothing. Blocks no thread of the executor.
+    /// Finishes the current records, commits, releases the tasks, leaves the group and makes the state durable, so that
+    /// the next start needs no restoration. Does not block the executor.
     ///
     /// # Errors
-    /// What the instance had stopped because of; `Timeout` if the time was not enough.
+    /// The error that had stopped the instance, or `Timeout` if closing took too long.
     pub async fn close(mut self, options: CloseOptions) -> Result<()> {
         self.state.become_(State::PendingShutdown);
         let over = |s: &StateMachine| s.state().is_final();
@@ -241,8 +241,8 @@ impl KafkaStreams {
             return Err(error);
         }
         let what = match stopped {
-            true => "the threads were stopped where they were",
-            false => "a thread is still busy, maybe in a function of the topology, and ends behind it",
+            true => "the threads were stopped before they had finished",
+            false => "a thread is still busy, possibly in a function of the topology, and will stop when that returns",
         };
         let message = format!("closing took longer than {:?}; {what}", options.timeout);
         Err(Error::new(ErrorKind::Timeout, message))
@@ -275,7 +275,7 @@ async fn stop_signal() -> &'static str {
     "ctrl-c"
 }
 
-/// Settings of an instance that is about to start. [`StreamsConfig`] explains each of them.
+/// Configures and starts an instance. [`StreamsConfig`] documents each setting.
 #[must_use]
 pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
@@ -368,29 +368,29 @@ impl KafkaStreamsBuilder {
         client(client: Client);
     }
 
-    /// Decides what happens when a stream thread has ended with an error. Default: this instance stops.
+    /// Sets the handler for stream thread failures. Default: this instance stops.
     #[doc(alias = "setUncaughtExceptionHandler")]
     pub fn on_uncaught_error(mut self, f: impl Fn(&Error) -> UncaughtAction + Send + Sync + 'static) -> Self {
         self.on_error = Arc::new(f);
         self
     }
 
-    /// For everybody who wants to know of the instance before its start is over, which may take long where state is restored.
+    /// Returns a handle for observing the instance during start-up, which restoration can make slow.
     pub fn handle(&self) -> StreamsHandle {
         self.handle.clone()
     }
 
-    /// The settings as they are now.
+    /// Returns the current settings.
     pub fn config(&self) -> &StreamsConfig {
         &self.config
     }
 
-    /// Deletes the state that the application has in its [state directory](StreamsConfig::state_dir), for a person who wants to start over;
-    /// other instances keep theirs. What the group has committed stays, and what changelogs hold is restored: to count from the
-    /// beginning, reset the offsets of the group and delete the internal topics as well.
+    /// Deletes the application's local state from its [state directory](StreamsConfig::state_dir). Other instances and
+    /// committed offsets are not affected, and stores are restored from their changelogs. To reprocess from the
+    /// beginning, also reset the group's offsets and delete the internal topics.
     ///
     /// # Errors
-    /// `StateLocked` while an instance is at work there; `State` when the disk does not do it.
+    /// `StateLocked` while an instance uses the directory; `State` on an I/O error.
     #[doc(alias = "cleanUp")]
     pub fn clean_up(&self) -> Result<()> {
         state_dir::clean_up(&self.config)

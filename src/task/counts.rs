@@ -42,11 +42,7 @@ impl KnownCounts {
         let mut grown = false;
         for (topic, count) in counts {
             if let Some(known) = known.get_mut(&**topic).filter(|known| **known < *count) {
-                tracing::info!(
-                    topic,
-                    partitions = count,
-                    "a topic that is written to has got more partitions"
-                );
+                tracing::info!(topic, partitions = count, "partitions were added to an output topic");
                 *known = *count;
                 grown = true;
             }

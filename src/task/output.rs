@@ -152,7 +152,7 @@ impl Output {
     fn ask_again(&self, cache: &Cell<Option<Resolved>>, name: &str, mut resolved: Resolved) -> Resolved {
         match self.with(|p| p.partition_count_now(resolved.handle)) {
             Ok(partitions) => resolved.partitions = partitions,
-            Err(error) => tracing::debug!(topic = name, %error, "the partition count is asked for again later"),
+            Err(error) => tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later"),
         }
         self.counts.learn(name, resolved.partitions);
         cache.set(Some(resolved));
@@ -265,7 +265,7 @@ impl Output {
         if too_large.is_some_and(|record| self.limits.borrow_mut().learn(&record.partition.topic))
             || self.refusals.learn(refused)
         {
-            tracing::warn!(%error, "records were refused: their input is processed again, and the production handler is asked");
+            tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
             error.class = ErrorClass::AbortTransaction;
         }
         self.error.borrow_mut().get_or_insert_with(|| error.clone());
@@ -401,5 +401,5 @@ fn stopped(why: &str) -> ClusterError {
 }
 
 fn no_producer() -> ClusterError {
-    stopped("there is no producer: making one has failed")
+    stopped("the producer could not be created")
 }

@@ -21,7 +21,8 @@ fn murmur2(data: &[u8]) -> u32 {
     h ^ (h >> 15)
 }
 
-/// The partition of a serialized key among `partitions` (at least 1), as the Java producer and Kafka Streams decide.
+/// Returns the partition of a serialized key among `partitions` (at least 1), as the Java producer and Kafka Streams
+/// do.
 #[doc(alias = "murmur2")]
 pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
     ((murmur2(key) & 0x7fff_ffff) % partitions.max(1) as u32) as i32

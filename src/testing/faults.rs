@@ -2,51 +2,49 @@
 
 use super::random::Random;
 
-/// What may go wrong. Each seed draws from the allowed kinds which ones it uses and how often, so that rare combinations
-/// come up, too.
+/// The faults to inject. Each seed picks a subset of the enabled kinds and their rates, to cover rare combinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Faults {
-    /// `kill -9`, and a new start on the same state directory.
+    /// `kill -9`, followed by a restart on the same state directory.
     pub kills: bool,
     /// A kill together with the loss of state that was not synced to disk.
     pub power_cuts: bool,
     /// A kill together with the loss of the state directory.
     pub erased_disks: bool,
-    /// An instance is stopped in order and started again; some remain members of the group meanwhile.
+    /// A clean shutdown and restart, sometimes without leaving the group.
     pub restarts: bool,
-    /// A whole process stands still (SIGSTOP, suspended machine) and goes on later, maybe as a zombie.
+    /// A process is paused (SIGSTOP, suspended machine) and resumes later, possibly as a zombie.
     pub pauses: bool,
-    /// One thread stands still while the others, heartbeats among them, go on; or functions of the topology take up to seconds for a
-    /// record.
+    /// One thread stalls while the others, including heartbeats, continue; or user functions take seconds per record.
     pub stalls: bool,
-    /// Requests and answers are lost, or arrive long after their sender has given up.
+    /// Requests and responses are lost, or arrive long after their sender has timed out.
     pub losses: bool,
-    /// An instance reaches the cluster no more for a while.
+    /// An instance is temporarily cut off from the cluster.
     pub cut_offs: bool,
-    /// Coordinators and leaders move: requests are refused for a while.
+    /// Coordinators and leaders move, so requests are temporarily rejected.
     pub moves: bool,
     /// The wall clock of an instance jumps by up to an hour in either direction.
     pub clock_jumps: bool,
-    /// All instances stand still while time goes on: sessions and transactions expire.
+    /// All instances pause while time advances, so sessions and transactions expire.
     pub leaps: bool,
     /// Writes of committed state fail.
     pub disk_errors: bool,
-    /// State reaches the disk for good in the background, at any moment.
+    /// State is flushed to disk in the background at random times.
     pub flushes: bool,
-    /// Files of state cannot be read any more, while an instance runs or when it starts.
+    /// State files become corrupt, while an instance runs or at start-up.
     pub damage: bool,
-    /// A kill, after which the state directory is an old copy of itself.
+    /// A kill, after which the state directory reverts to an older copy.
     pub rollbacks: bool,
-    /// Somebody else takes a transactional id of the application, and leaves it again.
+    /// Another producer briefly takes over one of the application's transactional IDs.
     pub strangers: bool,
-    /// The cluster tells a client that it was replaced, although it was not.
+    /// The cluster spuriously reports that a client was fenced.
     pub refusals: bool,
-    /// Topics are compacted, and forget what is too old.
+    /// Topics are compacted, and old records expire.
     pub compactions: bool,
 }
 
 impl Faults {
-    /// Every kind.
+    /// Enables every fault.
     pub fn all() -> Self {
         Self {
             kills: true,
@@ -70,7 +68,7 @@ impl Faults {
         }
     }
 
-    /// No faults: only the order of steps and the time messages take are left to chance.
+    /// Disables all faults. Only scheduling and message delays remain random.
     pub fn none() -> Self {
         Self {
             kills: false,

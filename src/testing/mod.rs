@@ -1,11 +1,11 @@
 //! Testing without Kafka: [`TopologyTestDriver`] pipes single records through a topology, [`Simulator`] runs many instances of an
 //! application on one simulated cluster and lets them crash. Kafka Streams: `kafka-streams-test-utils`.
 //!
-//! # Is my topology right when things break?
+//! # Testing under faults
 //!
-//! The [`Simulator`] runs the real runtime (stream threads, group membership, commits, restoring) of several instances in one
-//! thread, with time, network, disks and scheduling drawn from one seed. It kills, pauses and cuts off instances, loses and
-//! delays requests and answers, moves coordinators, and at last lets everything calm down. Then nothing may be missing:
+//! The [`Simulator`] runs several instances of the real runtime (stream threads, group membership, commits,
+//! restoration) in one thread. One seed determines time, network, disks and scheduling. It kills, pauses and isolates
+//! instances, drops and delays messages, and moves coordinators. Then the faults end, and the output must be complete:
 //!
 //! ```
 //! use millstream::{prelude::*, testing::Simulator};
@@ -32,7 +32,7 @@
 //! }
 //! ```
 //!
-//! A failing seed fails again in the same way: [`Simulator::trace`] shows every step of it.
+//! A failing seed always reproduces the failure, and [`Simulator::trace`] shows every step.
 mod actor;
 mod changes;
 mod check;

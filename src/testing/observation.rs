@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use super::report::SeenRecord;
 
-/// Something that was seen, and when.
+/// An observation and its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     /// Milliseconds of simulated time since the beginning.
     pub at_ms: u64,
-    /// What it was.
+    /// The observation.
     pub what: Observation,
 }
 
-/// Something that was seen.
+/// An event or final state observed in a simulation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Observation {
-    /// A record of the input was acknowledged. Its offset is -1: nobody asked for it.
+    /// An input record was acknowledged. Its offset is not tracked and is -1.
     Produced(SeenRecord),
-    /// A reader of committed records saw it, also while faults went on. Only of topics named with
+    /// A `read_committed` consumer saw a record, possibly during faults. Covers only topics created with
     /// [`Simulator::topic`](super::Simulator::topic).
     Seen(SeenRecord),
     /// The application has committed an offset.
@@ -31,38 +31,38 @@ pub enum Observation {
         /// Offset of the next record.
         offset: i64,
     },
-    /// Something went wrong with an instance, or with everything.
+    /// A fault affected one instance or all of them.
     Fault {
         /// Number of the instance, from 0.
         instance: Option<usize>,
-        /// What.
+        /// The kind of fault.
         what: &'static str,
     },
     /// All faults are over.
     Cleared,
     /// Nothing is left to process, and all instances run.
     Recovered,
-    /// A reader of committed records found it when everything was over.
+    /// A `read_committed` consumer found this record at the end of the run.
     Found {
         /// The record.
         record: SeenRecord,
-        /// Producer id and epoch it was written with.
+        /// Producer ID and epoch it was written with.
         writer: (i64, i16),
     },
-    /// A partition when everything was over.
+    /// The state of a partition at the end of the run.
     AtRest {
         /// Topic.
         topic: Arc<str>,
         /// Partition.
         partition: i32,
-        /// Its end.
+        /// The log end offset.
         end: i64,
-        /// The end for readers of committed records.
+        /// The last stable offset.
         stable: i64,
-        /// What the application has committed, if it reads the topic.
+        /// The application's committed offset, if it reads the topic.
         committed: Option<i64>,
-        /// Records behind it that readers see. A transaction that times out after the last instance has stopped leaves none, but
-        /// moves the end.
+        /// Visible records after that offset. A transaction that times out after the last instance stops adds none, but
+        /// advances the log end.
         left: u64,
     },
     /// A row of a key-value store on the disk of an instance.
@@ -78,7 +78,7 @@ pub enum Observation {
         /// Value, without the time of a timestamped store.
         value: Vec<u8>,
     },
-    /// The changelog offset (next to read) a store on the disk of an instance claims to stand for.
+    /// The checkpointed changelog offset (next to read) of a store on an instance's disk.
     Mark {
         /// Number of the instance, from 0.
         instance: usize,
@@ -97,7 +97,7 @@ pub enum Observation {
         store: Arc<str>,
         /// The record.
         record: SeenRecord,
-        /// Producer id of who wrote it.
+        /// The writer's producer ID.
         writer: i64,
     },
 }

@@ -12,7 +12,7 @@ use crate::{
     error::Result,
 };
 
-/// A record as a reader of committed records sees it.
+/// A record as a `read_committed` consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenRecord {
     /// Its topic.
@@ -32,8 +32,8 @@ pub struct SeenRecord {
 /// Committed records by topic.
 pub(super) type Records = BTreeMap<Arc<str>, Vec<SeenRecord>>;
 
-/// A simulation that ended well: everything was processed, no transaction was left open, and what readers had seen during the
-/// faults was still there afterwards.
+/// A successful simulation: all input was processed, no transaction was left open, and every record that consumers saw
+/// during the faults still existed afterwards.
 #[derive(Clone, Debug)]
 pub struct Run {
     pub(super) seed: u64,
@@ -48,7 +48,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The seed it ran from.
+    /// Returns the seed.
     pub fn seed(&self) -> u64 {
         self.seed
     }
@@ -62,7 +62,7 @@ impl Run {
     /// null.
     ///
     /// # Errors
-    /// `Processing` for bytes that are no key or value of these types.
+    /// `Processing` if a key or value cannot be deserialized.
     pub fn read<K, V>(&self, topic: &str, key: impl IntoSerde<K>, value: impl IntoSerde<V>) -> Result<Vec<(K, V)>> {
         let (key, value) = (key.into_serde(), value.into_serde());
         // What a run keeps of records has no headers.
@@ -78,17 +78,17 @@ impl Run {
             .collect()
     }
 
-    /// How often each kind of event happened. A fault that did not happen has not been survived.
+    /// Returns the count of each kind of event. Use it to check that the faults under test occurred.
     pub fn happened(&self) -> &BTreeMap<&'static str, u64> {
         &self.happened
     }
 
-    /// The same for two runs in which the same things happened in the same order.
+    /// Returns a hash that is equal for runs with the same events in the same order.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
-    /// Steps and messages.
+    /// Returns the number of steps and messages.
     pub fn steps(&self) -> u64 {
         self.steps
     }
@@ -103,18 +103,18 @@ impl Run {
         self.recovery_ms
     }
 
-    /// Everything an observer of the cluster saw, in order, for checks of the whole run.
+    /// Returns all observations in order, for checks over the whole run.
     pub fn observed(&self) -> &[Observed] {
         &self.observed
     }
 
-    /// Every step, one a line; only of runs made by [`Simulator::trace`](super::Simulator::trace).
+    /// Returns the trace, one step per line, if the run came from [`Simulator::trace`](super::Simulator::trace).
     pub fn trace(&self) -> Option<&str> {
         self.trace.as_deref()
     }
 }
 
-/// A simulation that did not end well.
+/// A failed simulation.
 #[derive(Clone)]
 pub struct Failure {
     pub(super) seed: u64,
@@ -126,27 +126,27 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The seed that shows it again.
+    /// Returns the seed that reproduces the failure.
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// What was violated.
+    /// Returns a description of the violation.
     pub fn violation(&self) -> &str {
         &self.violation
     }
 
-    /// How often each kind of event had happened until then.
+    /// Returns the count of each kind of event before the failure.
     pub fn happened(&self) -> &BTreeMap<&'static str, u64> {
         &self.happened
     }
 
-    /// Everything an observer of the cluster saw until then, in order.
+    /// Returns all observations before the failure, in order.
     pub fn observed(&self) -> &[Observed] {
         &self.observed
     }
 
-    /// Every step until then; only of runs made by [`Simulator::trace`](super::Simulator::trace).
+    /// Returns the trace up to the failure, if the run came from [`Simulator::trace`](super::Simulator::trace).
     pub fn trace(&self) -> Option<&str> {
         self.trace.as_deref()
     }

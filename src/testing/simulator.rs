@@ -16,11 +16,11 @@ use crate::{
     runtime::{assembly::ErrorHandler, stream::UncaughtAction},
 };
 
-/// Runs many instances of an application in this thread, on a simulated cluster with simulated time, and lets things go wrong.
-/// The [module](super) shows how.
+/// Runs several instances of an application in this thread, with a simulated cluster, simulated time and injected
+/// faults. See the [module](super) for an example.
 ///
-/// Everything follows from the seed: the same seed with the same settings does the same, step by step. State lives on simulated
-/// disks; `state_dir` is not touched.
+/// Runs are deterministic: the same seed and settings give the same steps. State is stored on simulated disks, not in
+/// `state_dir`.
 #[derive(Clone)]
 pub struct Simulator {
     plan: Plan,
@@ -69,7 +69,7 @@ pub(super) struct Input {
 }
 
 impl Simulator {
-    /// A simulation of an application with two instances and all faults.
+    /// Creates a simulation with two instances and all faults enabled.
     pub fn new(config: StreamsConfig, topology: Topology) -> Self {
         Self {
             plan: Plan {
@@ -95,29 +95,28 @@ impl Simulator {
         }
     }
 
-    /// How many instances run. Default: 2.
+    /// Sets the number of instances. Default: 2.
     #[must_use]
     pub fn instances(mut self, instances: usize) -> Self {
         self.plan.instances = instances;
         self
     }
 
-    /// How many copies of the state of each task other instances keep. Default: 0. Kafka: `group.streams.num.standby.replicas`.
+    /// Sets the number of standby replicas per task. Default: 0. Kafka: `group.streams.num.standby.replicas`.
     #[must_use]
     pub fn standbys(mut self, standbys: usize) -> Self {
         self.plan.standbys = standbys;
         self
     }
 
-    /// Creates a topic the topology reads or writes. Internal topics come by themselves.
+    /// Creates an input or output topic. Internal topics are created automatically.
     #[must_use]
     pub fn topic(mut self, name: impl Into<String>, partitions: i32) -> Self {
         self.plan.topics.push((name.into(), partitions));
         self
     }
 
-    /// Records that are fed while faults go on, in this order, spread over the time the faults last. The key decides the
-    /// partition, as it does in Kafka's own producers.
+    /// Adds input records, produced in order over the fault period and partitioned by key as in Java.
     #[must_use]
     pub fn records<K, V>(
         self,
@@ -168,22 +167,22 @@ impl Simulator {
         self
     }
 
-    /// What may go wrong. Default: everything.
+    /// Sets the faults to inject. Default: all.
     #[must_use]
     pub fn faults(mut self, faults: Faults) -> Self {
         self.plan.faults = faults;
         self
     }
 
-    /// How long faults go on, in simulated time. Default: 20 s.
+    /// Sets the length of the fault period, in simulated time. Default: 20 s.
     #[must_use]
     pub fn lasting(mut self, lasting: Duration) -> Self {
         self.plan.lasting = lasting;
         self
     }
 
-    /// Looks at each committed record of a topic as soon as readers can see it, also while faults go on. An `Err` ends the run
-    /// with that sentence. `make` is called once for each run.
+    /// Checks each committed record of a topic as soon as it is visible, even during faults. An `Err` fails the run
+    /// with that message. `make` is called once per run.
     #[must_use]
     pub fn watch<F>(mut self, topic: impl Into<String>, make: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
@@ -194,42 +193,42 @@ impl Simulator {
         self
     }
 
-    /// Decides what happens when a stream thread has ended with an error, as
-    /// [`KafkaStreamsBuilder::on_uncaught_error`](crate::KafkaStreamsBuilder::on_uncaught_error). An instance that stops because of
-    /// an error ends the run as failed, unless it is [started again](Self::restart_after).
+    /// Sets the handler for stream thread failures, like
+    /// [`KafkaStreamsBuilder::on_uncaught_error`](crate::KafkaStreamsBuilder::on_uncaught_error). An instance that
+    /// stops with an error fails the run, unless it is [started again](Self::restart_after).
     #[must_use]
     pub fn on_uncaught_error(mut self, f: impl Fn(&crate::Error) -> UncaughtAction + Send + Sync + 'static) -> Self {
         self.plan.on_error = Arc::new(f);
         self
     }
 
-    /// Which errors a supervisor would start an instance again after, as for a damaged global store. Default: none; an instance that
-    /// stops because of an error ends the run as failed. Whoever fails again and again will not have processed everything in time.
+    /// Selects the errors after which an instance is restarted, such as a corrupt global store. Default: none, so any
+    /// error that stops an instance fails the run. Repeated failures still miss the recovery deadline.
     #[must_use]
     pub fn restart_after(mut self, f: impl Fn(&crate::Error) -> bool + Send + Sync + 'static) -> Self {
         self.plan.restart_after = Arc::new(f);
         self
     }
 
-    /// Adds partitions to a topic once, at any moment while faults go on. Records that are fed later may find their key in another
-    /// partition. An instance that ends because its input has grown ([`ErrorKind::PartitionsAdded`](crate::ErrorKind::PartitionsAdded))
-    /// is started again. Default: no topic grows.
+    /// Adds partitions to a topic once, at a random time in the fault period, which may move keys to other partitions.
+    /// An instance that stops with [`ErrorKind::PartitionsAdded`](crate::ErrorKind::PartitionsAdded) is restarted.
+    /// Default: no topic grows.
     #[must_use]
     pub fn growing_topic(mut self, name: impl Into<String>) -> Self {
         self.plan.growing.push(name.into());
         self
     }
 
-    /// Takes a right of the application away for a while, once or twice while faults go on: on its group, on topics, or on
-    /// transactional ids. An instance that ends because of it is started again. Default: all rights stay.
+    /// Temporarily revokes a group, topic or transactional ID ACL, once or twice in the fault period. An instance that
+    /// stops as a result is restarted. Default: ACLs do not change.
     #[must_use]
     pub fn denied_rights(mut self) -> Self {
         self.plan.denials = true;
         self
     }
 
-    /// Cuts an instance off once in the middle of a commit, until others have its tasks and have done the same again. Default: that is
-    /// left to chance, and rare.
+    /// Isolates an instance once during a commit, until others have taken over its tasks and repeated the work. By
+    /// default this happens only at random, and rarely.
     #[must_use]
     pub fn cut_off_commits(mut self) -> Self {
         self.plan.cut_off_commits = true;
@@ -248,7 +247,7 @@ impl Simulator {
         self
     }
 
-    /// Plants a mistake: the simulation should find it.
+    /// Injects a bug that the simulation should detect.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(mut self, mutant: crate::mutants::Mutant) -> Self {
@@ -256,27 +255,26 @@ impl Simulator {
         self
     }
 
-    /// How long the application may take, once all faults have ended, until nothing is left to process: what was left behind
-    /// has to time out (sessions, transactions, rebalances), tasks move, state is restored, and a commit comes when its interval
-    /// is over. In milliseconds of simulated time.
+    /// Returns the time allowed to process all input after the faults end, in simulated milliseconds. It covers
+    /// session, transaction and rebalance timeouts, task movement, restoration and the commit interval.
     pub fn recovery_bound_ms(&self) -> u64 {
         self.plan.recovery_bound_us() / 1_000
     }
 
-    /// One simulation.
+    /// Runs one simulation.
     ///
     /// # Errors
-    /// A [`Failure`] that says what was violated: a setting that cannot be, an instance that stopped because of an error, records
-    /// that were not processed long after the faults had ended, a transaction left open, committed records or offsets that
-    /// changed, state that is not what its changelog says, or what a [watch](Self::watch) objected to.
+    /// A [`Failure`] describes the violation: an invalid setting, an instance that stopped with an error, input left
+    /// unprocessed long after the faults, an open transaction, changed committed records or offsets, state that differs
+    /// from its changelog, or an error from a [watch](Self::watch).
     pub fn run(&self, seed: u64) -> Result<Run, Failure> {
         self.start(seed, false)?.run()
     }
 
-    /// The same with a [trace](Run::trace) of every step.
+    /// Like `run`, and records a [trace](Run::trace) of every step.
     ///
     /// # Errors
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     pub fn trace(&self, seed: u64) -> Result<Run, Failure> {
         self.start(seed, true)?.run()
     }

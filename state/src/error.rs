@@ -16,23 +16,23 @@ pub enum StateError {
     ReadOnly {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// Files are damaged or missing; the task must be wiped and restored from its changelogs.
+    /// Files are corrupt or missing. The task must be wiped and restored from its changelogs.
     #[error("{} is damaged ({message}); wipe the task, it is restored from its changelogs", path.display())]
     Damaged {
         /// The database.
         path: PathBuf,
-        /// What the database said.
+        /// The database's error message.
         message: String,
     },
-    /// The file with the identity of the instance is damaged.
+    /// The process ID file is corrupt.
     #[error("{} is damaged ({message}); delete that file: the instance then starts under a new identity", path.display())]
     Identity {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         message: String,
     },
     /// The topology has changed the kind of a store whose rows are on disk.
@@ -46,9 +46,9 @@ pub enum StateError {
         path: PathBuf,
         /// Name of the store.
         store: String,
-        /// What is on disk.
+        /// The format on disk.
         found: String,
-        /// What the topology asks for.
+        /// The format that the topology requires.
         wanted: String,
     },
     /// Another failure of the file system.
@@ -56,42 +56,42 @@ pub enum StateError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The database refused a read or write.
+    /// A database read or write failed.
     #[error("database: {0}")]
     Database(String),
-    /// A write failed earlier: nothing more is accepted, the task must be closed and opened again.
+    /// An earlier write failed. The task must be closed and reopened.
     #[error("an earlier write failed, the store accepts nothing more; close the task and open it again")]
     Poisoned,
     /// The task has been closed.
     #[error("the state of the task has been closed")]
     Closed,
     /// A name that cannot be used for a directory.
-    #[error("{0:?} cannot be a name of an application or task: use letters, digits, '.', '_' and '-'")]
+    #[error("{0:?} is not a valid application or task name: use letters, digits, '.', '_' and '-'")]
     InvalidName(String),
-    /// A processor of a task writes to a store that is filled from a topic of its own.
+    /// A processor wrote to a read-only store, which is filled from its own topic.
     #[error("store {store} is global and only read here; write to its topic instead")]
     ReadOnlyStore {
         /// Name of the store.
         store: String,
     },
-    /// A store that all tasks read has failed: opening the task anew does not help.
+    /// A global store failed. Reopening the task does not help.
     #[error("store {store} is global and cannot be read: {source}; start the application again")]
     Global {
         /// Name of the store.
         store: String,
-        /// What failed.
+        /// The cause.
         source: Box<StateError>,
     },
-    /// A row has another shape than its store writes.
+    /// A row does not match its store's format.
     #[error("store {store}: a row is too short")]
     MalformedRow {
         /// Name of the store.
         store: String,
     },
-    /// The changelog did not take a write.
+    /// A changelog write failed.
     #[error("the changelog refused a write: {0}")]
     Changelog(String),
     /// The changelog does not accept an update, usually because of its size. The store is unchanged and usable.
@@ -108,7 +108,7 @@ pub enum StateError {
 pub type Result<T> = std::result::Result<T, StateError>;
 
 impl StateError {
-    /// Whether wiping and restoring the task helps.
+    /// Returns whether wiping and restoring the task helps.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::MalformedRow { .. })
     }

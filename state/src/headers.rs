@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 pub use millstream_record::{Header, Headers};
 
-/// Where a record came from; kept with cached updates so that they are forwarded with it.
+/// A record's origin, stored with cached updates and forwarded with them.
 #[derive(Clone, Debug)]
 pub struct RecordContext {
     /// Source topic.
@@ -16,7 +16,7 @@ pub struct RecordContext {
     pub timestamp: i64,
     /// Headers at the time of the update.
     pub headers: Headers,
-    /// Where somebody wants them (a topic of dead letters): the bytes of the record.
+    /// The raw record, if it is needed, for example for a dead letter topic.
     pub source: Option<Rc<SourceRecord>>,
 }
 
@@ -29,20 +29,19 @@ pub struct SourceRecord {
     pub value: Option<Vec<u8>>,
 }
 
-/// The record that an update comes from, as whoever processes it knows it. Only what waits in a record cache or a buffer is
-/// kept with a copy of it.
+/// The record that caused an update. It is copied only if the update enters a record cache or a buffer.
 pub trait UpdateContext {
     /// Milliseconds since the epoch.
     fn timestamp(&self) -> i64;
     /// Headers at the time of the update.
     fn headers(&self) -> &Headers;
-    /// A copy to keep.
+    /// Returns an owned copy.
     fn to_record_context(&self) -> RecordContext;
-    /// Topic, partition and offset, if the copy would have nothing more than these and the timestamp. `None`: it has, or it is not known.
+    /// Returns the topic, partition and offset if these and the timestamp are known to be the whole context.
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         None
     }
-    /// Partition and offset, if [`origin`](Self::origin) would give them with this very topic.
+    /// Returns the partition and offset if [`origin`](Self::origin) would return them with this same topic.
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let (of, partition, offset) = self.origin()?;
         Rc::ptr_eq(&of, topic).then_some((partition, offset))

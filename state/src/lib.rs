@@ -1,9 +1,8 @@
-//! What does a task remember, and what of it survives?
+//! Transactional state stores for stream tasks.
 //!
-//! A task has one database with a family of rows per store. Everything written since the last commit lives in an
-//! overlay per store, which is write buffer, record cache and transaction buffer in one; at commit it goes to the
-//! database in one atomic batch with the changelog offsets it stands for. The crate has never heard of Kafka:
-//! changelog records leave through [`ChangeLogger`].
+//! Each task has one database with a column family per store. Uncommitted writes go to a per-store overlay, which
+//! serves as write buffer, record cache and transaction buffer. A commit writes the overlay and its changelog offsets
+//! in one atomic batch. The crate does not depend on Kafka: changelog records go to a [`ChangeLogger`].
 #![forbid(unsafe_code)]
 mod database;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::{Headers, Result};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StoreIndex(pub u32);
 
-/// What kind of rows a store holds. Times are milliseconds.
+/// The type of a store. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreKind {
     /// Rows key -> value; `timestamped` rows are `timestamp(8) ++ value` as in Kafka Streams.
@@ -21,7 +21,7 @@ pub enum StoreKind {
         timestamped: bool,
         /// Length of a window.
         window_size_ms: i64,
-        /// How long windows stay readable behind the newest.
+        /// The retention period, measured back from the newest window.
         retention_ms: i64,
         /// Windows are dropped in segments of this length.
         segment_interval_ms: i64,
@@ -30,7 +30,7 @@ pub enum StoreKind {
     },
     /// Rows `key ++ end(8) ++ start(8)` -> aggregate.
     Session {
-        /// How long sessions stay readable behind the newest.
+        /// The retention period, measured back from the newest session.
         retention_ms: i64,
         /// Sessions are dropped in segments of this length.
         segment_interval_ms: i64,
@@ -51,14 +51,14 @@ pub enum StoreKind {
     },
     /// Raw ordered bytes owned by one operator (outer-join store, subscription store ...): key -> bytes, no timestamp.
     Raw,
-    /// Updates of a suppressed table that wait, in the order in which they are to leave.
+    /// The buffered updates of a suppressed table, in emission order.
     Suppress,
-    /// Records of a stream that wait for a table, in the order of their time.
+    /// Stream records buffered for a table join, in timestamp order.
     RecordBuffer,
 }
 
 impl StoreKind {
-    /// Whether rows begin with a timestamp.
+    /// Returns whether rows begin with a timestamp.
     pub fn is_timestamped(&self) -> bool {
         matches!(
             self,
@@ -69,7 +69,7 @@ impl StoreKind {
     }
 }
 
-/// Where the rows of a store live.
+/// The storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreBackend {
     /// In RocksDB (in memory where the feature or the directory is missing).
@@ -78,7 +78,7 @@ pub enum StoreBackend {
     InMemory,
 }
 
-/// Which changes take the headers of their record to the changelog.
+/// Selects the changes that are logged with their record's headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoggedHeaders {
     /// None, as the timestamped stores of Kafka Streams.
@@ -88,47 +88,47 @@ pub enum LoggedHeaders {
     OfDeletions,
     /// All, as the plain stores of Kafka Streams do.
     Always,
-    /// Those that the rows keep, and those of records that delete: the stores with headers of Kafka Streams. A value that is
-    /// written begins with [its headers](crate::keep_headers).
+    /// Stored headers and those of deletions, as in Kafka Streams' stores with headers. Written values start with
+    /// [its headers](crate::keep_headers).
     Kept,
 }
 
-/// What a task needs to open a store.
+/// The specification of a store.
 #[derive(Clone, Debug)]
 pub struct StoreSpec {
     /// Name, unique in the topology.
     pub name: Arc<str>,
     /// Kind of rows.
     pub kind: StoreKind,
-    /// Where they live.
+    /// The storage backend.
     pub backend: StoreBackend,
-    /// Whether updates may wait in the record cache.
+    /// Whether the record cache is enabled.
     pub caching: bool,
     /// Whether changes go to a changelog.
     pub logging: bool,
-    /// Which of them with headers.
+    /// Selects the changes that are logged with their record's headers.
     pub logged_headers: LoggedHeaders,
 }
 
 impl StoreSpec {
-    /// Whether rows are kept on disk, where there is one. The rows of an LRU store never are.
+    /// Returns whether rows are stored on disk if one is available. LRU stores never are.
     pub fn is_on_disk(&self) -> bool {
         self.backend == StoreBackend::Persistent && !matches!(self.kind, StoreKind::Lru { .. })
     }
 
-    /// Whether rows begin with headers.
+    /// Returns whether rows begin with headers.
     pub fn keeps_headers(&self) -> bool {
         self.logged_headers == LoggedHeaders::Kept
     }
 }
 
-/// Receives what stores write to their changelogs. Implemented by the task.
-/// `timestamp` None: the broker assigns the time (suppress buffers).
+/// Receives what stores write to their changelogs. Implemented by the task. `timestamp` `None`: the broker assigns the
+/// time (suppress buffers).
 pub trait ChangeLogger {
-    /// Takes one change; copies what it keeps.
+    /// Logs one change, copying any data that it retains.
     ///
     /// # Errors
-    /// When the changelog cannot be written.
+    /// Fails if the changelog cannot be written.
     fn log(
         &self,
         store: StoreIndex,
@@ -142,7 +142,7 @@ pub trait ChangeLogger {
     /// change has no headers and at most [`Admission::UNCHECKED_BYTES`]. By default every change is accepted.
     ///
     /// # Errors
-    /// When the changelog cannot be written.
+    /// Fails if the changelog cannot be written.
     fn admit(
         &self,
         _store: StoreIndex,
@@ -172,7 +172,7 @@ impl Admission {
     pub const UNCHECKED_BYTES: usize = 512;
 }
 
-/// No changelog: for stores that are filled from elsewhere, and whoever needs none.
+/// A logger that discards changes, for stores that need no changelog.
 #[derive(Clone, Copy, Debug)]
 pub struct NoChangelog;
 
@@ -197,8 +197,7 @@ pub struct ChangelogRecord<'a> {
     pub headers: Option<&'a Headers>,
 }
 
-/// The part of the memory of the persistent stores that is for committed rows as the stream threads hold them; the
-/// rest is for the database.
+/// Returns the share of the state memory budget for the stream threads' row caches. The rest is for the database.
 pub fn row_cache_bytes(state_memory_bytes: usize) -> usize {
     state_memory_bytes / 4
 }

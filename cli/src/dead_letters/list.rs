@@ -34,7 +34,7 @@ fn text(letter: &Letter, values: bool) -> String {
             source.partition,
             source.offset
         ),
-        None => "no dead letter: it does not say where it comes from".to_owned(),
+        None => "not a dead letter: it has no source headers".to_owned(),
     };
     let mut text = format!(
         "{}-{}  {}  key {}\n  from {source}\n  {}: {}\n",

@@ -109,7 +109,7 @@ fn read_partition(
             bar.inc(u64::try_from(next - before).unwrap_or(0));
             heard = Instant::now();
         } else if heard.elapsed() > SILENCE {
-            let message = format!("{}-{} gives no more records", partition.topic, partition.partition);
+            let message = format!("timed out reading {}-{}", partition.topic, partition.partition);
             return Err(Failure::new(Exit::Unreachable, message));
         } else {
             thread::park_timeout(LOOK);

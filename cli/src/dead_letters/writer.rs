@@ -140,6 +140,6 @@ fn wait(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Resu
 }
 
 fn silent() -> Failure {
-    let message = format!("the cluster has not answered for {PATIENCE:?}; try again");
+    let message = format!("the cluster has not responded for {PATIENCE:?}; try again");
     Failure::new(Exit::Unreachable, message)
 }

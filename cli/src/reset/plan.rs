@@ -154,8 +154,8 @@ pub(super) fn refuse_members(name: &str, application: &Application) -> Result {
         return Ok(());
     }
     let message = format!(
-        "nothing was changed: {name} is running, with {} members ({}). Stop all of its instances first; one that was killed is \
-         forgotten after its session time-out",
+        "nothing was changed: {name} is running, with {} members ({}). Stop all of its instances first; a killed \
+         instance leaves the group after its session timeout",
         places.len(),
         places.join(", ")
     );

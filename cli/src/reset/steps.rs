@@ -28,7 +28,7 @@ type Step = fn(&mut Operator, &Plan) -> Result;
 
 const STEPS: [(&str, Step); 8] = [
     ("delete the local state", delete_state),
-    ("note the topics in question", make_note),
+    ("record the affected topics", make_note),
     ("delete what an interrupted deployment has left", |operator, plan| {
         delete_group(operator, &copy(&plan.application))
     }),

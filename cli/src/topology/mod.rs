@@ -45,7 +45,7 @@ fn read(path: &Path) -> Result<Operators> {
     let text = decode(&bytes).ok_or_else(|| wrong("the file is neither UTF-8 nor UTF-16".to_owned()))?;
     parse::operators(&text).map_err(|why| {
         wrong(format!(
-            "this is no topology: {why}. It has to be the text that `Topology::describe()` gives"
+            "invalid topology description: {why}. Expected the output of `Topology::describe()`"
         ))
     })
 }

@@ -48,13 +48,14 @@ fn advice(diff: &Diff) -> String {
         );
     }
     if diff.loses_state() {
-        text += "Then compare again: a name may move the numbers behind it.\n";
+        text += "Then compare again: adding a name may change the numbers in later generated names.\n";
     }
     let topics = &diff.repartition_topics;
     let left = topics.lost.iter().chain(topics.renamed.iter().map(|(old, _)| old));
     let left: Vec<String> = left.map(|topic| format!("  {}\n", harmless(topic))).collect();
     if !left.is_empty() {
-        text += "\nrecords under way that nobody would read; let the old version work them off first (millstream lag APP)\n";
+        text += "\nin-flight records that would never be read; let the old version process them first (millstream lag \
+             APP)\n";
         text += &left.concat();
     }
     text

@@ -56,7 +56,7 @@ pub trait GroupAdmin: Send {
         Err(ClusterError::new(
             ErrorClass::Fatal,
             UNSUPPORTED_VERSION,
-            format!("this client cannot tell who is in group {group}"),
+            format!("this client cannot list the members of group {group}"),
         ))
     }
     /// Every offset a group has committed; `Retry` while a transaction holds one.

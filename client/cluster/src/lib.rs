@@ -432,7 +432,7 @@ pub trait Producer: Send {
 /// A task: one partition of a sub-topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TaskId {
-    /// The number of the sub-topology.
+    /// The sub-topology ID.
     pub subtopology: u32,
     /// The partition number.
     pub partition: i32,

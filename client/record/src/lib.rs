@@ -11,7 +11,8 @@ pub struct Header {
     pub value: Option<Rc<[u8]>>,
 }
 
-/// Headers of a record. Shared by reference along a record's way, as in Kafka Streams: `add` is seen by
+/// Record headers. As in Kafka Streams they are shared by reference, so downstream operators that hold the same record
+/// see the effect of `add`. `clone` copies them. Empty headers never allocate. Kafka Streams: `add` is seen by
 /// everybody downstream who holds the same record; `clone` copies. Empty headers never allocate.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Headers {
@@ -30,61 +31,61 @@ impl Clone for Headers {
     }
 }
 impl Headers {
-    /// No headers.
+    /// Creates empty headers.
     #[inline]
     pub fn new() -> Self {
         Self::default()
     }
-    /// Whether there are none.
+    /// Returns whether there are no headers.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.inner.borrow().is_empty()
     }
-    /// How many there are.
+    /// Returns the number of headers.
     #[inline]
     pub fn len(&self) -> usize {
         self.inner.borrow().len()
     }
-    /// Appends one.
+    /// Appends a header.
     pub fn add(&self, key: &str, value: Option<&[u8]>) {
         self.inner.borrow_mut().push(Header {
             key: key.into(),
             value: value.map(Into::into),
         })
     }
-    /// Removes all of that name.
+    /// Removes all headers with this key.
     pub fn remove(&self, key: &str) {
         self.inner.borrow_mut().retain(|h| &*h.key != key)
     }
-    /// The last of that name.
+    /// Returns the last header with this key.
     pub fn last(&self, key: &str) -> Option<Header> {
         self.inner.borrow().iter().rev().find(|h| &*h.key == key).cloned()
     }
-    /// A copy of all, in order.
+    /// Returns a copy of all headers, in order.
     pub fn to_vec(&self) -> Vec<Header> {
         self.inner.borrow().clone()
     }
-    /// Lends each to `f`, in order.
+    /// Calls `f` with each header, in order.
     pub fn for_each(&self, mut f: impl FnMut(&str, Option<&[u8]>)) {
         for h in self.inner.borrow().iter() {
             f(&h.key, h.value.as_deref())
         }
     }
-    /// Removes all.
+    /// Removes all headers.
     #[inline]
     pub fn clear(&self) {
         self.inner.borrow_mut().clear()
     }
 }
 
-/// A raw record of a source topic, lent by the cluster.
+/// A raw source record, borrowed from the consumer.
 #[derive(Clone, Copy)]
 pub struct RawRecord<'a> {
-    /// Its topic, where the source reads topics by a pattern; else it is that of the source.
+    /// The topic, for pattern subscriptions. Otherwise the source's topic applies.
     pub topic: Option<&'a str>,
     /// Key bytes.
     pub key: Option<&'a [u8]>,
-    /// Value bytes; None is a tombstone.
+    /// Value bytes; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
@@ -94,24 +95,24 @@ pub struct RawRecord<'a> {
     pub headers: RawHeaders<'a>,
 }
 
-/// Headers as the cluster lends them: decoded only when somebody looks.
+/// Borrowed headers, decoded on demand.
 #[derive(Clone, Copy)]
 pub enum RawHeaders<'a> {
     /// The record has none.
     None,
-    /// They can be read from here.
+    /// Headers that are not yet decoded.
     Lazy(&'a dyn HeaderSource),
 }
 
-/// Something headers can be read from.
+/// A source of encoded headers.
 pub trait HeaderSource {
-    /// How many there are.
+    /// Returns the number of headers.
     fn len(&self) -> usize;
-    /// Whether there are none.
+    /// Returns whether there are no headers.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Appends all of them.
+    /// Appends all headers to `headers`.
     fn read_into(&self, headers: &Headers);
 }
 

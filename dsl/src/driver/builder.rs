@@ -52,7 +52,7 @@ impl<'t> DriverBuilder<'t> {
         Self { topology, settings }
     }
 
-    /// Sets the first part of the names of internal topics. Default: `app`.
+    /// Sets the application ID, which prefixes internal topic names. Default: `app`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -72,8 +72,8 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Sets the size of the record cache in bytes. Default: 0, every update is forwarded at once. As each record is
-    /// followed by a commit, a cache joins only the updates that come of one record.
+    /// Sets the record cache size in bytes. Default: 0, which forwards every update immediately. The driver commits
+    /// after each record, so a cache only merges updates caused by the same record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -95,8 +95,8 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Sets what the wall clock shows at first, in milliseconds since the epoch: the time of records that are piped
-    /// without one. Default: 0.
+    /// Sets the initial wall-clock time in milliseconds since the epoch. Records piped without a timestamp use the wall
+    /// clock. Default: 0.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -115,8 +115,8 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Sets how long a topic without records holds the others back, by the wall clock; several one after the other, as
-    /// in Kafka Streams, in no order that means anything. Default: zero, not at all.
+    /// Sets how long, in wall-clock time, the task waits for an empty topic. As in Kafka Streams, it waits for several
+    /// empty topics in turn, in unspecified order. Default: zero (no wait).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -139,9 +139,9 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Sets the least time, by the wall clock, between two emissions of windows that have closed and of results of
-    /// outer joins without a match. Default: zero, so that they are seen at once; a running application takes one
-    /// second.
+    /// Sets the minimum wall-clock interval between emissions of closed windows and unmatched outer-join results.
+    /// Default: zero, which emits them immediately. A running application emits after every batch. `EventTime` settings
+    /// override the interval.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -170,7 +170,7 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Says what happens with records that cannot be read, processed or sent. Default: the driver's call fails.
+    /// Sets the deserialization, processing and production error handlers. Default: the call returns the error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -190,7 +190,7 @@ impl<'t> DriverBuilder<'t> {
         self
     }
 
-    /// Says where stores live. Default: in memory.
+    /// Sets the storage engine for state stores. Default: in memory.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -228,7 +228,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     ///
     /// # Errors
-    /// When a store cannot be opened or a processor refuses to start.
+    /// Fails if a store cannot be opened or a processor fails to initialize.
     pub fn build(self) -> Result<TopologyTestDriver> {
         for warning in self.topology.warnings() {
             // Most tests install no subscriber.

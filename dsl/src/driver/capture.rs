@@ -253,7 +253,7 @@ impl Collector for Capture {
                 Some(topic) => *topic,
                 None => {
                     return Err(CollectorError(
-                        format!("sink {} is not of this topology", index.0).into(),
+                        format!("sink {} does not belong to this topology", index.0).into(),
                     ));
                 }
             },

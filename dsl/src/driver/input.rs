@@ -15,7 +15,7 @@ use super::{
 };
 use crate::serde::{self, SerdeContext, SharedSerde};
 
-/// A source topic that records of one type are piped into. Cheap to make, independent of other handles.
+/// A typed handle for piping records into a source topic. Cheap to create and independent of other handles.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -64,8 +64,8 @@ impl<K, V> TestInput<K, V> {
         })
     }
 
-    /// Gives records without a time of their own `start_ms` (milliseconds since the epoch), and `advance` more each
-    /// time. Default: what the wall clock of the driver shows.
+    /// Generates timestamps for records that have none, starting at `start_ms` (milliseconds since the epoch) and
+    /// adding `advance` per record. Default: the driver's wall clock.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -87,8 +87,8 @@ impl<K, V> TestInput<K, V> {
         self
     }
 
-    /// Pipes a record with the time of the handle: the wall clock of the driver, or as set by
-    /// [`auto_advance`](Self::auto_advance). All its consequences have happened when the call returns.
+    /// Pipes a record and processes it completely before returning. Its timestamp comes from the driver's wall clock,
+    /// or from [`auto_advance`](Self::auto_advance).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -103,13 +103,13 @@ impl<K, V> TestInput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the key or value cannot be serialized, and when the topology stops at the record.
+    /// Fails if the key or value cannot be serialized, or if processing fails.
     #[doc(alias = "pipeInput")]
     pub fn pipe(&self, key: impl Into<K>, value: impl Into<V>) -> Result<()> {
         self.pipe_ref(&key.into(), &value.into())
     }
 
-    /// Works as [`pipe`](Self::pipe), borrowing: nothing is allocated for a record that is there already.
+    /// Like [`pipe`](Self::pipe), but borrows the key and value to avoid allocating.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -127,14 +127,14 @@ impl<K, V> TestInput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`pipe`](Self::pipe).
+    /// Same as [`pipe`](Self::pipe).
     pub fn pipe_ref(&self, key: &K, value: &V) -> Result<()> {
         let time = self.next_time();
         self.send(key, value, time, &self.no_headers)
     }
 
-    /// Gives the next record a time of its own, in milliseconds since the epoch: a late one, for example. The clock of
-    /// the handle stays.
+    /// Sets the next record's timestamp in milliseconds since the epoch, for example to test late records. The handle's
+    /// clock does not change.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -157,7 +157,7 @@ impl<K, V> TestInput<K, V> {
         }
     }
 
-    /// Gives the next record a header; more are added with [`InputRecord::header`].
+    /// Adds a header to the next record. Add more with [`InputRecord::header`].
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -217,7 +217,7 @@ impl<K, V> TestInput<K, V> {
     }
 }
 
-/// A record about to be piped, with time and headers of its own.
+/// A record about to be piped, with an explicit timestamp or headers.
 #[must_use = "nothing happens before `pipe`"]
 pub struct InputRecord<'a, K, V> {
     input: &'a TestInput<K, V>,
@@ -226,7 +226,7 @@ pub struct InputRecord<'a, K, V> {
 }
 
 impl<K, V> InputRecord<'_, K, V> {
-    /// Sets the time, in milliseconds since the epoch. Default: that of the handle.
+    /// Sets the timestamp in milliseconds since the epoch. Default: the handle's clock.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -280,12 +280,12 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`TestInput::pipe`].
+    /// Same as [`TestInput::pipe`].
     pub fn pipe(self, key: impl Into<K>, value: impl Into<V>) -> Result<()> {
         self.pipe_ref(&key.into(), &value.into())
     }
 
-    /// Works as [`pipe`](Self::pipe), borrowing.
+    /// Like [`pipe`](Self::pipe), but borrows the key and value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -303,7 +303,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`TestInput::pipe`].
+    /// Same as [`TestInput::pipe`].
     pub fn pipe_ref(self, key: &K, value: &V) -> Result<()> {
         let time = self.timestamp_ms.unwrap_or_else(|| self.input.next_time());
         self.input.send(key, value, time, &self.headers)

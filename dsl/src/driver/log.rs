@@ -1,10 +1,10 @@
 //! The bytes of produced records in one growing buffer, so that keeping a record allocates nothing of its own.
 use millstream_state::Headers;
 
-/// A record a topology produced, lent to a callback: see [`TopologyTestDriver::on_output`](super::TopologyTestDriver::on_output).
+/// A borrowed output record, as passed to [`TopologyTestDriver::on_output`](super::TopologyTestDriver::on_output).
 #[derive(Clone, Copy, Debug)]
 pub struct ProducedRef<'a> {
-    /// Full name of the topic, with the application id in front for internal topics.
+    /// The full topic name, including the application ID prefix of internal topics.
     pub topic: &'a str,
     /// Serialized key.
     pub key: Option<&'a [u8]>,

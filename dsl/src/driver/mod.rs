@@ -1,9 +1,8 @@
-//! A topology without Kafka: pipe records in, move the clock, read what comes out, look into the stores.
+//! Tests a topology without Kafka: pipe input, advance the clock, read the output and inspect the stores.
 //!
-//! One task runs all sub-topologies, every topic has one partition, and everything happens inside the call that
-//! causes it: after `pipe` returns, all consequences of the record (also those that went through repartition topics)
-//! are there to be read. Each record is followed by a commit, so record caches hold nothing back for longer than
-//! one record.
+//! One task runs all sub-topologies, and every topic has one partition. Processing is synchronous: when `pipe` returns,
+//! all results are readable, including those that passed through repartition topics. The driver commits after each
+//! record, which flushes the record caches.
 use std::{rc::Rc, time::Duration};
 
 use millstream_state::{Header, Headers, StoreKind, StoreSpec, TaskState};
@@ -35,7 +34,7 @@ use crate::{
 /// A record the topology produced, as bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducedRecord {
-    /// Full name of the topic, with the application id in front for internal topics.
+    /// The full topic name, including the application ID prefix of internal topics.
     pub topic: Rc<str>,
     /// Serialized key.
     pub key: Option<Vec<u8>>,
@@ -43,7 +42,7 @@ pub struct ProducedRecord {
     pub value: Option<Vec<u8>>,
     /// Milliseconds since the epoch; `None`: the broker would assign the time (changelogs of suppress buffers).
     pub timestamp: Option<i64>,
-    /// In the order in which they were added.
+    /// The headers, in insertion order.
     pub headers: Vec<Header>,
 }
 
@@ -102,7 +101,7 @@ pub struct TopologyTestDriver {
 }
 
 impl TopologyTestDriver {
-    /// Makes a driver with default settings; see [`TopologyTestDriver::builder`] for others.
+    /// Creates a driver with default settings. Use [`TopologyTestDriver::builder`] to change them.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -116,12 +115,12 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// When a store cannot be opened or a processor refuses to start.
+    /// Fails if a store cannot be opened or a processor fails to initialize.
     pub fn new(topology: &Topology) -> Result<Self> {
         Self::builder(topology).build()
     }
 
-    /// Makes a driver with settings of its own: application id, record cache, wall clock, handlers.
+    /// Returns a builder for setting the application ID, record cache, wall clock and error handlers.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -137,7 +136,7 @@ impl TopologyTestDriver {
         DriverBuilder::new(topology)
     }
 
-    /// Makes a typed handle that pipes records into a source topic.
+    /// Creates a typed handle that pipes records into a source topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -153,7 +152,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// For a topic the topology does not read.
+    /// Fails if the topology does not read the topic.
     #[doc(alias = "createInputTopic")]
     pub fn input<K, V>(
         &self,
@@ -164,7 +163,7 @@ impl TopologyTestDriver {
         TestInput::new(self.core.clone(), topic, key.into_serde(), value.into_serde())
     }
 
-    /// Makes a typed handle that reads the records of a topic, each once.
+    /// Creates a typed handle that reads the records of a topic, each once.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -181,7 +180,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// For a topic the topology cannot write to.
+    /// Fails if the topology cannot write to the topic.
     #[doc(alias = "createOutputTopic")]
     pub fn output<K, V>(
         &self,
@@ -192,7 +191,7 @@ impl TopologyTestDriver {
         TestOutput::new(self.core.clone(), topic, key.into_serde(), value.into_serde())
     }
 
-    /// Makes a typed view of a key-value store, for reading and writing from outside of the topology.
+    /// Returns a typed view for reading and writing a key-value store from outside the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -209,7 +208,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// For an unknown store, and for one of another type; so with all views.
+    /// Fails if the store is unknown or has a different type.
     pub fn key_value_store<K, V>(
         &self,
         name: &str,
@@ -227,7 +226,7 @@ impl TopologyTestDriver {
         })
     }
 
-    /// Makes a typed view of a window store.
+    /// Creates a typed view of a window store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -244,7 +243,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// As [`key_value_store`](Self::key_value_store).
+    /// Same as [`key_value_store`](Self::key_value_store).
     pub fn window_store<K, V>(
         &self,
         name: &str,
@@ -262,7 +261,7 @@ impl TopologyTestDriver {
         })
     }
 
-    /// Makes a typed view of a session store.
+    /// Creates a typed view of a session store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -279,7 +278,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// As [`key_value_store`](Self::key_value_store).
+    /// Same as [`key_value_store`](Self::key_value_store).
     pub fn session_store<K, V>(
         &self,
         name: &str,
@@ -294,7 +293,7 @@ impl TopologyTestDriver {
         })
     }
 
-    /// Makes a typed view of a versioned store.
+    /// Creates a typed view of a versioned store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -310,7 +309,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// As [`key_value_store`](Self::key_value_store).
+    /// Same as [`key_value_store`](Self::key_value_store).
     pub fn versioned_store<K, V>(
         &self,
         name: &str,
@@ -328,7 +327,7 @@ impl TopologyTestDriver {
         })
     }
 
-    /// Tells what the topology says about a store: its kind, where it lives, whether it is cached and logged.
+    /// Returns a store's specification: its kind, backend, caching and logging.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -343,12 +342,13 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// For an unknown store.
+    /// Fails if the store is unknown.
     pub fn store_spec(&self, name: &str) -> Result<&StoreSpec> {
         self.core.store(name)
     }
 
-    /// Pipes a record whose types have a [`DefaultSerde`], at the time of the wall clock. [`input`](Self::input) takes other serdes.
+    /// Pipes a record at the current wall-clock time, using each type's [`DefaultSerde`]. For other serdes, use
+    /// [`input`](Self::input).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -364,7 +364,7 @@ impl TopologyTestDriver {
         self.pipe_at(topic, key, value, self.wall_clock_ms())
     }
 
-    /// Works as [`pipe`](Self::pipe), with a time in milliseconds since the epoch.
+    /// Like [`pipe`](Self::pipe), with a timestamp in milliseconds since the epoch.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -387,8 +387,8 @@ impl TopologyTestDriver {
         input.at_ms(timestamp_ms).pipe_ref(&key, &value)
     }
 
-    /// Returns keys and values of the records of a topic that have not been read, for types with a [`DefaultSerde`].
-    /// [`output`](Self::output) takes other serdes, and knows times and headers.
+    /// Returns the unread keys and values of a topic, using each type's [`DefaultSerde`]. For other serdes, timestamps
+    /// or headers, use [`output`](Self::output).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -406,8 +406,8 @@ impl TopologyTestDriver {
             .read_key_values()
     }
 
-    /// Pipes serialized bytes into a topic of the topology (also an internal one): what another program, or a broken
-    /// one, may have written. The time is in milliseconds since the epoch.
+    /// Pipes raw bytes into a source or internal topic, for example to test malformed input. The timestamp is in
+    /// milliseconds since the epoch.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -424,8 +424,8 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// For a topic the topology does not read, and when the topology stops at the record. What the failed step had
-    /// produced is then dropped, as in an aborted transaction.
+    /// Fails if the topology does not read the topic, or if processing fails. The output of the failed step is
+    /// discarded, as in an aborted transaction.
     pub fn pipe_bytes(
         &self,
         topic: &str,
@@ -447,7 +447,7 @@ impl TopologyTestDriver {
         )
     }
 
-    /// Moves the wall clock on: runs due wall-clock punctuations, commits, and processes what waited for the time.
+    /// Advances the wall clock, runs due wall-clock punctuations, commits, and processes records that were waiting.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -489,7 +489,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// When a punctuation or a record fails.
+    /// Fails if a punctuation or a record fails.
     #[doc(alias = "advanceWallClockTime")]
     pub fn advance_wall_clock(&self, by: Duration) -> Result<()> {
         self.core
@@ -516,8 +516,8 @@ impl TopologyTestDriver {
         self.core.advance_time(None)
     }
 
-    /// Tells what the wall clock of the driver shows, in milliseconds since the epoch: 0 at first, or [as
-    /// set](DriverBuilder::initial_wall_clock_ms). It moves only when it is told to.
+    /// Returns the driver's wall-clock time in milliseconds since the epoch. It starts at 0, or
+    /// [as set](DriverBuilder::initial_wall_clock_ms), and only advances explicitly.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -533,8 +533,7 @@ impl TopologyTestDriver {
         self.core.wall_clock_ms()
     }
 
-    /// Returns every record kept so far in the order of production, whether or not an output handle has read it: of
-    /// output, repartition and changelog topics.
+    /// Returns all retained output, repartition and changelog records in the order produced, whether read or not.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -554,7 +553,7 @@ impl TopologyTestDriver {
         all
     }
 
-    /// Lends every kept record in the order of production to `f`, without copying; `f` must not use the driver.
+    /// Calls `f` with each retained record in the order produced, without copying. `f` must not use the driver.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -574,7 +573,7 @@ impl TopologyTestDriver {
         self.core.capture.for_each(f);
     }
 
-    /// Returns the kept records of one topic, in the order of production.
+    /// Returns the retained records of one topic, in the order produced.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -598,7 +597,7 @@ impl TopologyTestDriver {
         all
     }
 
-    /// Forgets all records produced so far, also for output handles: the preparations of a test, for example.
+    /// Discards all records produced so far, for example during test setup. Output handles no longer see them.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -618,8 +617,7 @@ impl TopologyTestDriver {
         self.core.capture.clear();
     }
 
-    /// Keeps no output, repartition or changelog record from now on. For measurements and endless runs, whose memory
-    /// would grow.
+    /// Stops retaining output, repartition and changelog records, to bound memory in benchmarks and long runs.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -640,8 +638,7 @@ impl TopologyTestDriver {
         self.core.capture.keep_all(&Keep::Nothing);
     }
 
-    /// Hands each record for `topic` to `f` from now on, as it is produced, and keeps none of them. `f` must not use
-    /// the driver.
+    /// Passes each new record for `topic` to `f` instead of retaining it. `f` must not use the driver.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -665,7 +662,7 @@ impl TopologyTestDriver {
             .keep(topic, Keep::Call(Rc::new(std::cell::RefCell::new(f))));
     }
 
-    /// Returns how many records operators have dropped: null keys, records after their window, and so on.
+    /// Returns the number of records that operators dropped, such as late records and those with null keys.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -686,8 +683,8 @@ impl TopologyTestDriver {
         self.core.graph.dropped_records()
     }
 
-    /// Returns the stream time of the task, the highest time of a record so far, in milliseconds since the epoch; -1
-    /// before the first record.
+    /// Returns the stream time (the highest timestamp so far) in milliseconds since the epoch, or -1 before the first
+    /// record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -706,7 +703,7 @@ impl TopologyTestDriver {
         self.core.graph.stream_time()
     }
 
-    /// Returns the stores as bytes; typed views: [`TopologyTestDriver::key_value_store`] and its siblings.
+    /// Returns the untyped stores. For typed views, see [`TopologyTestDriver::key_value_store`] and related methods.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -724,7 +721,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// When a store fails to take what was written to it.
+    /// Fails if pending writes cannot be applied to a store.
     pub fn state(&self) -> Result<&TaskState> {
         self.core.state()
     }
@@ -759,7 +756,7 @@ impl TopologyTestDriver {
     /// ```
     ///
     /// # Errors
-    /// When a processor fails to close.
+    /// Fails if a processor fails to close.
     pub fn close(self) -> Result<()> {
         self.core.close()
     }

@@ -17,7 +17,7 @@ fn read_part<T>(
 ) -> std::result::Result<T, SerdeError> {
     let mut read = None;
     serde::read_at(serde, bytes, at, &mut read)?;
-    read.ok_or_else(|| SerdeError::new("the serde has given no value"))
+    read.ok_or_else(|| SerdeError::new("the serde returned no value"))
 }
 
 /// A record the topology wrote to a topic.
@@ -29,11 +29,11 @@ pub struct OutputRecord<K, V> {
     pub value: V,
     /// Milliseconds since the epoch.
     pub timestamp_ms: i64,
-    /// In the order in which they were added.
+    /// The headers, in insertion order.
     pub headers: Vec<Header>,
 }
 
-/// A topic whose records are read one after the other, each once. Handles of one topic share the position.
+/// A typed handle that reads each record of a topic once, in order. Handles for the same topic share a position.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -74,7 +74,7 @@ impl<K, V> TestOutput<K, V> {
         })
     }
 
-    /// Tells whether everything has been read.
+    /// Returns whether everything has been read.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -94,7 +94,7 @@ impl<K, V> TestOutput<K, V> {
         self.len() == 0
     }
 
-    /// Returns how many records have not been read.
+    /// Returns the number of unread records.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -116,7 +116,7 @@ impl<K, V> TestOutput<K, V> {
         self.core.capture.unread(self.topic)
     }
 
-    /// Returns the next record with its time and headers; `None` when all have been read.
+    /// Returns the next record with its timestamp and headers, or `None` if all have been read.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -134,7 +134,7 @@ impl<K, V> TestOutput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When key or value are not what the serdes expect.
+    /// Fails if the key or value cannot be deserialized.
     #[doc(alias = "readRecord")]
     pub fn read_record(&self) -> Result<Option<OutputRecord<K, V>>> {
         self.core
@@ -182,7 +182,7 @@ impl<K, V> TestOutput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`read_record`](Self::read_record).
+    /// Same as [`read_record`](Self::read_record).
     #[doc(alias = "readRecordsToList")]
     pub fn read_all(&self) -> Result<Vec<OutputRecord<K, V>>> {
         std::iter::from_fn(|| self.read_record().transpose()).collect()
@@ -205,7 +205,7 @@ impl<K, V> TestOutput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`read_record`](Self::read_record).
+    /// Same as [`read_record`](Self::read_record).
     #[doc(alias = "readKeyValuesToList")]
     pub fn read_key_values(&self) -> Result<Vec<(K, V)>> {
         Ok(self.read_all()?.into_iter().map(|r| (r.key, r.value)).collect())
@@ -229,7 +229,7 @@ impl<K, V> TestOutput<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`read_record`](Self::read_record).
+    /// Same as [`read_record`](Self::read_record).
     #[doc(alias = "readValuesToList")]
     pub fn read_values(&self) -> Result<Vec<V>> {
         Ok(self.read_all()?.into_iter().map(|r| r.value).collect())

@@ -97,12 +97,12 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store fails or holds something else than the serdes expect; so with all reads.
+    /// Fails if the store cannot be read or a row cannot be deserialized.
     pub fn get(&self, key: &K) -> Result<Option<V>> {
         Ok(self.get_with_timestamp(key)?.map(|(value, _)| value))
     }
 
-    /// Returns the value of a key with its time (milliseconds since the epoch; -1 in a store without times).
+    /// Returns a key's value and timestamp (milliseconds since the epoch; -1 if the store has no timestamps).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -118,7 +118,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<Option<(V, i64)>> {
         let mut bytes = Vec::new();
         let found = self.store.get(&self.codec.key_bytes(key)?, &mut bytes)?;
@@ -145,7 +145,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn all(&self) -> Result<Vec<(K, V)>> {
         self.rows(None, None)
     }
@@ -168,7 +168,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn range(&self, lo: &K, hi: &K) -> Result<Vec<(K, V)>> {
         self.rows(Some(self.codec.key_bytes(lo)?), Some(self.codec.key_bytes(hi)?))
     }
@@ -182,7 +182,7 @@ impl<K, V> KeyValueView<K, V> {
         .collect()
     }
 
-    /// Writes a row, for example to start a test with; a null value deletes. Its time is in milliseconds since the
+    /// Writes a row, for example during test setup. A null value deletes it. The timestamp is in milliseconds since the
     /// epoch.
     ///
     /// ```
@@ -200,7 +200,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store or the serdes refuse.
+    /// Fails if serialization or the write fails.
     pub fn put(&self, key: &K, value: &V, timestamp_ms: i64) -> Result<()> {
         let context = RecordContext {
             topic: "".into(),
@@ -217,7 +217,7 @@ impl<K, V> KeyValueView<K, V> {
         Ok(self.store.put(&key, value.as_deref(), timestamp_ms, &context)?)
     }
 
-    /// Estimates the number of rows; may be off for stores on disk.
+    /// Returns the number of rows, which is an estimate for persistent stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -234,14 +234,14 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     #[doc(alias = "approximateNumEntries")]
     pub fn approximate_count(&self) -> Result<u64> {
         Ok(self.store.approximate_count()?)
     }
 }
 
-/// A window store of the topology. The end of a window follows from its size and is not part of the rows.
+/// A window store of the topology. Window ends are derived from the window size, not stored.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -288,7 +288,7 @@ impl<K, V> WindowView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store fails or holds something else than the serdes expect; so with all reads.
+    /// Fails if the store cannot be read or a row cannot be deserialized.
     pub fn get(&self, key: &K, start_ms: i64) -> Result<Option<V>> {
         let mut bytes = Vec::new();
         let found = self.store.get(&self.codec.key_bytes(key)?, start_ms, &mut bytes)?;
@@ -315,7 +315,7 @@ impl<K, V> WindowView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Vec<(Window, V)>> {
         let rows = self.store.fetch(&self.codec.key_bytes(key)?, from_ms, to_ms, false);
         rows.map(|row| {
@@ -344,7 +344,7 @@ impl<K, V> WindowView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn all(&self) -> Result<Vec<(Windowed<K>, V)>> {
         let rows = self.store.all(false);
         rows.map(|row| {
@@ -409,7 +409,7 @@ impl<K, V> SessionView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store fails or holds something else than the serdes expect; so with all reads.
+    /// Fails if the store cannot be read or a row cannot be deserialized.
     pub fn fetch(&self, key: &K) -> Result<Vec<(Window, V)>> {
         let key = self.codec.key_bytes(key)?;
         let rows = self.store.find(Some(&key), Some(&key), 0, i64::MAX, false);
@@ -445,7 +445,7 @@ impl<K, V> SessionView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`fetch`](Self::fetch).
+    /// Same as [`fetch`](Self::fetch).
     pub fn all(&self) -> Result<Vec<(Windowed<K>, V)>> {
         let rows = self.store.find(None, None, 0, i64::MAX, false);
         rows.map(|row| {
@@ -466,14 +466,14 @@ impl<K, V> SessionView<K, V> {
     }
 }
 
-/// A value of a versioned store with the time it is valid: `[from, to)` in milliseconds since the epoch.
+/// A value in a versioned store and its validity interval `[from, to)`, in milliseconds since the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version<V> {
     /// The value.
     pub value: V,
-    /// First millisecond.
+    /// Start of validity, inclusive.
     pub valid_from_ms: i64,
-    /// First millisecond at which it is not valid any more; None: it is the latest.
+    /// End of validity, exclusive; `None` for the latest version.
     pub valid_to_ms: Option<i64>,
 }
 
@@ -518,7 +518,7 @@ impl<K, V> VersionedView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the store fails or holds something else than the serdes expect; so with all reads.
+    /// Fails if the store cannot be read or a row cannot be deserialized.
     pub fn get(&self, key: &K) -> Result<Option<Version<V>>> {
         self.version(self.store.get(&self.codec.key_bytes(key)?)?)
     }
@@ -542,7 +542,7 @@ impl<K, V> VersionedView<K, V> {
     /// ```
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Same as [`get`](Self::get).
     pub fn get_as_of(&self, key: &K, timestamp_ms: i64) -> Result<Option<Version<V>>> {
         self.version(self.store.get_as_of(&self.codec.key_bytes(key)?, timestamp_ms)?)
     }

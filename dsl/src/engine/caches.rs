@@ -15,7 +15,7 @@ pub struct TableCache {
 }
 
 impl TableCache {
-    /// Returns the number of updates that wait.
+    /// Returns the number of cached updates.
     pub fn updates(&self) -> usize {
         self.context.state().cached_updates(self.store)
     }
@@ -25,12 +25,12 @@ impl TableCache {
         self.store
     }
 
-    /// Whether the updates go to sinks only, so that they are cheap.
+    /// Returns whether the updates go to sinks only, so that they are cheap.
     pub fn only_writes(&self) -> bool {
         self.only_writes
     }
 
-    /// Logs and forwards at most so many updates, those of the least recently updated rows.
+    /// Logs and forwards at most `updates` entries, least recently updated first.
     pub fn flush(&self, updates: usize) -> ProcessResult {
         self.context.state().limit_next_flush(self.store, updates);
         (self.flush)(&self.context)

@@ -15,9 +15,10 @@ pub enum SinkTopic<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SinkIndex(pub u32);
 
-/// An outgoing record. `partition` None: the collector applies the default partitioner (murmur2 of the key bytes; sticky for null keys).
+/// An outgoing record. `partition` `None`: the collector applies the default partitioner (murmur2 of the key bytes;
+/// sticky for null keys).
 pub struct OutgoingRecord<'a> {
-    /// Where to.
+    /// The destination topic.
     pub topic: SinkTopic<'a>,
     /// Chosen by a custom partitioner.
     pub partition: Option<i32>,
@@ -35,13 +36,13 @@ pub struct OutgoingRecord<'a> {
 
 /// Where a task's output goes: the runtime's producer, or the test driver. Changelog writes come through `millstream_state::ChangeLogger`.
 pub trait Collector {
-    /// Takes one record.
+    /// Sends one record.
     fn send(&self, record: OutgoingRecord<'_>) -> Result<(), CollectorError>;
     /// Partitions of a topic, for custom partitioners.
     fn partition_count(&self, topic: SinkTopic<'_>) -> Result<i32, CollectorError>;
 }
 
-/// Why a record could not be taken.
+/// An error from sending a record.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
@@ -52,9 +53,8 @@ pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
 struct Refusal(BoxError);
 
 impl CollectorError {
-    /// Makes the error of a record that is refused while others are not, for example because it is too large: the
-    /// production handler decides whether it is left out. Any other error means that nothing can be written, and stops
-    /// the task.
+    /// Creates an error that affects only this record, such as one that is too large. The production handler decides
+    /// whether to skip it. Any other error means that nothing can be written, and stops the task.
     pub fn refused(error: impl Into<BoxError>) -> Self {
         Self(Box::new(Refusal(error.into())))
     }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::serde::SerdeError;
 
-/// State of the task that operators see while a record is processed. Cells, set once per record: no clock is read here.
+/// The task state that operators see during processing. It is updated once per record and never reads a clock.
 pub struct TaskContext {
     application_id: Arc<str>,
     task_id: Arc<str>,
@@ -157,7 +157,7 @@ impl TaskContext {
     pub(crate) fn set_task_partition(&self, partition: i32) {
         self.task_partition.set(partition);
     }
-    /// Returns the topic of the record being processed; None inside a punctuation.
+    /// Returns the topic of the record being processed; `None` inside a punctuation.
     pub fn topic(&self) -> Option<Rc<str>> {
         Some(self.topic.borrow().clone()).filter(|t| !t.is_empty())
     }
@@ -184,11 +184,11 @@ impl TaskContext {
     pub fn stream_time(&self) -> i64 {
         self.stream_time.get()
     }
-    /// Returns the clock of this step, milliseconds since the epoch.
+    /// Returns the cached wall-clock time, in milliseconds since the epoch.
     pub fn wall_clock_ms(&self) -> i64 {
         self.wall_clock_ms.get()
     }
-    /// Tells where output goes.
+    /// Returns the output collector.
     pub fn collector(&self) -> &dyn Collector {
         &*self.collector
     }
@@ -200,7 +200,7 @@ impl TaskContext {
     pub fn handlers(&self) -> &Handlers {
         &self.handlers
     }
-    /// Returns headers for records that have none. Must not be added to.
+    /// Returns shared empty headers, which must not be modified.
     pub fn no_headers(&self) -> &Headers {
         &self.no_headers
     }
@@ -210,7 +210,7 @@ impl TaskContext {
     pub(crate) fn let_headers_change(&self) {
         self.headers_may_change.set(true);
     }
-    /// Asks for a commit soon.
+    /// Requests an early commit.
     pub fn request_commit(&self) {
         self.commit_requested.set(true);
     }
@@ -245,7 +245,7 @@ impl TaskContext {
         self.report_drops(now_ms);
     }
 
-    /// Returns the record that is processed, for updates of stores.
+    /// Returns the current record's context for store updates.
     pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
         // Every store update needs this or `current_context`.
         self.effects.note();
@@ -321,7 +321,7 @@ impl TaskContext {
         }
     }
 
-    /// Runs `f` as if the record of `context` were being processed: how updates leave a record cache.
+    /// Runs `f` with `context` as the current record, to forward updates from a record cache.
     pub fn with_context<T>(&self, context: &RecordContext, f: impl FnOnce() -> T) -> T {
         let place = (context.topic.clone(), context.partition, context.offset);
         self.scoped(place, context.source.clone(), f)
@@ -383,7 +383,7 @@ impl TaskContext {
         self.wall_punctuations.next_due()
     }
 
-    /// Calls a function of the user; a panic becomes an error of the operator.
+    /// Calls a user function and converts a panic into an operator error.
     #[inline]
     pub fn call<T>(&self, node: &Arc<str>, f: impl FnOnce() -> T) -> Result<T, Box<ProcessError>> {
         let start_ms = self.timer.now_ms();
@@ -395,7 +395,7 @@ impl TaskContext {
         }
         result.map_err(|payload| ProcessError::panicked(node, &*payload))
     }
-    /// Calls a fallible function of the user; an error or a panic becomes an error of the operator.
+    /// Calls a fallible user function and converts an error or panic into an operator error.
     #[inline]
     pub fn try_call<T, E: Into<BoxError>>(
         &self,
@@ -425,8 +425,8 @@ impl TaskContext {
         }
         self.processing_failed(error, timestamp, headers)
     }
-    /// Asks the processing handler what becomes of a record that an operator failed on. `Ok`: the record is dropped
-    /// (counted), go on with the next.
+    /// Calls the processing handler for a failed record. `Ok` means that it was counted as dropped: continue with the
+    /// next.
     #[cold]
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.asked = Asked::Yes;
@@ -460,7 +460,7 @@ impl TaskContext {
         }
         decided
     }
-    /// Asks the production handler what becomes of a record that could not be written.
+    /// Calls the production handler for a record that could not be written.
     #[cold]
     pub fn production_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         let handlers = self.handlers.clone();
@@ -532,7 +532,7 @@ impl TaskContext {
         self.effects.submit(&*self.collector, letter)
     }
 
-    /// Makes the error of a failed store: no handler is asked, the task stops.
+    /// Creates a store error, which stops the task without calling a handler.
     #[cold]
     pub fn store_failed(&self, node: &Arc<str>, error: StateError) -> Box<ProcessError> {
         ProcessError::caused(ProcessErrorKind::Store, node, error)

@@ -7,21 +7,21 @@ use std::cell::Cell;
 pub enum DropReason {
     /// The operator needs a key or a value, and it was null.
     Null,
-    /// Its window was closed, or the store keeps nothing that old any more.
+    /// Its window was closed, or it was older than the store's retention.
     Late,
     /// It had no valid timestamp.
     InvalidTimestamp,
-    /// A newer record has taken its place already: an older version of a row, or an answer to an old question of a join.
+    /// A newer record superseded it: it was an old row version or a stale foreign-key join response.
     Superseded,
-    /// Its bytes could not be read, and the handler said to go on.
+    /// Deserialization failed, and the handler chose to continue.
     Deserialization,
-    /// An operator failed on it, and the handler said to go on.
+    /// An operator failed, and the handler chose to continue.
     Processing,
-    /// It could not be written, and the handler said to go on.
+    /// Producing it failed, and the handler chose to continue.
     Production,
     /// The partitioner chose no partition.
     NoPartition,
-    /// Whoever dropped it did not say why.
+    /// No reason was given.
     Other,
 }
 
@@ -39,7 +39,7 @@ impl DropReason {
         Self::Other,
     ];
 
-    /// The name that metrics give it.
+    /// Returns the label used in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -70,12 +70,12 @@ impl DroppedRecords {
         self.0.iter().sum()
     }
 
-    /// Returns every reason with its number.
+    /// Returns every reason with its count.
     pub fn iter(&self) -> impl Iterator<Item = (DropReason, u64)> + '_ {
         DropReason::ALL.into_iter().zip(self.0.iter().copied())
     }
 
-    /// Returns what was dropped since these were counted.
+    /// Returns the increase since `earlier`.
     #[must_use]
     pub fn since(mut self, earlier: &Self) -> Self {
         for (now, before) in self.0.iter_mut().zip(&earlier.0) {
@@ -84,7 +84,7 @@ impl DroppedRecords {
         self
     }
 
-    /// Adds other numbers to these.
+    /// Adds the counts of `more`.
     pub fn add(&mut self, more: &Self) {
         for (sum, more) in self.0.iter_mut().zip(&more.0) {
             *sum += more;

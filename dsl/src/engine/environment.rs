@@ -5,7 +5,7 @@ use millstream_state::TaskState;
 
 use super::{Collector, Handlers};
 
-/// What the runtime hands to a task when it is built.
+/// The resources that the runtime provides to a new task.
 pub struct TaskEnvironment {
     /// `application.id`.
     pub application_id: Arc<str>,

@@ -3,21 +3,21 @@ use std::{any::Any, error::Error, sync::Arc};
 
 /// Any error of user code.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-/// Outcome of a record in an operator and everything behind it. An error has passed the handlers: it stops the task.
-/// Only a sink's has not yet: whoever called the operator in front of it asks them.
+/// The result of processing a record in an operator and its descendants. An error has already passed the handlers and
+/// stops the task. The exception is a sink error, which the upstream operator's caller passes to them.
 pub type ProcessResult = Result<(), Box<ProcessError>>;
 
-/// What stopped a record, with the operator it happened in.
+/// A processing error and the operator in which it occurred.
 #[derive(Debug, thiserror::Error)]
 #[error("{kind:?} in {node}: {message}")]
 pub struct ProcessError {
-    /// What went wrong.
+    /// The category of a processing error.
     pub kind: ProcessErrorKind,
     /// Name of the operator.
     pub node: Arc<str>,
     /// Details, without payload.
     pub message: String,
-    /// The error behind it.
+    /// The cause.
     #[source]
     pub source: Option<BoxError>,
     pub(crate) asked: Asked,
@@ -46,31 +46,31 @@ pub(crate) enum Asked {
     Yes,
 }
 
-/// Classes of errors a record can meet.
+/// The category of a processing error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProcessErrorKind {
-    /// Bytes of a source topic could not be read as the declared type.
+    /// A source record could not be deserialized.
     Deserialization,
-    /// A key or value could not be written.
+    /// A key or value could not be serialized.
     Serialization,
-    /// A function given by the user returned an error.
+    /// A user function returned an error.
     UserFunction,
-    /// A function given by the user panicked.
+    /// A user function panicked.
     Panic,
     /// A record has a negative timestamp.
     InvalidTimestamp,
     /// A state store failed, or holds a row that cannot be deserialized.
     Store,
-    /// A processor asked a store for something that cannot be.
+    /// A processor passed an invalid argument, for example to a store.
     InvalidArgument,
-    /// An operator that keeps records by key got one without a key.
+    /// An operator that stores records by key received a null key.
     NullKey,
-    /// A suppress buffer is full and was told to stop then.
+    /// A suppression buffer is full and is configured to shut down.
     BufferFull,
     /// `forward_to` named an operator that is not a child.
     UnknownChild,
-    /// A processor asked for a store it is not connected to, or by the wrong type.
+    /// A processor requested a store that is not connected or has a different type.
     StoreNotConnected,
     /// A record could not be produced.
     Production,
@@ -79,7 +79,7 @@ pub enum ProcessErrorKind {
 }
 
 impl ProcessError {
-    /// Makes an error without a cause.
+    /// Creates an error without a cause.
     pub fn new(kind: ProcessErrorKind, node: &Arc<str>, message: impl Into<String>) -> Box<Self> {
         Box::new(Self {
             kind,
@@ -90,7 +90,7 @@ impl ProcessError {
             input: None,
         })
     }
-    /// Makes an error with the error behind it.
+    /// Creates an error with a cause.
     pub fn caused(kind: ProcessErrorKind, node: &Arc<str>, source: impl Into<BoxError>) -> Box<Self> {
         let source = source.into();
         Box::new(Self {
@@ -102,8 +102,8 @@ impl ProcessError {
             input: None,
         })
     }
-    /// Returns topic, partition and offset of the record that was processed; None in a punctuation, and where the error
-    /// has not left its operator.
+    /// Returns the failed record's topic, partition and offset. `None` in a punctuation, or before the error has left
+    /// its operator.
     pub fn input_record(&self) -> Option<(&str, i32, i64)> {
         let input = self.input.as_ref()?;
         Some((&input.topic, input.partition, input.offset))
@@ -124,8 +124,7 @@ impl ProcessError {
     }
 }
 
-/// Writes the text of an error with those of its causes, a line each. A cause is left out where its text has been said
-/// already.
+/// Formats an error and its causes, one per line, omitting causes whose text is already included.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;

@@ -12,7 +12,7 @@ use super::{
 /// Puts something around the port of an operator.
 type Wrap = fn(&dyn Any, &Arc<str>, Rc<dyn Around>) -> Option<AnyPort>;
 
-/// What `NodeFactory::instantiate` gives: an edge (a `StreamPort<K, V>` or a `TablePort<K, V>`) whose types are erased.
+/// A type-erased `StreamPort<K, V>` or `TablePort<K, V>`, returned by `NodeFactory::instantiate`.
 pub struct AnyPort {
     edge: Box<dyn Any>,
     /// Knows the types.
@@ -33,9 +33,9 @@ impl AnyPort {
     }
 }
 
-/// Makes the operator of one node for one task. Part of the topology, hence shared by all threads.
+/// Creates the operator of one node for one task. Part of the topology, hence shared by all threads.
 pub trait NodeFactory: Send + Sync {
-    /// Makes the operator; its children exist already.
+    /// Creates the operator; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>>;
     /// Whether its final results can depend on the order of records from different partitions.
     #[doc(hidden)]
@@ -76,7 +76,7 @@ pub(crate) fn factory(
     Arc::new(f)
 }
 
-/// Makes an edge of an operator on a stream as an edge.
+/// Wraps a stream operator as a type-erased edge.
 pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> AnyPort {
     let port: StreamPort<K, V> = Rc::new(receiver);
     AnyPort {
@@ -90,7 +90,7 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
         },
     }
 }
-/// Makes an edge of an operator on a table as an edge.
+/// Wraps a table operator as a type-erased edge.
 pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + 'static) -> AnyPort {
     let port: TablePort<K, V> = Rc::new(receiver);
     AnyPort {
@@ -133,7 +133,7 @@ pub(crate) struct ReachableStore<'a> {
     pub(crate) serdes: Option<&'a Arc<dyn Any + Send + Sync>>,
 }
 
-/// One node while its operator is made.
+/// The context for instantiating one node.
 pub struct NodeScope<'a> {
     pub(crate) name: &'a Arc<str>,
     pub(crate) context: &'a Rc<TaskContext>,
@@ -164,17 +164,17 @@ impl NodeScope<'_> {
     pub fn sink(&self) -> Option<SinkIndex> {
         self.sink
     }
-    /// Returns the operators behind this one.
+    /// Returns the downstream operators.
     pub fn children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         Ok(Children::new(
             self.named_children()?.into_iter().map(|(_, p)| p).collect(),
         ))
     }
-    /// Returns the operators behind this one, with their names.
+    /// Returns the downstream operators with their names.
     pub fn named_children<K: 'static, V: 'static>(&self) -> Result<Vec<Named<StreamPort<K, V>>>, Box<ProcessError>> {
         self.typed::<StreamPort<K, V>>()
     }
-    /// Returns the operators behind this table.
+    /// Returns the downstream operators.
     pub fn table_children<K: 'static, V: 'static>(&self) -> Result<TableChildren<K, V>, Box<ProcessError>> {
         Ok(TableChildren::new(
             self.typed::<TablePort<K, V>>()?.into_iter().map(|(_, p)| p).collect(),

@@ -28,7 +28,7 @@ impl Entry {
     }
 }
 
-/// The operators of one task. Not `Send`: it lives and dies on its stream thread.
+/// The operators of one task. Not `Send`: it stays on its stream thread.
 pub struct TaskGraph {
     pub(crate) context: Rc<TaskContext>,
     pub(crate) source_topics: Vec<TopicRef>,
@@ -48,7 +48,7 @@ impl TaskGraph {
     pub fn sinks(&self) -> &[TopicRef] {
         &self.sink_topics
     }
-    /// Tells whether the source feeds a global table.
+    /// Returns whether the source feeds a global table.
     pub fn is_global(&self, source: SourceIndex) -> bool {
         self.entries.get(source.0 as usize).is_some_and(|e| e.global)
     }
@@ -68,8 +68,8 @@ impl TaskGraph {
         let record = entry.with_topic(record);
         entry.port.extract_timestamp(&self.context, &record, partition_time)
     }
-    /// Tells the operators behind a source which records come next, so that stores can look up their rows together. False:
-    /// nobody makes use of that.
+    /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if none
+    /// uses the hint.
     pub fn expect(&self, source: SourceIndex, next: &[Upcoming<'_>]) -> bool {
         self.entry(source).is_ok_and(|entry| entry.port.expect(next))
     }
@@ -92,8 +92,8 @@ impl TaskGraph {
         let by_pattern = record.topic.map(Rc::from);
         self.enter(entry, by_pattern, &entry.with_topic(&record), timestamp)
     }
-    /// [`extract_timestamp`](Self::extract_timestamp) and [`process`](Self::process) in one, for whoever need not know the
-    /// timestamp in between. Gives it.
+    /// Combines [`extract_timestamp`](Self::extract_timestamp) and [`process`](Self::process), and returns the
+    /// timestamp.
     #[inline]
     pub fn process_next<'a>(
         &'a self,
@@ -131,7 +131,7 @@ impl TaskGraph {
         let has_letters = self.context.handlers().dead_letter_topic.is_some();
         self.context.effects.enabled.set(has_letters);
     }
-    /// Sets the partition of the records that follow, where they are of several (global stores).
+    /// Sets the partition of subsequent records, for global stores, which read several.
     pub fn set_partition(&self, partition: i32) {
         self.context.set_task_partition(partition);
     }
@@ -161,7 +161,7 @@ impl TaskGraph {
         self.context.set_wall_clock(now_ms);
         self.context.punctuate_wall_clock(has_time)
     }
-    /// Tells when the next wall-clock punctuation is due.
+    /// Returns when the next wall-clock punctuation is due.
     pub fn next_wall_clock_punctuation(&self) -> Option<i64> {
         self.context.next_wall_clock_punctuation()
     }
@@ -169,7 +169,7 @@ impl TaskGraph {
     pub fn flush_caches(&self) -> ProcessResult {
         self.hooks.flush.iter().try_for_each(|f| f(&self.context))
     }
-    /// Tells whether somebody called `commit()`; resets it.
+    /// Returns whether a processor called `commit()`, and clears the request.
     pub fn take_commit_request(&self) -> bool {
         self.context.take_commit_request()
     }
@@ -182,7 +182,7 @@ impl TaskGraph {
             .map(|m| (m.name.clone(), (m.get)()))
             .collect()
     }
-    /// Gives operators back what `processor_metadata` said before the restart.
+    /// Restores the values that `processor_metadata` returned before a restart.
     pub fn restore_processor_metadata(&self, metadata: &[(String, i64)]) {
         for hook in &self.hooks.metadata {
             if let Some((_, value)) = metadata.iter().find(|(name, _)| *name == hook.name) {
@@ -202,7 +202,7 @@ impl TaskGraph {
     pub fn state(&self) -> &TaskState {
         self.context.state()
     }
-    /// Calls `close` of user processors. The first error is reported, the others are called all the same.
+    /// Calls `close` on every user processor, even after a failure, and returns the first error.
     pub fn close(&self) -> ProcessResult {
         self.context.report_drops(i64::MAX);
         let mut result = Ok(());

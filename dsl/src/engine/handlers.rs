@@ -5,22 +5,22 @@ use millstream_state::Headers;
 
 use super::ProcessError;
 
-/// Answer of a handler.
+/// The decision of an error handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Response {
     /// Stop the task with the error.
     Fail,
-    /// Drop the record (counted) and go on.
+    /// Count the record as dropped and continue.
     Continue,
 }
 
-/// Where a record came from when it failed.
+/// The origin of a failed record.
 pub struct ErrorContext<'a> {
     /// `<subtopology>_<partition>`
     pub task_id: &'a str,
     /// The operator that failed.
     pub node: &'a str,
-    /// Source topic; None inside a punctuation.
+    /// Source topic; `None` inside a punctuation.
     pub topic: Option<&'a str>,
     /// Source partition; -1 inside a punctuation.
     pub partition: i32,
@@ -36,9 +36,9 @@ pub struct ErrorContext<'a> {
     pub source_value: Option<&'a [u8]>,
 }
 
-/// Decides about records whose bytes cannot be read. Kafka Streams: `DeserializationExceptionHandler`.
+/// Handles records that cannot be deserialized. Kafka Streams: `DeserializationExceptionHandler`.
 pub trait DeserializationHandler: Send + Sync {
-    /// Decides about one record, which is then dropped or stops the task.
+    /// Decides whether to drop the record or stop the task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -63,13 +63,13 @@ pub trait DeserializationHandler: Send + Sync {
     /// ```
     fn on_deserialization_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
 }
-/// Decides about records on which an operator failed. Kafka Streams: `ProcessingExceptionHandler`.
+/// Handles records on which an operator failed. Kafka Streams: `ProcessingExceptionHandler`.
 ///
-/// An error of a sink counts as one of the operator in front of it: a function that chooses topic or partition failed, or the
-/// production handler did not want to go on. That operator is not asked for more of its record, and sinks that come
-/// later get nothing of it. In front of a sink right behind a source there is no operator: its error stops the task.
+/// A sink error (a failed topic extractor or partitioner, or a production handler that chose to fail) counts as an
+/// error of the upstream operator. That operator stops processing the record, and later sinks do not receive it. A sink
+/// directly after a source has no such operator, so its error stops the task.
 pub trait ProcessingHandler: Send + Sync {
-    /// Decides about one record, which is then dropped or stops the task.
+    /// Decides whether to drop the record or stop the task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -96,11 +96,11 @@ pub trait ProcessingHandler: Send + Sync {
     /// ```
     fn on_processing_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
 }
-/// Decides about records that cannot be written. Kafka Streams: `ProductionExceptionHandler`. Where it answers
-/// [`Response::Fail`], the [`ProcessingHandler`] is asked as well. It alone decides about an update of a store that is too
-/// large for the changelog.
+/// Handles records that cannot be produced. Kafka Streams: `ProductionExceptionHandler`. If it returns
+/// [`Response::Fail`], the [`ProcessingHandler`] is also called, except for store updates that are too large for the
+/// changelog.
 pub trait ProductionHandler: Send + Sync {
-    /// Decides about one record, which is then left out or stops the task.
+    /// Decides whether to drop the record or stop the task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -138,10 +138,10 @@ pub trait ProductionHandler: Send + Sync {
     fn on_production_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
 }
 
-/// Logs and stops: the default of every kind.
+/// Logs the error and stops the task. This is the default for all handlers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogAndFail;
-/// Logs, drops the record and goes on.
+/// Logs the error, drops the record and continues.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogAndContinue;
 
@@ -170,16 +170,16 @@ log_handlers!(
 /// Error handlers of an application. `Default` = fail, as in Kafka Streams.
 #[derive(Clone)]
 pub struct Handlers {
-    /// For bytes that cannot be read.
+    /// Handles deserialization errors.
     pub deserialization: Arc<dyn DeserializationHandler>,
-    /// For operators that fail.
+    /// Handles operator errors.
     pub processing: Arc<dyn ProcessingHandler>,
-    /// Whether `processing` also decides about records of global tables; without it they fail. Default: false.
+    /// Whether `processing` also handles errors in global tables, which otherwise fail. Default: false.
     pub processing_of_global_tables: bool,
-    /// For records that cannot be written.
+    /// Handles production errors.
     pub production: Arc<dyn ProductionHandler>,
-    /// Failed records go here with their source bytes and `__streams.errors.*` headers, whatever the handler answers.
-    /// A letter that is too large lacks the parts that its header `millstream.payload.omitted` lists.
+    /// Receives failed records with their source bytes and `__streams.errors.*` headers, whatever the handler decides.
+    /// An oversized dead letter omits the parts listed in its `millstream.payload.omitted` header.
     pub dead_letter_topic: Option<Arc<str>>,
     /// Keep a copy of each source record's bytes, so that `ErrorContext` shows them to the processing handler.
     /// Implied by `dead_letter_topic`.

@@ -1,4 +1,4 @@
-//! How records move through a task: typed edges, the context of a task, the graph built from a topology, handlers.
+//! The execution engine: typed edges, the task context, the operator graph and error handlers.
 mod caches;
 mod call_timer;
 mod collector;

@@ -7,26 +7,26 @@ use std::{
 
 use super::{ProcessResult, TaskContext, heap::TimeHeap};
 
-/// Which time drives a punctuation.
+/// The type of time that drives a punctuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
     /// The highest timestamp the task has seen: deterministic. First run with the first record, then at multiples of the interval.
     StreamTime,
-    /// The clock of the machine: first run one interval after it was scheduled.
+    /// Wall-clock time. The first run is one interval after scheduling.
     WallClock,
 }
 
-/// Ends a punctuation.
+/// A handle for cancelling a punctuation.
 #[derive(Clone, Debug)]
 pub struct Cancellable(Rc<Cell<bool>>);
 impl Cancellable {
-    /// Ends the schedule: no further run, not even one that is due now.
+    /// Cancels all further runs, including one that is already due.
     pub fn cancel(&self) {
         self.0.set(true);
     }
 }
 
-/// What a schedule runs, with the time of the run.
+/// A punctuation callback, which receives the punctuation time.
 pub type Punctuator = Rc<dyn Fn(&TaskContext, i64) -> ProcessResult>;
 
 struct Entry {

@@ -5,18 +5,18 @@ use millstream_state::Headers;
 
 use super::{Change, ProcessError, ProcessResult, Record, TaskContext, Upcoming, error::Asked};
 
-/// Takes the records of a stream.
+/// Receives the records of a stream.
 pub trait Receiver<K, V> {
-    /// Takes one record and everything that follows from it, depth first.
+    /// Processes one record, depth first.
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult;
-    /// Hears of the next records, most of which come. False: neither this operator nor one behind it makes use of that.
+    /// Announces likely upcoming records. Returns `false` if neither this node nor a descendant uses the hint.
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
     }
 }
-/// Takes the updates of a table.
+/// Receives the updates of a table.
 pub trait TableReceiver<K, V> {
-    /// Takes one update and everything that follows from it, depth first.
+    /// Processes one update, depth first.
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult;
 }
 
@@ -25,9 +25,9 @@ pub type StreamPort<K, V> = Rc<dyn Receiver<K, V>>;
 /// A shared edge of a table.
 pub type TablePort<K, V> = Rc<dyn TableReceiver<K, V>>;
 
-/// The operators behind an operator, in the order in which they were added.
+/// The downstream operators, in the order in which they were added.
 pub enum Children<K, V> {
-    /// Nobody listens.
+    /// No children.
     None,
     /// The common case.
     One(StreamPort<K, V>),
@@ -36,7 +36,7 @@ pub enum Children<K, V> {
 }
 
 impl<K, V> Children<K, V> {
-    /// Sorts the number of ports into the cheapest form.
+    /// Chooses the cheapest representation for the number of ports.
     pub fn new(mut ports: Vec<StreamPort<K, V>>) -> Self {
         match ports.len() {
             0 => Self::None,
@@ -44,7 +44,7 @@ impl<K, V> Children<K, V> {
             _ => Self::Many(ports.into()),
         }
     }
-    /// Tells every child of the next records.
+    /// Announces upcoming records to every child.
     pub fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         match self {
             Self::None => false,
@@ -52,7 +52,7 @@ impl<K, V> Children<K, V> {
             Self::Many(ports) => ports.iter().filter(|port| port.expect(next)).count() > 0,
         }
     }
-    /// Gives the record to every child.
+    /// Forwards the record to every child.
     #[inline]
     pub fn forward(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         match self {
@@ -106,9 +106,9 @@ pub(crate) fn forward_to_all<'p, K: 'p, V: 'p>(
     ports.try_for_each(|port| deliver(cx, port, record))
 }
 
-/// The operators behind a table, in the order in which they were added.
+/// The downstream operators, in the order in which they were added.
 pub enum TableChildren<K, V> {
-    /// Nobody listens.
+    /// No children.
     None,
     /// The common case.
     One(TablePort<K, V>),
@@ -117,7 +117,7 @@ pub enum TableChildren<K, V> {
 }
 
 impl<K, V> TableChildren<K, V> {
-    /// Sorts the number of ports into the cheapest form.
+    /// Chooses the cheapest representation for the number of ports.
     pub fn new(mut ports: Vec<TablePort<K, V>>) -> Self {
         match ports.len() {
             0 => Self::None,
@@ -125,7 +125,7 @@ impl<K, V> TableChildren<K, V> {
             _ => Self::Many(ports.into()),
         }
     }
-    /// Gives the update to every child.
+    /// Forwards the update to every child.
     #[inline]
     pub fn forward(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         match self {

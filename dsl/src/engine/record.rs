@@ -1,7 +1,7 @@
 //! What travels along an edge: a record of a stream or a change of a table, all by reference.
 use millstream_state::Headers;
 
-/// A record on its way between operators: everything by reference, `Copy`.
+/// A borrowed record passed between operators. It is `Copy`.
 #[derive(Debug)]
 pub struct Record<'a, K: ?Sized, V: ?Sized> {
     /// The key.
@@ -10,7 +10,7 @@ pub struct Record<'a, K: ?Sized, V: ?Sized> {
     pub value: &'a V,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// Headers, shared by everybody who holds this record.
+    /// The headers, shared by all holders of this record.
     pub headers: &'a Headers,
     /// The serialized key, if the key is unchanged and its serde has a unique encoding.
     pub key_bytes: Option<&'a [u8]>,
@@ -27,8 +27,8 @@ impl<K: ?Sized, V: ?Sized> Clone for Record<'_, K, V> {
 impl<K: ?Sized, V: ?Sized> Copy for Record<'_, K, V> {}
 
 impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
-    /// Makes a record that does not stem from another one; its time is in milliseconds since the epoch. Headers:
-    /// [`no_headers`](crate::processor::ProcessorContext::no_headers), or some of its own.
+    /// Creates a record with a timestamp in milliseconds since the epoch. For empty headers, pass
+    /// [`no_headers`](crate::processor::ProcessorContext::no_headers).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -110,8 +110,7 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
             is_copy: true,
         }
     }
-    /// Returns the same record at another time, in milliseconds since the epoch. A negative one is refused where it is
-    /// forwarded.
+    /// Returns the record with a new timestamp, in milliseconds since the epoch. Forwarding rejects a negative one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -166,8 +165,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
             is_copy: true,
         }
     }
-    /// Lets whoever holds the record that this one was made of see what happens to its headers. A changed record has
-    /// headers of its own, as in Kafka Streams; one that is forwarded as it came shares them.
+    /// Shares header changes with the record that this one was derived from. By default, as in Kafka Streams, a
+    /// modified record has its own headers, and only a record forwarded unchanged shares them.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -192,7 +191,7 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     ///         record: Record<'_, String, i64>,
     ///     ) -> Result<(), BoxError> {
     ///         let record = Record::new(record.key, record.value, record.timestamp, record.headers);
-    /// // In `process`, in front of a processor that adds a header to each record:
+    /// // In `process`, upstream of a processor that adds a header to each record:
     /// let record = if self.0 { record.sharing_headers() } else { record };
     /// ctx.forward(record)?;
     /// ctx.forward(record)?; // has the header that was added to the first one, if they are shared
@@ -225,14 +224,14 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     }
 }
 
-/// An update of a table on its way.
+/// A table update passed between operators.
 #[derive(Debug)]
 pub struct Change<'a, K: ?Sized, V: ?Sized> {
     /// The key.
     pub key: &'a K,
-    /// The value after the update; None deletes.
+    /// The value after the update; `None` deletes.
     pub new: Option<&'a V>,
-    /// Only filled in when somebody downstream asked for old values.
+    /// The previous value, present only if a downstream operator requires it.
     pub old: Option<&'a V>,
     /// False for an out-of-order update of a versioned table.
     pub is_latest: bool,
@@ -267,7 +266,7 @@ impl<'a, K: ?Sized, V: ?Sized> Change<'a, K, V> {
             key_bytes: self.key_bytes,
         }
     }
-    /// Returns the same update at another time.
+    /// Returns the update with a new timestamp.
     #[must_use]
     pub fn with_timestamp(self, timestamp: i64) -> Self {
         Self { timestamp, ..self }

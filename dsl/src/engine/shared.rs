@@ -43,9 +43,8 @@ impl TaskContext {
 }
 
 impl TaskGraph {
-    /// Sets the least time between two rounds of emission of closed windows and of unmatched join results, in
-    /// milliseconds of the wall clock. Default: 1000; test drivers set 0 and see each result with the record that makes
-    /// it due.
+    /// Sets the minimum wall-clock interval, in milliseconds, between emissions of closed windows and unmatched join
+    /// results. Default: 1000. Test drivers use 0, which emits each result as soon as it is due.
     pub fn set_emit_interval_ms(&self, interval_ms: i64) {
         self.context.shared.emit_interval_ms.set(interval_ms);
     }

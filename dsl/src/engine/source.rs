@@ -14,7 +14,7 @@ pub trait SourcePort {
         record: &RawRecord<'_>,
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>>;
-    /// Hears of the next records. False: nothing behind it makes use of that.
+    /// Announces likely upcoming records. Returns `false` if neither this node nor a descendant uses the hint.
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
     }
@@ -23,15 +23,15 @@ pub trait SourcePort {
     fn reencoded_key(&self, _cx: &TaskContext, _record: &RawRecord<'_>) -> Option<Vec<u8>> {
         None
     }
-    /// Whether the bytes can be decoded.
+    /// Returns whether the bytes can be decoded.
     fn can_read(&self, cx: &TaskContext, record: &RawRecord<'_>) -> bool;
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
 
-/// Makes the source of one node for one task.
+/// Creates the source of one node for one task.
 pub trait SourceFactory: Send + Sync {
-    /// Makes the source; its children exist already.
+    /// Creates the source; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>>;
 }
 impl<F> SourceFactory for F

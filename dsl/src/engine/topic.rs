@@ -9,10 +9,10 @@ pub enum OffsetReset {
     Earliest,
     /// From the next record.
     Latest,
-    /// It is an error.
+    /// Fail with an error.
     None,
-    /// From the first record that is not older than this, by the wall clock of the moment the partition is taken over;
-    /// from the next record if all are older.
+    /// From the first record that is at most this old, by the wall clock when the partition is assigned. If all are
+    /// older, from the next record.
     #[doc(alias = "byDuration")]
     ByDuration(Duration),
 }
@@ -34,20 +34,20 @@ impl OffsetReset {
     }
 }
 
-/// A topic by name, or an internal one whose name gets the application id in front.
+/// A user topic, or an internal topic whose name is prefixed with the application ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicRef {
-    /// A topic of the user.
+    /// A user-managed topic.
     External(Arc<str>),
     /// A repartition topic.
     Internal(InternalTopic),
     /// All topics whose whole name matches a regular expression.
     Pattern(Arc<str>),
 }
-/// `name` without the application id: `<name>-repartition` or `<name>-changelog`.
+/// `name` without the application ID: `<name>-repartition` or `<name>-changelog`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// Name without the application id.
+    /// Name without the application ID.
     pub name: Arc<str>,
     /// Enforced number of partitions.
     pub partitions: Option<i32>,
@@ -55,7 +55,7 @@ pub struct InternalTopic {
     pub config: Vec<(String, String)>,
 }
 impl InternalTopic {
-    /// Makes a repartition topic with the configs Kafka Streams gives it.
+    /// Creates a repartition topic with the configs Kafka Streams gives it.
     pub fn repartition(name: &str, partitions: Option<i32>) -> Self {
         let config = [
             ("cleanup.policy", "delete"),
@@ -69,7 +69,7 @@ impl InternalTopic {
             config: config.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
         }
     }
-    /// Returns the name on the cluster: with the application id in front.
+    /// Returns the full topic name, prefixed with the application ID.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -86,7 +86,7 @@ impl InternalTopic {
     }
 }
 impl TopicRef {
-    /// Returns the name on the cluster: with the application id in front of internal topics.
+    /// Returns the full topic name. Internal topics are prefixed with the application ID.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -104,7 +104,7 @@ impl TopicRef {
             Self::Internal(topic) => topic.full_name(application_id),
         }
     }
-    /// Returns the name without the application id; for a pattern its text.
+    /// Returns the name without the application ID; for a pattern its text.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -122,7 +122,7 @@ impl TopicRef {
             Self::Internal(topic) => &topic.name,
         }
     }
-    /// Tells whether it stands for all topics that match.
+    /// Returns whether this is a topic pattern.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

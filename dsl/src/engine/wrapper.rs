@@ -8,7 +8,7 @@ use super::{
     TaskContext,
 };
 
-/// A record or an update of a table as a wrapper sees it. Types are known to those who know the operator.
+/// A type-erased record or table update, as passed to a wrapper.
 pub struct WrappedRecord<'a> {
     key: &'a dyn Any,
     value: Option<&'a dyn Any>,
@@ -23,11 +23,11 @@ impl WrappedRecord<'_> {
     pub fn key<K: 'static>(&self) -> Option<&K> {
         self.key.downcast_ref()
     }
-    /// Returns the value, or the row after the update, if it is a `V`. None: deleted, or another type.
+    /// Returns the value, or the row after the update, if it is a `V`. `None`: deleted, or another type.
     pub fn value<V: 'static>(&self) -> Option<&V> {
         self.value?.downcast_ref()
     }
-    /// Returns the row before the update, if it is a `V` and somebody behind asked for it.
+    /// Returns the previous value, if it is a `V` and a downstream operator requires it.
     pub fn old_value<V: 'static>(&self) -> Option<&V> {
         self.old_value?.downcast_ref()
     }
@@ -35,11 +35,11 @@ impl WrappedRecord<'_> {
 
 /// Runs around one operator of one task.
 pub trait Around {
-    /// Sees one record. `process` is the operator and everything behind it: call it once, or not at all to skip the
-    /// record; its error has passed the handlers, hand it on.
+    /// Intercepts one record. `process` runs the operator and its descendants: call it once, or not at all to skip the
+    /// record. Propagate its error, which has already passed the handlers.
     ///
     /// # Errors
-    /// Those of `process`; any error stops the task.
+    /// Propagates errors from `process`. Any error stops the task.
     fn around(
         &self,
         cx: &TaskContext,
@@ -47,11 +47,11 @@ pub trait Around {
         process: &mut dyn FnMut() -> ProcessResult,
     ) -> ProcessResult;
 
-    /// Sees one run of a schedule of the operator. `run` is the function with everything it forwards to: call it once, or
-    /// not at all to skip the run; its error has passed the handlers, hand it on. Default: calls it.
+    /// Intercepts one punctuation. `run` runs the callback and all downstream processing: call it once (the default),
+    /// or not at all to skip it. Propagate its error, which has already passed the handlers.
     ///
     /// # Errors
-    /// Those of `run`; any error stops the task.
+    /// Propagates errors from `run`. Any error stops the task.
     fn around_punctuation(
         &self,
         cx: &TaskContext,
@@ -63,12 +63,12 @@ pub trait Around {
     }
 }
 
-/// A run of a schedule as a wrapper sees it.
+/// A punctuation, as passed to a wrapper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrappedPunctuation {
     /// Stream time or wall clock, milliseconds since the epoch.
     pub timestamp: i64,
-    /// Which of the two.
+    /// The type of time that triggered the punctuation.
     pub kind: PunctuationType,
 }
 
@@ -90,12 +90,12 @@ pub(super) fn around_punctuator(
     })
 }
 
-/// Puts something around the operators of a topology: to measure, trace or check them. Kafka Streams: `ProcessorWrapper`.
+/// Wraps the operators of a topology for metrics, tracing or checks. Kafka Streams: `ProcessorWrapper`.
 ///
-/// It is asked for each operator of each task, those of the DSL included, but not for sources and sinks.
+/// It is called for each operator of each task, including DSL operators but not sources and sinks.
 #[doc(alias = "processor.wrapper.class")]
 pub trait ProcessorWrapper: Send + Sync {
-    /// What runs around the operator of this name; None: nothing.
+    /// Returns the interceptor for the named operator, or `None` to leave it unwrapped.
     fn wrap(&self, operator: &Arc<str>, task_id: &str) -> Option<Rc<dyn Around>>;
 }
 impl<F> ProcessorWrapper for F

@@ -86,7 +86,7 @@ impl<K: 'static, V: 'static, A: 'static> Member<K, A> for Typed<K, V, A> {
     }
 }
 
-/// Several grouped streams of one key type, each with what it does to the result. Kafka Streams: `CogroupedKStream`.
+/// Several grouped streams with the same key type, each with its own aggregator. Kafka Streams: `CogroupedKStream`.
 pub struct CogroupedKStream<K, A> {
     builder: BuilderRef,
     members: Vec<Rc<dyn Member<K, A>>>,
@@ -101,7 +101,7 @@ impl<K, A> Clone for CogroupedKStream<K, A> {
 }
 
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
-    /// Starts a result that several streams build: `f` takes key, value and the result so far.
+    /// Starts an aggregation over several streams. `f` receives the key, the value and the current aggregate.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -125,7 +125,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub fn cogroup<A: 'static>(&self, f: impl Fn(&K, &V, A) -> A + Send + Sync + 'static) -> CogroupedKStream<K, A> {
         self.try_cogroup(move |key, value, result| Ok::<_, BoxError>(Some(f(key, value, result))))
     }
-    /// Works as [`cogroup`](Self::cogroup), by a function that can fail, or delete the row with None.
+    /// Like [`cogroup`](Self::cogroup), with a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -153,7 +153,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 }
 
 impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
-    /// Adds a stream; one that is added again gets the new function.
+    /// Adds a stream. Adding the same stream again replaces its aggregator.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -179,7 +179,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             Ok::<_, BoxError>(Some(f(key, value, result)))
         })
     }
-    /// Works as [`cogroup`](Self::cogroup), by a function that can fail, or delete the row with None.
+    /// Like [`cogroup`](Self::cogroup), with a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -219,7 +219,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         all
     }
 
-    /// Builds the result; it starts with `initial`.
+    /// Aggregates all streams per key, starting from `initial`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -236,7 +236,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<K, A> {
         self.aggregate_with(initial, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options. A name of the operator names those of each stream too.
+    /// Like [`aggregate`](Self::aggregate), with options. Each stream's operator name is derived from the given one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

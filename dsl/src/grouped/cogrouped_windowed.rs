@@ -14,7 +14,7 @@ use super::{
     cut::{Cut, TimeCut},
 };
 
-/// Several grouped streams in windows of time. Kafka Streams: `TimeWindowedCogroupedKStream`.
+/// A cogrouped stream with time windows. Kafka Streams: `TimeWindowedCogroupedKStream`.
 pub struct TimeWindowedCogroupedKStream<K, A> {
     cogrouped: CogroupedKStream<K, A>,
     cut: TimeCut,
@@ -31,7 +31,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     pub(super) fn new(cogrouped: CogroupedKStream<K, A>, cut: TimeCut) -> Self {
         Self { cogrouped, cut }
     }
-    /// Builds a result per key and window; each starts with `initial`.
+    /// Aggregates per key and window, starting from `initial`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -57,7 +57,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     pub fn aggregate(&self, initial: impl Fn() -> A + Send + Sync + 'static) -> KTable<Windowed<K>, A> {
         self.aggregate_with(initial, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options.
+    /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -87,7 +87,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     }
 }
 
-/// Several grouped streams in sessions. Kafka Streams: `SessionWindowedCogroupedKStream`.
+/// A cogrouped stream with session windows. Kafka Streams: `SessionWindowedCogroupedKStream`.
 pub struct SessionWindowedCogroupedKStream<K, A> {
     cogrouped: CogroupedKStream<K, A>,
     windows: SessionWindows,
@@ -104,7 +104,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     pub(super) fn new(cogrouped: CogroupedKStream<K, A>, windows: SessionWindows) -> Self {
         Self { cogrouped, windows }
     }
-    /// Builds a result per session; `merge` joins the results of two sessions that a record has connected.
+    /// Aggregates per session. `merge` combines the aggregates of two sessions that a record connects.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -135,7 +135,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
         let merge = move |key: &K, one, two| Ok::<_, BoxError>(Some(merge(key, one, two)));
         self.try_aggregate_with(initial, merge, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options, by a function that can fail, or delete the row with None.
+    /// Like [`aggregate`](Self::aggregate), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -6,16 +6,16 @@ use super::{
     TimeWindowedCogroupedKStream, TimeWindowedKStream, cut::TimeCut,
 };
 
-/// Windows that a grouped stream can be cut into: those that are [`Windows`], [`SlidingWindows`], [`SessionWindows`].
+/// A window definition for a grouped stream: any [`Windows`], [`SlidingWindows`] or [`SessionWindows`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not say what windows are wanted",
     label = "no definition of windows",
     note = "give `TimeWindows`, `SlidingWindows`, `SessionWindows` or `UnlimitedWindows`, or implement `Windows`"
 )]
 pub trait WindowDefinition {
-    /// A grouped stream in such windows.
+    /// The windowed stream type.
     type Stream<K: 'static, V: 'static>;
-    /// Several grouped streams in such windows.
+    /// The windowed cogrouped stream type.
     type Cogrouped<K: 'static, A: 'static>;
     /// See [`KGroupedStream::windowed_by`].
     #[doc(hidden)]
@@ -61,7 +61,7 @@ impl WindowDefinition for SessionWindows {
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Aggregates per key and window.
     ///
-    /// Windows of time:
+    /// Time windows:
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// Windows that end with each record, and those that start behind one:
+    /// Sliding windows, which end at a record or start just after one:
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// Sessions of activity:
+    /// Session windows:
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

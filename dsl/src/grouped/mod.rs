@@ -1,4 +1,4 @@
-//! Streams and tables, grouped: what aggregations start from.
+//! Grouped streams and tables, the input of aggregations.
 mod cogrouped;
 mod cogrouped_windowed;
 pub(crate) mod cut;

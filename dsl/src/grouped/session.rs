@@ -16,7 +16,7 @@ use super::{
     stream::{AGGREGATE, KGroupedStream, REDUCE},
 };
 
-/// A grouped stream in sessions. Kafka Streams: `SessionWindowedKStream`.
+/// A grouped stream with session windows. Kafka Streams: `SessionWindowedKStream`.
 pub struct SessionWindowedKStream<K, V> {
     grouped: KGroupedStream<K, V>,
     windows: SessionWindows,
@@ -41,11 +41,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         }
     }
 
-    /// Chooses when results are forwarded. Default: at every update.
+    /// Sets when results are emitted. Default: on every update.
     ///
-    /// With [`OnWindowClose`](EmitStrategy::OnWindowClose) a result is out only when a later record arrives: time is that of
-    /// the records, so the last windows wait for as long as the topic is silent. A test pipes one more record, behind end
-    /// and grace of the window, with any key.
+    /// With [`OnWindowClose`](EmitStrategy::OnWindowClose), a result is emitted only when a later record advances
+    /// stream time, so the last windows stay open while the topic is idle. In a test, pipe one more record, with any
+    /// key, after the window end plus the grace period.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -61,7 +61,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
     ///     .to("out");
     /// let topology = builder.build()?;
-    /// // At most once a second by default, as in Kafka Streams.
+    /// // An interval of zero emits each result as soon as its window closes.
     /// let driver = TopologyTestDriver::builder(&topology).emit_interval(millis(0)).build()?;
     /// let input = driver.input::<String, i64>("in", StringSerde, I64Serde)?;
     /// for (n, time) in [(1i64, 1), (1, 5), (1, 50)] {
@@ -123,7 +123,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.counted(Materialized::new())
     }
-    /// Works as [`count`](Self::count), with options.
+    /// Like [`count`](Self::count), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -164,7 +164,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         let merge: Merge<K, i64> = Arc::new(|_, one, two| Ok(Some(one.unwrap_or(0).wrapping_add(two))));
         self.add((Fold::count(), merge), materialized, AGGREGATE, Some(&long))
     }
-    /// Combines the values of each session; the first value stands for itself.
+    /// Combines the values of each session, starting from the first value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -192,7 +192,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
             Materialized::new(),
         )
     }
-    /// Works as [`reduce`](Self::reduce), with options.
+    /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -209,7 +209,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, V> {
         self.try_reduce_with(move |old, value| Ok::<_, BoxError>(Some(f(old, value))), materialized)
     }
-    /// Works as [`reduce`](Self::reduce), with options, by a function that can fail, or delete the row with None.
+    /// Like [`reduce`](Self::reduce), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -253,7 +253,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         let value = self.grouped.value_serde();
         self.add(fold, materialized.into(), REDUCE, value.as_ref())
     }
-    /// Builds a result per session; `merge` joins the results of two sessions that a record has connected.
+    /// Aggregates per session. `merge` combines the aggregates of two sessions that a record connects.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -290,7 +290,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
             Materialized::new(),
         )
     }
-    /// Works as [`aggregate`](Self::aggregate), with options.
+    /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -325,7 +325,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
             materialized,
         )
     }
-    /// Works as [`aggregate`](Self::aggregate), with options, by functions that can fail, or delete the row with None.
+    /// Like [`aggregate`](Self::aggregate), with options and fallible functions; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -387,8 +387,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
-    /// Works as [`reduce`](Self::reduce), of a stream that may hold no values, such as that of a table: a first record
-    /// without a value leaves the session without a row.
+    /// Like [`reduce`](Self::reduce), for nullable values such as a table's updates. If the first record is a
+    /// tombstone, the session has no row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -415,7 +415,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     pub fn reduce_opt(&self, f: impl Fn(V, Option<&V>) -> Option<V> + Send + Sync + 'static) -> KTable<Windowed<K>, V> {
         self.try_reduce_opt_with(move |old, value| Ok::<_, BoxError>(f(old, value)), Materialized::new())
     }
-    /// Works as [`reduce_opt`](Self::reduce_opt), with options, by a function that can fail.
+    /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

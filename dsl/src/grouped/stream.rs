@@ -46,7 +46,7 @@ impl<K, V> Clone for KGroupedStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Groups the records by their key, through a repartition topic if the key may have changed.
+    /// Groups records by their key, repartitioning if the key may have changed.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -64,7 +64,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn group_by_key(&self) -> KGroupedStream<K, V> {
         self.group_by_key_with(Grouped::new())
     }
-    /// Works as [`group_by_key`](Self::group_by_key), with options.
+    /// Like [`group_by_key`](Self::group_by_key), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             late: Rc::default(),
         }
     }
-    /// Groups the records by a key made from key and value, through a repartition topic.
+    /// Groups records by a new key, through a repartition topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -102,7 +102,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn group_by<K2: 'static>(&self, key: impl Fn(&K, &V) -> K2 + Send + Sync + 'static) -> KGroupedStream<K2, V> {
         self.group_by_with(key, Grouped::new())
     }
-    /// Works as [`group_by`](Self::group_by), with options.
+    /// Like [`group_by`](Self::group_by), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -133,7 +133,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.select_key_with(key, grouped.name.clone())
             .group_by_key_with(grouped)
     }
-    /// Works as [`group_by`](Self::group_by), by a function that can fail; an error goes to the processing handler.
+    /// Like [`group_by`](Self::group_by), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -209,7 +209,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub fn count(&self) -> KTable<K, i64> {
         self.counted(Materialized::new())
     }
-    /// Works as [`count`](Self::count), with options.
+    /// Like [`count`](Self::count), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -238,7 +238,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         self.add(Fold::count(), materialized, AGGREGATE, Some(&long))
     }
 
-    /// Combines the values of each key; the first value stands for itself.
+    /// Combines the values of each key, starting from the first value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -257,7 +257,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub fn reduce(&self, f: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<K, V> {
         self.reduce_with(f, Materialized::new())
     }
-    /// Works as [`reduce`](Self::reduce), with options.
+    /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -286,7 +286,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ) -> KTable<K, V> {
         self.try_reduce_with(move |old, value| Ok::<_, BoxError>(Some(f(old, value))), materialized)
     }
-    /// Works as [`reduce`](Self::reduce), by a function that can fail, or delete the row with None.
+    /// Like [`reduce`](Self::reduce), with a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -310,7 +310,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         self.add(Fold::reduce(f), materialized.into(), REDUCE, value.as_ref())
     }
 
-    /// Builds a result per key: `f` takes key, value and the result so far (at first that of `initial`).
+    /// Aggregates per key, starting from `initial`. `f` receives the key, the value and the current aggregate.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -336,7 +336,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ) -> KTable<K, A> {
         self.aggregate_with(initial, f, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options.
+    /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -366,7 +366,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ) -> KTable<K, A> {
         self.aggregate_opt_with(initial, move |k, v, a| Some(f(k, v, a)), materialized)
     }
-    /// Works as [`aggregate`](Self::aggregate), where None deletes the row.
+    /// Like [`aggregate`](Self::aggregate), where `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -391,7 +391,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ) -> KTable<K, A> {
         self.aggregate_opt_with(initial, f, Materialized::new())
     }
-    /// Works as [`aggregate_opt`](Self::aggregate_opt), with options.
+    /// Like [`aggregate_opt`](Self::aggregate_opt), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -421,8 +421,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ) -> KTable<K, A> {
         self.try_aggregate_with(initial, move |k, v, a| Ok::<_, BoxError>(f(k, v, a)), materialized)
     }
-    /// Works as [`aggregate_opt`](Self::aggregate_opt), by a function that can fail; an error goes to the processing
-    /// handler.
+    /// Like [`aggregate_opt`](Self::aggregate_opt), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -598,8 +597,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
-    /// Works as [`reduce`](Self::reduce), of a stream that may hold no values, such as that of a table: a record
-    /// without a value changes nothing.
+    /// Like [`reduce`](Self::reduce), for nullable values such as a table's updates. Tombstones are ignored.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -629,8 +627,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
             Materialized::new(),
         )
     }
-    /// Works as [`reduce_opt`](Self::reduce_opt), with options, by a function that can fail, or delete the row with
-    /// None.
+    /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

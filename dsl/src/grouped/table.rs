@@ -25,7 +25,7 @@ const REDUCE: &str = "KTABLE-REDUCE-";
 /// The node of a repartition topic, and the name of its source.
 type Repartitioned = (GraphId, Arc<str>);
 
-/// A table under other keys. Kafka Streams: `KGroupedTable`.
+/// A table grouped by a new key. Kafka Streams: `KGroupedTable`.
 pub struct KGroupedTable<K, V> {
     builder: BuilderRef,
     node: GraphId,
@@ -45,7 +45,7 @@ impl<K, V> Clone for KGroupedTable<K, V> {
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Puts each row under the key and value that `selector` makes of it, through a repartition topic.
+    /// Maps each row to a new key and value with `selector` and groups by that key, through a repartition topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KGroupedTable<K2, V2> {
         self.group_by_with(selector, Grouped::new())
     }
-    /// Works as [`group_by`](Self::group_by), with options.
+    /// Like [`group_by`](Self::group_by), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -104,7 +104,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KGroupedTable<K2, V2> {
         self.try_group_by_with(move |k, v| Ok::<_, BoxError>(selector(k, v)), grouped)
     }
-    /// Works as [`group_by`](Self::group_by), by a function that can fail; an error goes to the processing handler.
+    /// Like [`group_by`](Self::group_by), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -172,7 +172,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     pub fn count(&self) -> KTable<K, i64> {
         self.count_with(Materialized::new())
     }
-    /// Works as [`count`](Self::count), with options.
+    /// Like [`count`](Self::count), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -205,7 +205,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         };
         self.add(fold, materialized.into(), AGGREGATE, AGGREGATE, Some(&long))
     }
-    /// Combines the values of each group; the first value stands for itself.
+    /// Combines the values of each group, starting from the first value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -229,7 +229,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     ) -> KTable<K, V> {
         self.reduce_with(adder, subtractor, Materialized::new())
     }
-    /// Works as [`reduce`](Self::reduce), with options.
+    /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -263,7 +263,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             materialized,
         )
     }
-    /// Works as [`reduce`](Self::reduce), by functions that can fail, or delete the row with None.
+    /// Like [`reduce`](Self::reduce), with fallible functions; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -306,7 +306,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         // Kafka Streams names the store of a reduction like that of an aggregation.
         self.add(fold, materialized.into(), AGGREGATE, REDUCE, value.as_ref())
     }
-    /// Builds a result per group: values are put in by `adder` and taken out by `subtractor`.
+    /// Aggregates per group. `adder` adds a row's new value, and `subtractor` removes its old one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -334,7 +334,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     ) -> KTable<K, A> {
         self.aggregate_with(initial, adder, subtractor, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options.
+    /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -370,7 +370,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             materialized,
         )
     }
-    /// Works as [`aggregate`](Self::aggregate), by functions that can fail, or delete the row with None.
+    /// Like [`aggregate`](Self::aggregate), with fallible functions; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -16,7 +16,7 @@ use super::{
     stream::{AGGREGATE, KGroupedStream, REDUCE},
 };
 
-/// A grouped stream in windows of time. Kafka Streams: `TimeWindowedKStream`.
+/// A grouped stream with time windows. Kafka Streams: `TimeWindowedKStream`.
 pub struct TimeWindowedKStream<K, V> {
     grouped: KGroupedStream<K, V>,
     cut: TimeCut,
@@ -41,11 +41,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         }
     }
 
-    /// Chooses when results are forwarded. Default: at every update.
+    /// Sets when results are emitted. Default: on every update.
     ///
-    /// With [`OnWindowClose`](EmitStrategy::OnWindowClose) a result is out only when a later record arrives: time is that of
-    /// the records, so the last windows wait for as long as the topic is silent. A test pipes one more record, behind end
-    /// and grace of the window, with any key.
+    /// With [`OnWindowClose`](EmitStrategy::OnWindowClose), a result is emitted only when a later record advances
+    /// stream time, so the last windows stay open while the topic is idle. In a test, pipe one more record, with any
+    /// key, after the window end plus the grace period.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -61,7 +61,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
     ///     .to("out");
     /// let topology = builder.build()?;
-    /// // At most once a second by default, as in Kafka Streams.
+    /// // An interval of zero emits each result as soon as its window closes.
     /// let driver = TopologyTestDriver::builder(&topology).emit_interval(millis(0)).build()?;
     /// let input = driver.input::<String, i64>("in", StringSerde, I64Serde)?;
     /// for (n, time) in [(1i64, 1), (1, 9), (1, 10)] {
@@ -124,7 +124,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.counted(Materialized::new())
     }
-    /// Works as [`count`](Self::count), with options.
+    /// Like [`count`](Self::count), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         self.add(Fold::count(), materialized, AGGREGATE, Some(&long))
     }
 
-    /// Combines the values of each key and window; the first value stands for itself.
+    /// Combines the values of each key and window, starting from the first value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -186,7 +186,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     pub fn reduce(&self, f: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V> {
         self.reduce_with(f, Materialized::new())
     }
-    /// Works as [`reduce`](Self::reduce), with options.
+    /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -217,7 +217,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, V> {
         self.try_reduce_with(move |old, value| Ok::<_, BoxError>(Some(f(old, value))), materialized)
     }
-    /// Works as [`reduce`](Self::reduce), by a function that can fail, or delete the row with None.
+    /// Like [`reduce`](Self::reduce), with a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -251,7 +251,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         self.add(Fold::reduce(f), materialized.into(), REDUCE, value.as_ref())
     }
 
-    /// Builds a result per key and window; see [`KGroupedStream::aggregate`].
+    /// Aggregates per key and window; see [`KGroupedStream::aggregate`].
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -280,7 +280,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, A> {
         self.aggregate_with(initial, f, Materialized::new())
     }
-    /// Works as [`aggregate`](Self::aggregate), with options.
+    /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -316,7 +316,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
             materialized,
         )
     }
-    /// Works as [`aggregate`](Self::aggregate), by a function that can fail, or delete the row with None.
+    /// Like [`aggregate`](Self::aggregate), with a fallible function; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -363,8 +363,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
-    /// Works as [`reduce`](Self::reduce), of a stream that may hold no values, such as that of a table: a first record
-    /// without a value leaves the window without a row.
+    /// Like [`reduce`](Self::reduce), for nullable values such as a table's updates. If the first record is a
+    /// tombstone, the window has no row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -391,7 +391,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     pub fn reduce_opt(&self, f: impl Fn(V, Option<&V>) -> Option<V> + Send + Sync + 'static) -> KTable<Windowed<K>, V> {
         self.try_reduce_opt_with(move |old, value| Ok::<_, BoxError>(f(old, value)), Materialized::new())
     }
-    /// Works as [`reduce_opt`](Self::reduce_opt), with options, by a function that can fail.
+    /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

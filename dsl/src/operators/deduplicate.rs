@@ -49,17 +49,17 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Lets a record go on only if none with the same identity did within so much time before or after it. For sources that repeat
-    /// records, such as queues that a connector brings over. Repetitions must be in the partition of the original, as records with the
-    /// same key are. What comes later than `within` after newer records can no longer be compared with everything, and goes on.
+    /// Drops a record if one with the same ID was forwarded at most `within` before or after it. Use this for sources
+    /// that redeliver records, such as connectors to message queues. A duplicate must be in the same partition as the
+    /// original, as records with equal keys are. Duplicates that arrive more than `within` late may be missed.
     ///
-    /// The times of records count, and a store remembers identities, so restarts change nothing.
+    /// The comparison uses event time. IDs are kept in a state store, so they survive restarts.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
-    /// // A payment is the same if its number is.
+    /// // Payments with the same number are duplicates.
     /// builder.stream::<String, i64>("payments").deduplicate(|_card, number| *number, minutes(10)).to("once");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let payments = driver.input("payments", StringSerde, I64Serde)?;
@@ -78,7 +78,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.deduplicate_with(by, within, Named::default())
     }
 
-    /// Works as [`deduplicate`](Self::deduplicate), with a name, from which the store has its own.
+    /// Like [`deduplicate`](Self::deduplicate), with a name from which the store name is derived.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -17,7 +17,7 @@ impl<K, V> Receiver<Option<K>, V> for DropNullKeys<K, V> {
 }
 
 impl<K: 'static, V: 'static> KStream<Option<K>, V> {
-    /// Keeps the records that have a key, with a type that says so. The others are dropped, uncounted, as by a filter.
+    /// Filters out records with a null key and unwraps the key type. They do not count as dropped records.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

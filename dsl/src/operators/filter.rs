@@ -47,7 +47,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn filter(&self, predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self {
         self.filter_with(predicate, Named::default())
     }
-    /// Works as [`filter`](Self::filter), with a name.
+    /// Like [`filter`](Self::filter), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -68,7 +68,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         self.add_filter(move |k: &K, v: &V| Ok(predicate(k, v)), &named.into())
     }
-    /// Works as [`filter`](Self::filter), by a function that can fail; an error goes to the processing handler.
+    /// Like [`filter`](Self::filter), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -90,7 +90,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         self.try_filter_with(predicate, Named::default())
     }
-    /// Works as [`try_filter`](Self::try_filter), with a name.
+    /// Like [`try_filter`](Self::try_filter), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -135,7 +135,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn filter_not(&self, predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self {
         self.filter(move |k, v| !predicate(k, v))
     }
-    /// Works as [`filter_not`](Self::filter_not), with a name.
+    /// Like [`filter_not`](Self::filter_not), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -156,7 +156,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         self.filter_with(move |k, v| !predicate(k, v), named)
     }
-    /// Works as [`filter_not`](Self::filter_not), by a function that can fail.
+    /// Like [`filter_not`](Self::filter_not), with a fallible function.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         self.try_filter(move |k, v| predicate(k, v).map(|found| !found))
     }
-    /// Works as [`try_filter_not`](Self::try_filter_not), with a name.
+    /// Like [`try_filter_not`](Self::try_filter_not), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -36,8 +36,7 @@ where
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Makes any number of records of each one, with new keys and values. Marks the stream as repartitioned by the next
-    /// grouping or join.
+    /// Maps each record to zero or more records with new keys and values. The next grouping or join repartitions.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -67,7 +66,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
     }
 
-    /// Works as [`flat_map`](Self::flat_map), with a name.
+    /// Like [`flat_map`](Self::flat_map), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -94,7 +93,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
     }
 
-    /// Works as [`flat_map`](Self::flat_map), by a function that can fail; an error goes to the processing handler.
+    /// Like [`flat_map`](Self::flat_map), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -120,7 +119,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_flat_map`](Self::try_flat_map), with a name.
+    /// Like [`try_flat_map`](Self::try_flat_map), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

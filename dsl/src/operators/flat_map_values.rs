@@ -40,7 +40,7 @@ where
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Makes any number of values of each record, all with its key.
+    /// Maps each record to zero or more values with the same key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |_: &K, v: &V| Ok(function(v)), &Named::default())
     }
 
-    /// Works as [`flat_map_values`](Self::flat_map_values), with a name.
+    /// Like [`flat_map_values`](Self::flat_map_values), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -88,8 +88,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |_: &K, v: &V| Ok(function(v)), &named.into())
     }
 
-    /// Works as [`flat_map_values`](Self::flat_map_values), by a function that can fail; an error goes to the
-    /// processing handler.
+    /// Like [`flat_map_values`](Self::flat_map_values), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -112,7 +111,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &Named::default())
     }
 
-    /// Works as [`try_flat_map_values`](Self::try_flat_map_values), with a name.
+    /// Like [`try_flat_map_values`](Self::try_flat_map_values), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -139,7 +138,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &named.into())
     }
 
-    /// Works as [`flat_map_values`](Self::flat_map_values), by a function that also sees the key.
+    /// Like [`flat_map_values`](Self::flat_map_values), with a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -161,7 +160,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
     }
 
-    /// Works as [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a name.
+    /// Like [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -188,8 +187,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_flat_map_values(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
     }
 
-    /// Works as [`flat_map_values_with_key`](Self::flat_map_values_with_key), by a function that can fail; an error
-    /// goes to the processing handler.
+    /// Like [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a fallible function; errors go to the
+    /// processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -215,7 +214,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_flat_map_values_with_key`](Self::try_flat_map_values_with_key), with a name.
+    /// Like [`try_flat_map_values_with_key`](Self::try_flat_map_values_with_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

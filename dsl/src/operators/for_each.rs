@@ -43,7 +43,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn for_each(&self, function: impl Fn(&K, &V) + Send + Sync + 'static) {
         self.for_each_with(function, Named::default());
     }
-    /// Works as [`for_each`](Self::for_each), with a name.
+    /// Like [`for_each`](Self::for_each), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             &named.into(),
         );
     }
-    /// Works as [`for_each`](Self::for_each), by a function that can fail; an error goes to the processing handler.
+    /// Like [`for_each`](Self::for_each), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -100,7 +100,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn try_for_each<E: Into<BoxError>>(&self, function: impl Fn(&K, &V) -> Result<(), E> + Send + Sync + 'static) {
         self.try_for_each_with(function, Named::default());
     }
-    /// Works as [`try_for_each`](Self::try_for_each), with a name.
+    /// Like [`try_for_each`](Self::try_for_each), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -37,8 +37,8 @@ impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
 
 /// Joins with a table that every instance holds whole.
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Joins each record with the row that `key` finds for them; a record without one has no result. `key` gives a key
-    /// of the table, or an `Option` of one.
+    /// Joins each record with a row of a global table. `key` returns a key of the table, or an `Option` of one. A
+    /// record without a matching row has no result.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -66,7 +66,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.join_global_with(table, key, move |_, v, vt| joiner(v, vt), Named::default())
     }
-    /// Works as [`join_global`](Self::join_global), with a name, by a function that also sees the key.
+    /// Like [`join_global`](Self::join_global), with a name and a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -106,8 +106,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             named,
         )
     }
-    /// Works as [`join_global_with`](Self::join_global_with), by functions that can fail; an error goes to the
-    /// processing handler.
+    /// Like [`join_global_with`](Self::join_global_with), with fallible functions; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -156,7 +155,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     {
         self.add_global_join(table, selector(key), inner_joiner(joiner), &named.into(), false)
     }
-    /// Joins each record with the row that `key` finds for them, or None where there is none, or no key.
+    /// Joins each record with the row that `key` selects, or with `None` if there is no key or no matching row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -186,7 +185,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.left_join_global_with(table, key, move |_, v, vt| joiner(v, vt), Named::default())
     }
-    /// Works as [`left_join_global`](Self::left_join_global), with a name, by a function that also sees the key.
+    /// Like [`left_join_global`](Self::left_join_global), with a name and a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -225,8 +224,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             named,
         )
     }
-    /// Works as [`left_join_global_with`](Self::left_join_global_with), by functions that can fail; an error goes to
-    /// the processing handler.
+    /// Like [`left_join_global_with`](Self::left_join_global_with), with fallible functions; errors go to the
+    /// processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -14,7 +14,7 @@ use crate::{
 use super::table_source::{TopicTable, topic_rows};
 
 impl StreamsBuilder {
-    /// Reads all rows of a topic into a table of every instance, to be joined with by any key.
+    /// Reads all partitions of a topic into a table on every instance, for joins by any key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -35,9 +35,9 @@ impl StreamsBuilder {
     pub fn global_table<K: 'static, V: 'static>(&self, consumed: impl Into<Consumed<K, V>>) -> GlobalKTable<K, V> {
         self.global_table_with(consumed, Materialized::new())
     }
-    /// Works as [`global_table`](Self::global_table), with options of its store. It has no changelog and no record
-    /// cache, whatever the options say, and it cannot be versioned. Its rows have the times of their records: as in
-    /// Kafka Streams a timestamp extractor is not asked.
+    /// Like [`global_table`](Self::global_table), with store options. The store never has a changelog or record cache
+    /// and cannot be versioned. Rows keep their record timestamps: as in Kafka Streams, a timestamp extractor is
+    /// ignored.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -64,7 +64,7 @@ impl StreamsBuilder {
             _ => None,
         };
         if topic.is_none() {
-            builder.violation(&table.name, "a global table is read from one topic");
+            builder.violation(&table.name, "a global table must be read from one topic");
         }
         let getter = table
             .planned

@@ -34,7 +34,10 @@ pub(super) struct Grace {
 impl Grace {
     pub(super) fn new(builder: &mut Builder, join: &Arc<str>, grace_ms: i64, versioned: bool) -> Self {
         if !versioned {
-            builder.argument(join, "a join with grace needs a table with history: make it versioned");
+            builder.argument(
+                join,
+                "a join with a grace period needs a table with history: make it versioned",
+            );
         }
         Self {
             store: format!("{join}-Buffer").into(),
@@ -108,7 +111,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
                 ),
                 _ => writer.argument(
                     join,
-                    format!("a join with grace needs history, which {table} has not: make it versioned"),
+                    format!("a join with a grace period needs history, which {table} does not keep: make it versioned"),
                 ),
             }
         }

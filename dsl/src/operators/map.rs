@@ -25,7 +25,7 @@ where
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Gives each record a new key and a new value. Marks the stream as repartitioned by the next grouping or join.
+    /// Maps each record to a new key and value. The next grouping or join repartitions the stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -45,7 +45,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
     }
 
-    /// Works as [`map`](Self::map), with a name.
+    /// Like [`map`](Self::map), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -66,7 +66,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
     }
 
-    /// Works as [`map`](Self::map), by a function that can fail; an error goes to the processing handler.
+    /// Like [`map`](Self::map), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -92,7 +92,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_map`](Self::try_map), with a name.
+    /// Like [`try_map`](Self::try_map), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -29,7 +29,7 @@ where
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Gives each record a new value.
+    /// Maps each record to a new value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -47,7 +47,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |_: &K, v: &V| Ok(function(v)), &Named::default())
     }
 
-    /// Works as [`map_values`](Self::map_values), with a name.
+    /// Like [`map_values`](Self::map_values), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -68,7 +68,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |_: &K, v: &V| Ok(function(v)), &named.into())
     }
 
-    /// Works as [`map_values`](Self::map_values), by a function that can fail; an error goes to the processing handler.
+    /// Like [`map_values`](Self::map_values), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -88,7 +88,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &Named::default())
     }
 
-    /// Works as [`try_map_values`](Self::try_map_values), with a name.
+    /// Like [`try_map_values`](Self::try_map_values), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -109,7 +109,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &named.into())
     }
 
-    /// Works as [`map_values`](Self::map_values), by a function that also sees the key.
+    /// Like [`map_values`](Self::map_values), with a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -129,7 +129,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
     }
 
-    /// Works as [`map_values_with_key`](Self::map_values_with_key), with a name.
+    /// Like [`map_values_with_key`](Self::map_values_with_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -150,8 +150,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_map_values(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
     }
 
-    /// Works as [`map_values_with_key`](Self::map_values_with_key), by a function that can fail; an error goes to the
-    /// processing handler.
+    /// Like [`map_values_with_key`](Self::map_values_with_key), with a fallible function; errors go to the processing
+    /// handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -174,7 +174,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_map_values_with_key`](Self::try_map_values_with_key), with a name.
+    /// Like [`try_map_values_with_key`](Self::try_map_values_with_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -40,7 +40,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn merge(&self, other: &Self) -> Self {
         self.merge_with(other, Named::default())
     }
-    /// Works as [`merge`](Self::merge), with a name.
+    /// Like [`merge`](Self::merge), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

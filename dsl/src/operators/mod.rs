@@ -1,4 +1,4 @@
-//! The operators of streams, one in each file: types, semantics, examples.
+//! Stream and table operators.
 mod closed_windows;
 mod deduplicate;
 mod drop_null_keys;

@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`peek`](Self::peek), with a name.
+    /// Like [`peek`](Self::peek), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -89,7 +89,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`peek`](Self::peek), by a function that can fail; an error goes to the processing handler.
+    /// Like [`peek`](Self::peek), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -125,7 +125,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_peek`](Self::try_peek), with a name.
+    /// Like [`try_peek`](Self::try_peek), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

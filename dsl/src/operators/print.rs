@@ -15,7 +15,7 @@ use crate::{
 type Text<K, V> = Arc<dyn Fn(&K, &V) -> String + Send + Sync>;
 type Target = Arc<Mutex<dyn Write + Send>>;
 
-/// How records are shown, and where. Kafka Streams: `Printed`.
+/// The format and destination of printed records. Kafka Streams: `Printed`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -38,7 +38,7 @@ pub struct Printed<K, V> {
     name: Named,
 }
 impl<K: Debug + 'static, V: Debug + 'static> Printed<K, V> {
-    /// Prints key and value as `Debug` shows them, on standard output.
+    /// Prints keys and values to standard output in `Debug` format.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -62,8 +62,7 @@ impl<K: Debug + 'static, V: Debug + 'static> Printed<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Printed<K, V> {
-    /// Prints a text made of key and value, on standard output: for types without `Debug`, or to leave out what nobody
-    /// should see.
+    /// Prints to standard output in a custom format, for types without `Debug` or to omit sensitive data.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -91,7 +90,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
             name: Named::default(),
         }
     }
-    /// Sets what stands in front of each line. Default: the name of the stream.
+    /// Sets the prefix of each line. Default: the name of the stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -116,7 +115,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
         self.label = Some(label.into());
         self
     }
-    /// Prints to a file, which is made anew.
+    /// Prints to a file, which is created or truncated.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -136,12 +135,12 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the file cannot be created.
     #[doc(alias = "toFile")]
     pub fn to_file(self, path: impl AsRef<Path>) -> std::io::Result<Self> {
         Ok(self.to(File::create(path)?))
     }
-    /// Prints to a writer, which all tasks of the process share. It is flushed behind each line.
+    /// Prints to a writer that all tasks of the process share. It is flushed after each line.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -165,7 +164,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
         self.target = Some(Arc::new(Mutex::new(writer)));
         self
     }
-    /// Sets the name of the operator. Default: a generated one.
+    /// Sets the name of the operator. Default: a generated name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -233,7 +232,7 @@ impl<K: Debug + 'static, V: Debug + 'static> KStream<K, V> {
     }
 }
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Works as [`print`](Self::print), with options: another text, a file, a name.
+    /// Like [`print`](Self::print), with a custom format, destination or name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -19,7 +19,7 @@ pub struct Processing {
     pub(crate) added: Vec<AddStore>,
 }
 impl Processing {
-    /// Asks for a generated name and no stores.
+    /// Creates options with a generated name and no stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -44,8 +44,8 @@ impl Processing {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Sets the name of the processor: what [`node_name`](crate::processor::ProcessorContext::node_name) gives, and
-    /// errors and metrics say.
+    /// Sets the processor name, as shown by [`node_name`](crate::processor::ProcessorContext::node_name), errors and
+    /// metrics.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -75,7 +75,7 @@ impl Processing {
         self.name = name.into();
         self
     }
-    /// Connects a store that was added to the builder, or belongs to a table. A processor cannot reach any other.
+    /// Connects a store that was added to the builder or belongs to a table, so that the processor can access it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -184,8 +184,8 @@ impl Processing {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Sends every record through a processor: state, time, any number of results. `supplier` makes one per task. Marks
-    /// the stream as repartitioned by the next grouping or join.
+    /// Applies a custom processor, which can use stores and punctuations and emit any number of records. `supplier`
+    /// creates one per task. The next grouping or join repartitions the stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -217,7 +217,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     {
         self.process_with(supplier, Processing::default())
     }
-    /// Works as [`process`](Self::process), with a name and stores.
+    /// Like [`process`](Self::process), with a name and stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

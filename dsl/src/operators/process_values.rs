@@ -7,7 +7,7 @@ use crate::{
 use super::Processing;
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Sends every record through a processor that gives records of the same key. `supplier` makes one per task.
+    /// Applies a custom processor that cannot change the key. `supplier` creates one per task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -38,7 +38,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     {
         self.process_values_with(supplier, Processing::default())
     }
-    /// Works as [`process_values`](Self::process_values), with a name and stores.
+    /// Like [`process_values`](Self::process_values), with a name and stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

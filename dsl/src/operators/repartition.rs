@@ -238,8 +238,7 @@ fn is_generated(name: &str) -> bool {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Sends the stream through a topic of its own and reads it again, so that it is partitioned by its key.
-    /// Records without a key are dropped.
+    /// Partitions the stream by key through an internal topic. Records with a null key are dropped.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -253,7 +252,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn repartition(&self) -> Self {
         self.repartition_with(Repartitioned::default())
     }
-    /// Works as [`repartition`](Self::repartition), with options.
+    /// Like [`repartition`](Self::repartition), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

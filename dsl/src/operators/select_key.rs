@@ -25,7 +25,7 @@ where
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Gives each record a new key. Marks the stream as repartitioned by the next grouping or join.
+    /// Sets a new key for each record. The next grouping or join repartitions the stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -43,7 +43,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_select_key(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
     }
 
-    /// Works as [`select_key`](Self::select_key), with a name.
+    /// Like [`select_key`](Self::select_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -64,7 +64,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_select_key(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
     }
 
-    /// Works as [`select_key`](Self::select_key), by a function that can fail; an error goes to the processing handler.
+    /// Like [`select_key`](Self::select_key), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         )
     }
 
-    /// Works as [`try_select_key`](Self::try_select_key), with a name.
+    /// Like [`try_select_key`](Self::try_select_key), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -36,8 +36,8 @@ struct Rules<K, V> {
     default: Option<Arc<str>>,
 }
 
-/// The branches of a stream while they are made. A record goes to the first branch whose predicate is true, else to
-/// the default branch, else nowhere.
+/// A builder for the branches of a stream. A record goes to the first branch whose predicate matches, or to the default
+/// branch. If there is neither, it is discarded.
 pub struct Branches<K, V> {
     stream: KStream<K, V>,
     name: Arc<str>,
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn split(&self) -> Branches<K, V> {
         self.split_with(Named::default())
     }
-    /// Works as [`split`](Self::split), with a name, which is the prefix of the branches' names.
+    /// Like [`split`](Self::split), with a name, which is the prefix of the branches' names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -124,7 +124,7 @@ fn split_port<K: 'static, V: 'static>(
 }
 
 impl<K: 'static, V: 'static> Branches<K, V> {
-    /// Takes the records for which `predicate` is the first to be true. Named by its place: 1, 2, ...
+    /// Adds a branch for records that match `predicate` and no earlier branch. It is named by position: 1, 2, ...
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -144,7 +144,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     pub fn branch(&mut self, predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         self.add(Arc::new(move |k: &K, v: &V| Ok(predicate(k, v))), None)
     }
-    /// Works as [`branch`](Self::branch), with a name, which follows the name of the split.
+    /// Like [`branch`](Self::branch), with a name that is appended to the name of the split.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -165,7 +165,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     ) -> KStream<K, V> {
         self.add(Arc::new(move |k: &K, v: &V| Ok(predicate(k, v))), Some(name))
     }
-    /// Works as [`branch`](Self::branch), by a function that can fail; an error goes to the processing handler.
+    /// Like [`branch`](Self::branch), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -185,7 +185,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     ) -> KStream<K, V> {
         self.add(Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::into)), None)
     }
-    /// Works as [`try_branch`](Self::try_branch), with a name.
+    /// Like [`try_branch`](Self::try_branch), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -209,7 +209,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
             Some(name),
         )
     }
-    /// Takes the records that no branch wants.
+    /// Adds a branch for records that match no other branch.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -228,7 +228,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     pub fn default_branch(self) -> KStream<K, V> {
         self.default_branch_with("0")
     }
-    /// Works as [`default_branch`](Self::default_branch), with a name.
+    /// Like [`default_branch`](Self::default_branch), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -48,7 +48,7 @@ struct Names {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Joins records of both streams that have the same key and are as close in time as `windows` says.
+    /// Joins records of two streams that have the same key and timestamps within `windows` of each other.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -80,7 +80,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             StreamJoined::new(),
         )
     }
-    /// Works as [`join_stream`](Self::join_stream), with options, by a function that sees the key and can fail.
+    /// Like [`join_stream`](Self::join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -113,7 +113,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         let joiner: Joiner<K, V, VO, VR> = Arc::new(move |key, left, right| match (left, right) {
             (Some(left), Some(right)) => joiner(key, left, right).map_err(Into::into),
-            _ => Err("an inner join has no result without a partner".into()),
+            _ => Err("an inner join has no result without a matching record".into()),
         });
         self.add_stream_join(
             other,
@@ -126,7 +126,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             },
         )
     }
-    /// Works as [`join_stream`](Self::join_stream), where a record of this stream without a partner has a result too.
+    /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of this stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -157,8 +157,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let joiner = move |_: &K, l: &V, r: Option<&VO>| Ok::<_, BoxError>(joiner(l, r));
         self.try_left_join_stream_with(other, joiner, windows, StreamJoined::new())
     }
-    /// Works as [`left_join_stream`](Self::left_join_stream), with options, by a function that sees the key and can
-    /// fail.
+    /// Like [`left_join_stream`](Self::left_join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -205,7 +204,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             },
         )
     }
-    /// Works as [`join_stream`](Self::join_stream), where a record of either stream without a partner has a result too.
+    /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of either stream.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -236,8 +235,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let joiner = move |_: &K, l: Option<&V>, r: Option<&VO>| Ok::<_, BoxError>(joiner(l, r));
         self.try_outer_join_stream_with(other, joiner, windows, StreamJoined::new())
     }
-    /// Works as [`outer_join_stream`](Self::outer_join_stream), with options, by a function that sees the key and can
-    /// fail.
+    /// Like [`outer_join_stream`](Self::outer_join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

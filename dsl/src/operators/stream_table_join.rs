@@ -22,7 +22,7 @@ use super::{
 /// The other side of a join of a stream: a table. Streams are joined within a window, see
 /// [`KStream::join_stream`](KStream::join_stream).
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Joins each record with the row of their key; a record without one has no result.
+    /// Joins each record with the table row for its key. A record without a matching row has no result.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -45,7 +45,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.join_with(table, move |_, v, vt| joiner(v, vt), Joined::new())
     }
-    /// Works as [`join`](Self::join), with options, by a function that also sees the key.
+    /// Like [`join`](Self::join), with options and a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -79,7 +79,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.try_join_with(table, move |k, v, vt| Ok::<_, BoxError>(joiner(k, v, vt)), joined)
     }
-    /// Works as [`join_with`](Self::join_with), by a function that can fail; an error goes to the processing handler.
+    /// Like [`join_with`](Self::join_with), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.add_table_join(table, inner_joiner(joiner), joined.into(), false)
     }
-    /// Joins each record with the row of their key, or None where there is none.
+    /// Joins each record with the table row for its key, or with `None` if there is no such row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -128,7 +128,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.left_join_with(table, move |_, v, vt| joiner(v, vt), Joined::new())
     }
-    /// Works as [`left_join`](Self::left_join), with options, by a function that also sees the key.
+    /// Like [`left_join`](Self::left_join), with options and a function that also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -165,8 +165,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         self.try_left_join_with(table, move |k, v, vt| Ok::<_, BoxError>(joiner(k, v, vt)), joined)
     }
-    /// Works as [`left_join_with`](Self::left_join_with), by a function that can fail; an error goes to the processing
-    /// handler.
+    /// Like [`left_join_with`](Self::left_join_with), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -276,9 +276,9 @@ impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Holds updates back, so that only the last of several is forwarded.
+    /// Buffers updates and forwards only the latest one per key.
     ///
-    /// One result for each window, when it has closed:
+    /// Emit one final result per window:
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -301,7 +301,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A window that closes is known only for windowed keys:
+    /// Waiting for a window to close requires windowed keys:
     ///
     /// ```compile_fail,E0308
     /// # use millstream_dsl::testing::millstream;
@@ -310,7 +310,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()));
     /// ```
     ///
-    /// and a buffer that lets updates go early would show results that are not final:
+    /// It also requires a strict buffer, because results emitted early would not be final:
     ///
     /// ```compile_fail,E0308
     /// # use millstream_dsl::testing::millstream;
@@ -324,12 +324,15 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let mut builder = self.builder.borrow_mut();
         let (name, store) = names(&mut builder, suppressed.name.as_ref());
         if self.view.is_versioned() {
-            builder.violation(&name, "a table with history, here or further up, cannot be suppressed");
+            builder.violation(
+                &name,
+                "a versioned table (one with history), or a table derived from one, cannot be suppressed",
+            );
         }
         let wait_ms = match suppressed.until {
             Until::TimeLimit(wait_ms) => wait_ms,
             Until::WindowCloses(_) => builder.window_grace_ms(self.node).unwrap_or_else(|| {
-                let message = "when a window closes is known only behind a windowed aggregation";
+                let message = "suppression until the window closes requires an upstream windowed aggregation";
                 builder.violation(&name, message);
                 0
             }),

@@ -131,7 +131,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             false,
         )
     }
-    /// Works as [`filter`](Self::filter), with options; the result is stored only if it is named.
+    /// Like [`filter`](Self::filter), with options; the result is materialized only if named.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -175,7 +175,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     pub fn filter_not(&self, predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self {
         self.filter(move |k, v| !predicate(k, v))
     }
-    /// Works as [`filter_not`](Self::filter_not), with options.
+    /// Like [`filter_not`](Self::filter_not), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -197,8 +197,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> Self {
         self.filter_with(move |k, v| !predicate(k, v), materialized)
     }
-    /// Works as [`filter`](Self::filter), by a function that can fail; an error goes to the processing handler. Without
-    /// options the counter of names moves as if there were none.
+    /// Like [`filter`](Self::filter), with a fallible predicate; errors go to the processing handler. Without options,
+    /// generated names are numbered as for `filter`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -219,7 +219,7 @@ fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Joins the rows that both tables have.
+    /// Performs an inner join of two tables by key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -246,7 +246,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, VR> {
         self.try_join_with(other, move |l, r| Ok::<_, BoxError>(Some(joiner(l, r))), None)
     }
-    /// Works as [`join`](Self::join), with options of the result's store.
+    /// Like [`join`](Self::join), with store options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -274,8 +274,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Some(materialized.into()),
         )
     }
-    /// Works as [`join`](Self::join), by a function that can fail, or say with None that there is no row. The result is
-    /// stored only with options.
+    /// Like [`join`](Self::join), with a fallible joiner that returns `None` for no row. The result is materialized
+    /// only if options are given.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -304,7 +304,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         });
         self.add_join(other, joiner, materialized, Side::Inner)
     }
-    /// Joins the rows of this table with the other's, where there is one.
+    /// Performs a left join of two tables by key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -327,7 +327,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, VR> {
         self.try_left_join_with(other, move |l, r| Ok::<_, BoxError>(Some(joiner(l, r))), None)
     }
-    /// Works as [`left_join`](Self::left_join), with options of the result's store.
+    /// Like [`left_join`](Self::left_join), with store options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -355,7 +355,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Some(materialized.into()),
         )
     }
-    /// Works as [`left_join`](Self::left_join), by a function that can fail, or say with None that there is no row.
+    /// Like [`left_join`](Self::left_join), with a fallible joiner that returns `None` for no row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -382,7 +382,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Arc::new(move |left, right| left.map_or(Ok(None), |left| joiner(left, right).map_err(Into::into)));
         self.add_join(other, joiner, materialized, Side::Left)
     }
-    /// Joins the rows that one of the tables has; at least one argument of `joiner` is there.
+    /// Performs an outer join of two tables by key. At least one argument of `joiner` is `Some`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -405,7 +405,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, VR> {
         self.try_outer_join_with(other, move |l, r| Ok::<_, BoxError>(Some(joiner(l, r))), None)
     }
-    /// Works as [`outer_join`](Self::outer_join), with options of the result's store.
+    /// Like [`outer_join`](Self::outer_join), with store options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -433,7 +433,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Some(materialized.into()),
         )
     }
-    /// Works as [`outer_join`](Self::outer_join), by a function that can fail, or say with None that there is no row.
+    /// Like [`outer_join`](Self::outer_join), with a fallible joiner that returns `None` for no row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -144,7 +144,7 @@ fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used:
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Gives each row another value. Without a store `f` may run more often than once per update.
+    /// Maps each row to a new value. Unless the result is materialized, `f` may run more than once per update.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -165,7 +165,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             false,
         )
     }
-    /// Works as [`map_values`](Self::map_values), where the function also sees the key.
+    /// Like [`map_values`](Self::map_values), where the function also receives the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -185,7 +185,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             false,
         )
     }
-    /// Works as [`map_values`](Self::map_values), where None deletes the row.
+    /// Like [`map_values`](Self::map_values), where `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -205,7 +205,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, V2> {
         self.add_map_values(Arc::new(move |k: &K, v: &V| Ok(f(k, v))), &Materialized::new(), false)
     }
-    /// Works as [`map_values_opt`](Self::map_values_opt), with options; the result is stored only if it is named.
+    /// Like [`map_values_opt`](Self::map_values_opt), with options; the result is materialized only if named.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -227,8 +227,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, V2> {
         self.add_map_values(Arc::new(move |k: &K, v: &V| Ok(f(k, v))), &materialized.into(), true)
     }
-    /// Works as [`map_values_opt`](Self::map_values_opt), by a function that can fail; an error goes to the processing
-    /// handler.
+    /// Like [`map_values_opt`](Self::map_values_opt), with a fallible function; errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

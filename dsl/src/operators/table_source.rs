@@ -148,7 +148,7 @@ fn put<'a, K: 'static, V: 'static>(
                 store = rows.store.name(),
                 timestamp,
                 late = change.timestamp,
-                "update older than its row"
+                "out-of-order table update"
             );
         }
         rows.decode_into(value_buffer, last_old)?;
@@ -238,7 +238,7 @@ impl StreamsBuilder {
     /// Reads a topic as a table of the latest value of each key: `builder.table("topic")`, or with options
     /// `Consumed::topic(..)`.
     ///
-    /// It is stored only if an operator needs that (a join, a grouping) or if it is named.
+    /// The table is materialized only if it is named or an operator, such as a join or grouping, requires it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -262,7 +262,7 @@ impl StreamsBuilder {
     pub fn table<K: 'static, V: 'static>(&self, consumed: impl Into<Consumed<K, V>>) -> KTable<K, V> {
         self.table_with(consumed, Materialized::new())
     }
-    /// Works as [`table`](Self::table), with options of its store.
+    /// Like [`table`](Self::table), with store options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -303,7 +303,7 @@ impl StreamsBuilder {
         let is_replayable = consumed.max_ahead.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
         if !matches!(&topics, SourceTopics::Names(names) if names.len() == 1) {
-            builder.violation(&name, "a table is read from one topic");
+            builder.violation(&name, "a table must be read from one topic");
         }
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             let (Some(planned), Some(make_source)) = (&planned, &make_source) else {
@@ -382,7 +382,7 @@ fn nullable_extractor<K: 'static, V: 'static>(
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Makes a table of the latest value of each key. A value that is null by its serde deletes the row; see
+    /// Creates a table of the latest value of each key. A value that is null by its serde deletes the row; see
     /// [`to_table_opt`](KStream::to_table_opt) for streams of `Option`.
     ///
     /// ```
@@ -402,7 +402,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn to_table(&self) -> KTable<K, V> {
         self.to_table_with(Materialized::new())
     }
-    /// Works as [`to_table`](Self::to_table), with options.
+    /// Like [`to_table`](Self::to_table), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -493,7 +493,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 }
 
 impl<K: 'static, V: 'static> KStream<K, Option<V>> {
-    /// Makes a table of the latest value of each key; None deletes the row.
+    /// Creates a table of the latest value of each key; `None` deletes the row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -510,7 +510,7 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     pub fn to_table_opt(&self) -> KTable<K, V> {
         self.to_table_opt_with(Materialized::new())
     }
-    /// Works as [`to_table_opt`](Self::to_table_opt), with options.
+    /// Like [`to_table_opt`](Self::to_table_opt), with options.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

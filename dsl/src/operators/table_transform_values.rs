@@ -104,11 +104,11 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
 }
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Gives each row another value, made by something with state and time of its own; `supplier` makes one per task.
+    /// Maps each row to a new value with a stateful transformer. `supplier` creates one per task.
     ///
-    /// It sees deletions too. Without a store of the result ([`Materialized::named`]) it runs more often than once per
-    /// update: for old values, and, as an instance of its own, wherever the table is looked into. A transformer that
-    /// counts its calls needs such a store.
+    /// The transformer also receives deletions. Unless the result is materialized ([`Materialized::named`]), it runs
+    /// more than once per update: for old values and, as a separate instance, for lookups. Materialize the result if
+    /// the number of calls matters.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -155,8 +155,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     {
         self.transform_values_with(supplier, Processing::new(), Materialized::new())
     }
-    /// Works as [`transform_values`](Self::transform_values), with a name and stores of the transformer, and options of
-    /// the result, which is stored only if it is named.
+    /// Like [`transform_values`](Self::transform_values), with a name and stores for the transformer and options for
+    /// the result, which is materialized only if named.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

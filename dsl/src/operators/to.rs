@@ -23,7 +23,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn to(&self, produced: impl Into<Produced<K, V>>) {
         self.add_sink(produced.into(), None, "");
     }
-    /// Writes each record to the topic that `topic` names; such topics are not created.
+    /// Writes each record to the topic that `topic` returns. These topics are not created automatically.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -39,7 +39,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn to_dynamic(&self, topic: impl Fn(&K, &V) -> String + Send + Sync + 'static) {
         self.to_dynamic_with(topic, Produced::options());
     }
-    /// Works as [`to_dynamic`](Self::to_dynamic), with options; the topic of `produced` is what `describe()` shows as
+    /// Like [`to_dynamic`](Self::to_dynamic), with options. `describe()` shows the topic of `produced` as the
     /// extractor.
     ///
     /// ```
@@ -57,10 +57,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn to_dynamic_with(&self, topic: impl Fn(&K, &V) -> String + Send + Sync + 'static, produced: Produced<K, V>) {
         self.add_dynamic_sink(topic_of_pair(topic), produced);
     }
-    /// Works as [`to_dynamic_with`](Self::to_dynamic_with), by a function that sees the whole record and where it came
-    /// from, and can fail. An error goes to the processing handler, as does a name that is empty (in Kafka Streams:
-    /// null): where it goes on, the operator in front does so with its next record. Right behind a source it stops the
-    /// task.
+    /// Like [`to_dynamic_with`](Self::to_dynamic_with), with a fallible function that receives the whole record and its
+    /// origin. Errors and empty topic names (null in Kafka Streams) go to the processing handler. If it continues, the
+    /// upstream operator resumes with its next record. Directly after a source, an error stops the task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

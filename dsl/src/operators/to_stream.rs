@@ -32,7 +32,7 @@ impl<K, V> TableReceiver<K, V> for ToStream<K, V> {
 }
 
 impl<K: 'static, V: Clone + 'static> KTable<K, V> {
-    /// Gives the updates as a stream; None says that the row was deleted.
+    /// Converts the table to a stream of its updates. `None` is a tombstone: the row was deleted.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -50,7 +50,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         self.to_stream_with(Named::default())
     }
-    /// Works as [`to_stream`](Self::to_stream), with a name.
+    /// Like [`to_stream`](Self::to_stream), with a name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -118,7 +118,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             window_start = window.start,
             window_end = window.end,
             closed,
-            "record of a closed window dropped"
+            "dropped a late record: its window is closed"
         );
         cx.drop_record(&self.node, DropReason::Late);
     }

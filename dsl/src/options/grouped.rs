@@ -29,7 +29,7 @@ impl<K, V> Clone for Grouped<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Grouped<K, V> {
-    /// Asks for nothing special: serdes and names are found as without options.
+    /// Creates default options, with inferred serdes and generated names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -46,8 +46,8 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`. Without a name it has a
-    /// number, which changes with the topology.
+    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`. A generated name contains a
+    /// number that changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

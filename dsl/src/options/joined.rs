@@ -29,7 +29,7 @@ impl<K, V> Default for Joined<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Joined<K, V> {
-    /// Asks for nothing special: the record is joined at once, serdes and names are found as without options.
+    /// Creates default options: no grace period, inferred serdes and generated names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -48,7 +48,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Makes the name of the operator, and of the repartition topic if one is needed.
+    /// Names the operator and the repartition topic, if one is needed.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -71,10 +71,10 @@ impl<K: 'static, V: 'static> Joined<K, V> {
             ..Self::default()
         }
     }
-    /// Lets records wait until the stream is this much further, so that rows of the table that come late are still
-    /// found. The table must keep history for at least as long, see
-    /// [`Materialized::versioned`](crate::options::Materialized::versioned). Without it a record is joined at once.
-    /// Kafka Streams: `Joined.withGracePeriod`.
+    /// Buffers records until stream time has advanced by `grace`, so that they can match table updates that arrive
+    /// late. The table must retain history for at least as long; see
+    /// [`Materialized::versioned`](crate::options::Materialized::versioned). By default, records are joined
+    /// immediately. Kafka Streams: `Joined.withGracePeriod`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -154,7 +154,7 @@ impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {
     }
 }
 impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
-    /// Asks for nothing special: serdes and names are found as without options.
+    /// Creates default options, with inferred serdes and generated names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -172,7 +172,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Sets the name from which the operators, and repartition topics if needed, get theirs.
+    /// Sets the base name of the operators and of any repartition topics.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -192,8 +192,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
             ..Self::default()
         }
     }
-    /// Sets the name from which the stores and their changelogs get theirs. Without one they have numbers, which change
-    /// with the topology.
+    /// Sets the base name of the stores and their changelogs. Generated names change with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -214,8 +213,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
         self.store_name = Some(name.into());
         self
     }
-    /// Sets the serdes of the key and of both values: the records wait in stores, as bytes. Default: those the streams
-    /// were read with.
+    /// Sets the key and value serdes for the join's stores. Default: the serdes that the streams were read with.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -68,7 +68,7 @@ impl<K, V> Default for Materialized<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Materialized<K, V> {
-    /// Makes a store with a generated name: cannot be queried by name. For options that go without one.
+    /// Creates options for a store with a generated name, which cannot be queried by name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -83,7 +83,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Names the store: it can be queried under this name, and whose changelog is called after it.
+    /// Names the store. The name is used for interactive queries and for the changelog topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -104,8 +104,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             ..Self::default()
         }
     }
-    /// Sets the name of the operator (not of its store). Kafka Streams: `Named` beside `Materialized`. Default: a
-    /// generated one.
+    /// Names the operator, not its store. Default: a generated name. Kafka Streams: `Named` alongside `Materialized`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -121,8 +120,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.operator = name.into();
         self
     }
-    /// Makes no store where none is needed: the options give a name or serdes only, as `Named` does in Kafka Streams.
-    /// Has a meaning for filters, mapped values and joins of tables; aggregations are always stored.
+    /// Sets only a name or serdes without forcing a store, like `Named` in Kafka Streams. This applies to table
+    /// filters, value mappings and joins. Aggregations are always materialized.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -143,9 +142,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.stored = false;
         self
     }
-    /// Keeps at most this many rows in each task, in memory: the least recently used is deleted. As in Kafka Streams
-    /// the record cache in front of it ([`caching`](Self::caching)) still finds such a row as long as it has room for
-    /// it, and the changelog is not told.
+    /// Keeps at most `max_entries` rows per task in memory and evicts the least recently used. As in Kafka Streams, an
+    /// evicted row stays readable while it is in the record cache ([`caching`](Self::caching)), and evictions are not
+    /// written to the changelog.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -168,8 +167,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.max_entries = Some(max_entries);
         self.in_memory()
     }
-    /// Says whether updates wait in the record cache for the commit, and only the last one of a key is forwarded.
-    /// Default: true.
+    /// Enables the record cache, which holds updates until the commit and forwards the last one per key. Default: true.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -187,9 +185,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.caching = caching;
         self
     }
-    /// Keeps the history of each key for this long behind the newest row of the table: joins of streams find the row
-    /// that was valid at the time of their record, and updates that arrive out of order do not overwrite newer ones.
-    /// The table must be named; it is never cached. Kafka Streams: `Stores.persistentVersionedKeyValueStore`.
+    /// Makes the table versioned, retaining history for this long before its newest row. Stream joins then use the row
+    /// that was valid at the record's timestamp, and out-of-order updates do not overwrite newer ones. The table must
+    /// be named and is never cached. Kafka Streams: `Stores.persistentVersionedKeyValueStore`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -212,8 +210,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.history_ms = Some((history_ms, default_segment_ms(history_ms)));
         self
     }
-    /// Sets the length of the segments in which a versioned table forgets, at least a millisecond: shorter ones cost
-    /// files, longer ones keep rows longer. Default: a part of the history retention. Means nothing for other tables.
+    /// Sets the segment interval by which a versioned table expires history (at least 1 ms). Shorter segments need more
+    /// files; longer ones keep rows longer. Default: a fraction of the history retention. Other tables ignore it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -232,8 +230,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         }
         self
     }
-    /// Sets how long a windowed table keeps its rows behind stream time, for queries: at least the size of the windows
-    /// and their grace, which is the default. Less is an error of the build.
+    /// Sets how long, in stream time, a windowed table retains rows for queries. The default and minimum is the window
+    /// size plus the grace period. A smaller value is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -1,4 +1,4 @@
-//! Options of operators with state: how a result is stored, grouped, joined.
+//! Options for stateful operators: materialization, grouping and joins.
 mod grouped;
 mod joined;
 mod materialized;

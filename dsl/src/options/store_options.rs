@@ -25,7 +25,7 @@ macro_rules! store_options {
                 self.backend = Some(millstream_state::StoreBackend::InMemory);
                 self
             }
-            /// Keeps rows on disk, also where the application keeps them in memory by default.
+            /// Keeps rows on disk, even if the application's default is in-memory stores.
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;
@@ -44,8 +44,7 @@ macro_rules! store_options {
                 self.backend = Some(millstream_state::StoreBackend::Persistent);
                 self
             }
-            /// Says whether there is a changelog. Without one, the rows are lost with the disk, and when the task moves. Default:
-            /// true.
+            /// Enables the changelog. Without it, rows are lost when the disk fails or the task moves. Default: true.
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;
@@ -62,7 +61,7 @@ macro_rules! store_options {
                 self.logging = logging;
                 self
             }
-            /// Sets a config of the changelog topic, which replaces the usual one of this name.
+            /// Sets a changelog topic config, overriding the default for that key.
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;

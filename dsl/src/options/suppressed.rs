@@ -6,10 +6,10 @@ use crate::{
     window::{Windowed, whole_millis},
 };
 
-/// A full buffer ends the task, or it is never full: nothing leaves before its time.
+/// Marks a buffer that never emits early: it is unbounded, or stops the task when full.
 #[derive(Clone, Copy, Debug)]
 pub struct Strict(());
-/// A full buffer lets its oldest update go before its time.
+/// Marks a buffer that emits its oldest update early when full.
 #[derive(Clone, Copy, Debug)]
 pub struct Eager(());
 
@@ -20,9 +20,9 @@ pub(crate) enum WhenFull {
     ShutDown,
 }
 
-/// How much a suppressed table may hold back, and its changelog. Kafka Streams: `Suppressed.BufferConfig`.
+/// The size limits and changelog settings of a suppression buffer. Kafka Streams: `Suppressed.BufferConfig`.
 ///
-/// Sizes are those of Kafka Streams' estimate: bytes of key, values and where the record came from.
+/// Sizes are estimated as in Kafka Streams, from the key, the values and the record metadata.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -50,8 +50,8 @@ pub(crate) struct Bounds {
 }
 
 impl BufferConfig<Strict> {
-    /// Holds back as much as there is: rows live in the state of the task, not on the heap. The only buffer, beside
-    /// those that [shut down](Self::shut_down_when_full), with which each window has one result.
+    /// Creates an unbounded buffer, kept in the task's state rather than on the heap. Only this buffer and those that
+    /// [shut down](Self::shut_down_when_full) guarantee one result per window.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -74,7 +74,7 @@ impl BufferConfig<Strict> {
     }
 }
 impl BufferConfig<Eager> {
-    /// Holds back at most so many keys; what is more leaves early, the oldest first.
+    /// Buffers at most `records` keys. Beyond that, the oldest updates are emitted early.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -95,8 +95,7 @@ impl BufferConfig<Eager> {
     pub fn max_records(records: u64) -> Self {
         Self::of(WhenFull::Emit).with_max_records(records)
     }
-    /// Holds back at most so many bytes of keys, values and where the records came from; what is more leaves early, the
-    /// oldest first.
+    /// Buffers at most `bytes` of keys, values and record metadata. Beyond that, the oldest updates are emitted early.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -138,13 +137,13 @@ impl<F> BufferConfig<F> {
             full: PhantomData,
         }
     }
-    /// Sets the most keys that are held back. Default: any number.
+    /// Limits the number of buffered keys. Default: unlimited.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
-    /// // Nothing leaves early, so the task stops when there is more than the machine was planned for.
+    /// // Nothing is emitted early, so the task stops when the buffer exceeds its limit.
     /// let planned = BufferConfig::unbounded().with_max_records(1);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), planned));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -159,7 +158,7 @@ impl<F> BufferConfig<F> {
         self.bounds.max_records = records;
         self
     }
-    /// Sets the most bytes that are held back. Default: any number.
+    /// Limits the number of buffered bytes. Default: unlimited.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -179,7 +178,7 @@ impl<F> BufferConfig<F> {
         self.bounds.max_bytes = bytes;
         self
     }
-    /// Takes all bounds away: [`unbounded`](Self::unbounded) with the changelog settings kept.
+    /// Removes all limits, like [`unbounded`](Self::unbounded), but keeps the changelog settings.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -203,9 +202,8 @@ impl<F> BufferConfig<F> {
             .with_max_bytes(u64::MAX)
             .when_full(WhenFull::ShutDown)
     }
-    /// Ends the task when the buffer is full: that is an error of the operator
-    /// ([`BufferFull`](crate::engine::ProcessErrorKind::BufferFull)), which stops the task. No update leaves early, so
-    /// that the buffer is also good for windows that must have one result.
+    /// Stops the task with [`BufferFull`](crate::engine::ProcessErrorKind::BufferFull) when the buffer is full. No
+    /// update is emitted early, so the buffer is suitable for final window results.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -224,7 +222,7 @@ impl<F> BufferConfig<F> {
     pub fn shut_down_when_full(self) -> BufferConfig<Strict> {
         self.when_full(WhenFull::ShutDown)
     }
-    /// Lets the oldest update of a full buffer go before its time.
+    /// Emits the oldest update early when the buffer is full.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -245,7 +243,7 @@ impl<F> BufferConfig<F> {
     pub fn emit_early_when_full(self) -> BufferConfig<Eager> {
         self.when_full(WhenFull::Emit)
     }
-    /// Says whether the buffer has a changelog. Without one, what waits is lost with the disk. Default: true.
+    /// Enables the buffer's changelog. Without it, buffered updates are lost with the disk. Default: true.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -267,7 +265,7 @@ impl<F> BufferConfig<F> {
         self.bounds.logging = logging;
         self
     }
-    /// Sets a config of the changelog topic, which replaces the usual one of this name.
+    /// Sets a changelog topic config, overriding the default for that key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -290,7 +288,7 @@ impl<F> BufferConfig<F> {
     }
 }
 
-/// Until when updates of a table are held back. Kafka Streams: `Suppressed`.
+/// The rule for how long table updates are suppressed. Kafka Streams: `Suppressed`.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -329,11 +327,11 @@ impl<K> Clone for Until<K> {
 impl<K> Copy for Until<K> {}
 
 impl<K> Suppressed<Windowed<K>> {
-    /// Lets out one result for each window, the last one, when the window has closed: its end and its grace have passed
-    /// in stream time. Only for tables with windowed keys, and only with a buffer that lets nothing go early.
+    /// Emits only the final result of each window, once stream time passes the window end plus the grace period.
+    /// Requires windowed keys and a strict buffer.
     ///
-    /// A window closes only when a later record arrives, with any key: as long as the topic is silent, its last windows wait. A
-    /// test pipes one more record, behind end and grace of the window.
+    /// A window closes only when a later record arrives, with any key, so the last windows stay open while the topic is
+    /// idle. In a test, pipe one more record after the window end plus the grace period.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -361,8 +359,8 @@ impl<K> Suppressed<Windowed<K>> {
     }
 }
 impl<K> Suppressed<K> {
-    /// Lets out the last update of each key within `wait` of its first one, in stream time: fewer updates, each a bit
-    /// later. What waits leaves when a later record arrives; no clock does it.
+    /// Limits the update rate: emits each key's latest update `wait` after its first buffered one, in stream time. A
+    /// later record triggers the emission, not the wall clock.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -386,8 +384,7 @@ impl<K> Suppressed<K> {
             until: Until::TimeLimit(whole_millis(wait)),
         }
     }
-    /// Sets the name of the operator; its store is `<name>-store`. Without one they have numbers, which change with the
-    /// topology.
+    /// Names the operator and its store, `<name>-store`. Generated names change with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -32,7 +32,7 @@ impl<K, KO> Default for TableJoined<K, KO> {
     }
 }
 impl<K: 'static, KO: 'static> TableJoined<K, KO> {
-    /// Asks for nothing special: generated names, and topics that are partitioned by the default partitioner.
+    /// Creates default options: generated names and the default partitioner.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -40,7 +40,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// let builder = StreamsBuilder::new();
     /// let customer = |_: &String, customer: &i64| *customer;
     /// let name = |_: &i64, name: &String| name.clone();
-    /// let orders = builder.table::<String, i64>("orders"); // to the number of the customer
+    /// let orders = builder.table::<String, i64>("orders"); // to the customer ID
     /// let customers = builder.table::<i64, String>("customers");
     /// orders.join_on_with(&customers, customer, name, TableJoined::new(), Materialized::named("names-of-orders"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -53,8 +53,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Sets the name from which operators, topics and the store of the join get theirs. Without one they have numbers,
-    /// which change with the topology.
+    /// Sets the base name of the join's operators, topics and store. Generated names change with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -77,8 +76,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
             ..Self::default()
         }
     }
-    /// Says how the topic of the left table is partitioned, where it is not by the default partitioner: topic, key,
-    /// number of partitions. Answers of the join go to the partition of their row. None: the default partitioner.
+    /// Declares a custom partitioner for the left table, so that join responses reach their rows. `choose` receives the
+    /// topic, key and partition count, and returns `None` to use the default partitioner.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -104,8 +103,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
         self.partitioner = Some(Arc::new(choose));
         self
     }
-    /// Says how the topic of the other table is partitioned, where it is not by the default partitioner: topic, key,
-    /// number of partitions. Rows of the left table ask there for the row they refer to. None: the default partitioner.
+    /// Declares a custom partitioner for the other table, so that subscriptions reach the referenced rows. `choose`
+    /// receives the topic, key and partition count, and returns `None` to use the default partitioner.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

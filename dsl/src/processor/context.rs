@@ -11,7 +11,7 @@ use crate::{
 
 use super::node::Connected;
 
-/// Why a record was not forwarded. Return it with `?`: what failed downstream has already been handled there.
+/// An error from forwarding a record. Propagate it with `?`: downstream error handlers have already run.
 #[derive(Debug)]
 pub struct ForwardError {
     pub(crate) error: Box<ProcessError>,
@@ -20,7 +20,7 @@ impl ForwardError {
     pub(crate) fn new(error: Box<ProcessError>) -> Self {
         Self { error }
     }
-    /// Tells what went wrong: to let some errors pass, where all others are returned with `?`.
+    /// Returns the error kind, so that a processor can tolerate some errors and propagate the rest.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -49,7 +49,7 @@ impl std::fmt::Display for ForwardError {
 }
 impl std::error::Error for ForwardError {}
 
-/// Where the record being processed came from. Kafka Streams: `RecordMetadata`.
+/// The origin of the current record. Kafka Streams: `RecordMetadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     /// Source topic.
@@ -77,7 +77,7 @@ pub struct Schedule {
     pub(crate) cancel: Cancellable,
 }
 impl Schedule {
-    /// Ends the schedule: no further run.
+    /// Cancels all future punctuations of this schedule.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -97,7 +97,7 @@ impl Schedule {
     /// #     ) -> Result<(), BoxError> {
     /// #         Ok(())
     /// #     }
-    ///     // In a processor that has kept what `schedule` gave:
+    ///     // In a processor that stored the result of `schedule`:
     ///     fn punctuate(&mut self, ctx: &ProcessorContext<'_, String, i64>, run: Punctuation) -> Result<(), BoxError> {
     ///         self.1 += 1;
     ///         if self.1 == 3 && let Some(schedule) = &self.0 {
@@ -118,7 +118,7 @@ impl Schedule {
     pub fn cancel(&self) {
         self.cancel.cancel();
     }
-    /// Tells whether `punctuation` is a run of this schedule, for processors with several of them.
+    /// Returns whether `punctuation` belongs to this schedule.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -162,17 +162,17 @@ impl Schedule {
     }
 }
 
-/// One run of a schedule.
+/// One invocation of a scheduled punctuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Punctuation {
     pub(crate) schedule: u64,
     /// Stream time or wall clock, milliseconds since the epoch.
     pub timestamp: i64,
-    /// Which of the two.
+    /// The type of time that triggered the punctuation.
     pub kind: PunctuationType,
 }
 
-/// What a processor can do. Kafka Streams: `ProcessorContext`.
+/// A processor's access to forwarding, stores, punctuations and metadata. Kafka Streams: `ProcessorContext`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -243,7 +243,7 @@ pub struct ProcessorContext<'a, K, V> {
 }
 
 impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
-    /// Gives a record to every child, at once and depth first: what they do has happened when the call returns.
+    /// Forwards a record to every child, synchronously and depth first.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -261,7 +261,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// What a child failed with, to be passed on with `?`; a negative timestamp.
+    /// Fails if a child fails or the timestamp is negative. Propagate the error with `?`.
     pub fn forward(&self, record: Record<'_, K, V>) -> Result<(), ForwardError> {
         self.check(&record)?;
         let children = &self.node.children;
@@ -271,7 +271,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
         };
         result.map_err(ForwardError::new)
     }
-    /// Gives a record to the child of this name.
+    /// Forwards a record to the named child.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -290,8 +290,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// What the child failed with, to be passed on with `?`; a negative timestamp; a name that is none of a child
-    /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)).
+    /// Fails if the child fails, the timestamp is negative, or there is no such child
+    /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)). Propagate the error with `?`.
     pub fn forward_to(&self, child: &str, record: Record<'_, K, V>) -> Result<(), ForwardError> {
         self.check(&record)?;
         match self.node.children.iter().find(|(name, _)| **name == *child) {
@@ -317,9 +317,10 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
             message,
         )))
     }
-    /// Calls `punctuate` every `interval`, of stream time first with the first record and then at multiples of the interval,
-    /// of the wall clock first one interval from now. Runs that were missed collapse into one. An interval of less than a millisecond is an
-    /// error ([`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument)), as in Kafka Streams.
+    /// Schedules `punctuate` every `interval`. Stream-time punctuation fires on the first record, then at multiples of
+    /// the interval. Wall-clock punctuation first fires one interval from now. Missed runs collapse into one. As in
+    /// Kafka Streams, an interval below 1 ms is an error
+    /// ([`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument)).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -358,7 +359,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn schedule(&self, interval: Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
         if interval_ms < 1 {
-            let what = "the interval of a schedule is at least a millisecond";
+            let what = "the punctuation interval must be at least a millisecond";
             return Err(ForwardError::new(ProcessError::new(
                 ProcessErrorKind::InvalidArgument,
                 &self.node.name,
@@ -382,14 +383,14 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
         let cancel = self.cx.schedule(&self.node.name, interval_ms, kind, Rc::new(run));
         Ok(Schedule { id, cancel })
     }
-    /// Asks for a commit soon, instead of at the end of the commit interval.
+    /// Requests a commit before the end of the commit interval.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// # use millstream_dsl::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
-    /// // In `process`: what large amounts cause is to be seen at once.
+    /// // In `process`: commit the results of large amounts immediately.
     /// if *record.value > 1 {
     ///     ctx.commit();
     /// }
@@ -401,7 +402,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn commit(&self) {
         self.cx.request_commit();
     }
-    /// Tells where the record came from: topic, partition and offset; None inside a punctuation.
+    /// Returns the current record's topic, partition and offset, or `None` during a punctuation.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -433,7 +434,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// # Ok(())
     /// # })?;
     /// # runner.pipe_at("in", "a".to_owned(), 3i64, 1_500)?;
-    /// // After records of the times 1000, 2000 and 1500:
+    /// // After records with timestamps 1000, 2000 and 1500:
     /// let late: Vec<i64> = runner.read::<String, i64>("out").into_iter().map(|(_, late)| late).collect();
     /// assert_eq!(late, [0, 0, 500]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -442,8 +443,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn stream_time_ms(&self) -> i64 {
         self.cx.stream_time()
     }
-    /// Returns the clock of this step, milliseconds since the epoch. It is read once for many records, and tests can
-    /// set it.
+    /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -481,7 +481,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn task_id(&self) -> &str {
         self.cx.task_id()
     }
-    /// Returns `application.id`: the first part of the names of the application's own topics.
+    /// Returns `application.id`, the prefix of internal topic names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -517,14 +517,14 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn node_name(&self) -> &str {
         &self.node.name
     }
-    /// Returns headers for a new record that has none.
+    /// Returns empty headers for a new record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// # use millstream_dsl::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
-    /// // In `process`: a record that does not stem from another one.
+    /// // In `process`: a new record.
     /// let (key, value) = ("alarm".to_owned(), 1);
     /// ctx.forward(Record::new(&key, &value, record.timestamp, ctx.no_headers()))?;
     /// # Ok(())
@@ -536,7 +536,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn no_headers(&self) -> &millstream_state::Headers {
         self.cx.no_headers()
     }
-    /// Returns the handle of a store: `ctx.store::<KeyValueStore<String, i64>>("counts")?`. Take it in `init`.
+    /// Returns a store handle: `ctx.store::<KeyValueStore<String, i64>>("counts")?`. Call this in `init`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -556,7 +556,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the processor is not connected to the store, or it has another kind or other types.
+    /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
     pub fn store<S: Handle>(&self, name: &str) -> Result<S, BoxError> {
         let fail = |message: String| {

@@ -76,7 +76,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     pub fn value(&self) -> &'a V {
         self.0.value
     }
-    /// Returns milliseconds since the epoch.
+    /// Returns the timestamp in milliseconds since the epoch.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -93,8 +93,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     pub fn timestamp(&self) -> i64 {
         self.0.timestamp
     }
-    /// Returns headers, shared with everybody who holds this record: what is added here is seen by the children of a
-    /// processor that forwards the record.
+    /// Returns the headers, which all holders of this record share. If the record is forwarded, children see additions.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -139,8 +138,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     {
         FixedKeyRecord(self.0.with_value(value))
     }
-    /// Returns the same record at another time, in milliseconds since the epoch. A negative one is refused by
-    /// `forward`.
+    /// Returns the record with a new timestamp, in milliseconds since the epoch. Forwarding rejects a negative one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -166,7 +164,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// # use millstream_dsl::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
-    /// // In `process`: nothing of the old ones goes on.
+    /// // In `process`: the old headers are not forwarded.
     /// let headers = Headers::new();
     /// headers.add("origin", Some(b"step"));
     /// record.headers().add("secret", None);
@@ -186,10 +184,10 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     }
 }
 
-/// What a processor of values can do: all of [`ProcessorContext`], which has an example.
+/// The context of a fixed-key processor. See [`ProcessorContext`] for an example.
 pub struct FixedKeyContext<'c, 'a, K, V>(&'c ProcessorContext<'a, K, V>);
 impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
-    /// Gives a record to every child, at once and depth first.
+    /// Forwards a record to every child, synchronously and depth first.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -207,11 +205,11 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// What a child failed with, to be passed on with `?`; a negative timestamp.
+    /// Fails if a child fails or the timestamp is negative. Propagate the error with `?`.
     pub fn forward(&self, record: FixedKeyRecord<'_, K, V>) -> Result<(), ForwardError> {
         self.0.forward(record.copied())
     }
-    /// Gives a record to the child of this name.
+    /// Forwards a record to the named child.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -228,13 +226,13 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// What the child failed with, to be passed on with `?`; a negative timestamp; a name that is none of a child
-    /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)).
+    /// Fails if the child fails, the timestamp is negative, or there is no such child
+    /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)). Propagate the error with `?`.
     pub fn forward_to(&self, child: &str, record: FixedKeyRecord<'_, K, V>) -> Result<(), ForwardError> {
         self.0.forward_to(child, record.copied())
     }
-    /// Calls `punctuate` every `interval` of stream time or wall clock; see [`ProcessorContext::schedule`]. A
-    /// punctuation has no record, and so no key to forward by: it works on stores, or asks for a commit.
+    /// Schedules `punctuate` every `interval`; see [`ProcessorContext::schedule`]. A punctuation has no key, so it
+    /// cannot forward records. It can update stores or request a commit.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -276,7 +274,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     pub fn schedule(&self, interval: std::time::Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         self.0.schedule(interval, kind)
     }
-    /// Asks for a commit soon, instead of at the end of the commit interval.
+    /// Requests a commit before the end of the commit interval.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -294,7 +292,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     pub fn commit(&self) {
         self.0.commit();
     }
-    /// Tells where the record came from: topic, partition and offset; None inside a punctuation.
+    /// Returns the current record's topic, partition and offset, or `None` during a punctuation.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -327,7 +325,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// # Ok(())
     /// # })?;
     /// # runner.pipe_at("in", "a".to_owned(), 3i64, 1_500)?;
-    /// // After the records 1, 2 and 3, of the times 1000, 2000 and 1500:
+    /// // After records 1, 2 and 3, with timestamps 1000, 2000 and 1500:
     /// assert_eq!(runner.read::<String, i64>("out"), [("a".to_owned(), 1), ("a".to_owned(), 2)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -335,8 +333,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     pub fn stream_time_ms(&self) -> i64 {
         self.0.stream_time_ms()
     }
-    /// Returns the clock of this step, milliseconds since the epoch. It is read once for many records, and tests can
-    /// set it.
+    /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -356,7 +353,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     pub fn wall_clock_ms(&self) -> i64 {
         self.0.wall_clock_ms()
     }
-    /// Returns the handle of a store; see [`ProcessorContext::store`]. Take it in `init`.
+    /// Returns a store handle; see [`ProcessorContext::store`]. Call this in `init`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -376,16 +373,16 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the processor is not connected to the store, or it has another kind or other types.
+    /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
     pub fn store<S: crate::store::Handle>(&self, name: &str) -> Result<S, BoxError> {
         self.0.store(name)
     }
 }
 
-/// A processor that gives records of the same key. Kafka Streams: `FixedKeyProcessor`.
+/// A processor that cannot change the key. Kafka Streams: `FixedKeyProcessor`.
 ///
-/// It gives values for the key it got; there is no way to another key:
+/// Changing the key does not compile:
 ///
 /// ```compile_fail,E0599
 /// # use millstream_dsl::testing::millstream;
@@ -407,7 +404,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     note = "implement `FixedKeyProcessor<{K}, {V}, VOut>` for it; a `Processor`, which may change the key, goes into `process`"
 )]
 pub trait FixedKeyProcessor<K, V, VOut> {
-    /// Called once, before the first record: take store handles and schedule punctuations here.
+    /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -442,12 +439,12 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Stop the task.
+    /// An error stops the task.
     fn init(&mut self, ctx: &FixedKeyContext<'_, '_, K, VOut>) -> Result<(), BoxError> {
         let _ = ctx;
         Ok(())
     }
-    /// One record. Any number of values may be forwarded, none if the record is to be left out.
+    /// Processes one record, forwarding zero or more values.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -475,14 +472,13 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler.
+    /// Errors go to the processing handler.
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, K, VOut>,
         record: FixedKeyRecord<'_, K, V>,
     ) -> Result<(), BoxError>;
-    /// One run of a schedule. There is no record, and so no key to forward by. Nothing is done unless it is
-    /// implemented.
+    /// Handles a punctuation, which has no key and cannot forward records. Does nothing by default.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -521,12 +517,12 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler.
+    /// Errors go to the processing handler.
     fn punctuate(&mut self, ctx: &FixedKeyContext<'_, '_, K, VOut>, punctuation: Punctuation) -> Result<(), BoxError> {
         let _ = (ctx, punctuation);
         Ok(())
     }
-    /// Called when the task closes, also where it moves to another instance.
+    /// Called when the task closes, including when it moves to another instance.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -555,7 +551,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Are reported; the task closes all the same.
+    /// Errors are reported, and the task still closes.
     fn close(&mut self) -> Result<(), BoxError> {
         Ok(())
     }

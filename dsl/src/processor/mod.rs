@@ -1,4 +1,4 @@
-//! The processor API: operators written by the user, with state and time.
+//! The processor API: custom operators with state stores and punctuations.
 mod context;
 mod fixed_key;
 mod node;

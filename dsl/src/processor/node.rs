@@ -18,7 +18,7 @@ use crate::{
 
 use super::context::{ForwardError, ProcessorContext, Punctuation};
 
-/// An operator with state and time. One per task, made by the supplier. Kafka Streams: `Processor`.
+/// A custom operator with stores and punctuations. The supplier creates one per task. Kafka Streams: `Processor`.
 #[doc(alias = "ContextualProcessor")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not process records of `{K}` and `{V}`",
@@ -26,7 +26,7 @@ use super::context::{ForwardError, ProcessorContext, Punctuation};
     note = "implement `Processor<{K}, {V}, KOut, VOut>` for it, or map the stream to the types that it takes"
 )]
 pub trait Processor<K, V, KOut, VOut> {
-    /// Called once, before the first record: take store handles and schedule punctuations here.
+    /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -60,12 +60,12 @@ pub trait Processor<K, V, KOut, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Stop the task.
+    /// An error stops the task.
     fn init(&mut self, ctx: &ProcessorContext<'_, KOut, VOut>) -> Result<(), BoxError> {
         let _ = ctx;
         Ok(())
     }
-    /// One record. Any number of records may be forwarded, with other keys and values.
+    /// Processes one record, forwarding zero or more records with any keys and values.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -92,9 +92,9 @@ pub trait Processor<K, V, KOut, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler, which decides whether the record is dropped or the task stops.
+    /// Errors go to the processing handler, which drops the record or stops the task.
     fn process(&mut self, ctx: &ProcessorContext<'_, KOut, VOut>, record: Record<'_, K, V>) -> Result<(), BoxError>;
-    /// One run of a schedule. Nothing is done unless it is implemented.
+    /// Handles a punctuation. Does nothing by default.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -129,14 +129,13 @@ pub trait Processor<K, V, KOut, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler.
+    /// Errors go to the processing handler.
     #[doc(alias = "Punctuator")]
     fn punctuate(&mut self, ctx: &ProcessorContext<'_, KOut, VOut>, punctuation: Punctuation) -> Result<(), BoxError> {
         let _ = (ctx, punctuation);
         Ok(())
     }
-    /// Called when the task closes, also where it moves to another instance: give back what does not belong to the
-    /// task.
+    /// Called when the task closes, including when it moves to another instance. Release external resources here.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -165,7 +164,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Are reported; the task closes all the same.
+    /// Errors are reported, and the task still closes.
     fn close(&mut self) -> Result<(), BoxError> {
         Ok(())
     }

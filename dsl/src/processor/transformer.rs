@@ -5,14 +5,14 @@ use crate::engine::{BoxError, PunctuationType};
 
 use super::{ForwardError, ProcessorContext, Punctuation, RecordMetadata, Schedule};
 
-/// What a transformer of values can do: everything but forward. Kafka Streams: `ProcessorContext` of a transformer.
+/// The context of a value transformer, which cannot forward. Kafka Streams: `ProcessorContext` of a transformer.
 pub struct TransformContext<'a> {
     pub(crate) inner: &'a ProcessorContext<'a, (), ()>,
     pub(crate) timestamp: i64,
     pub(crate) headers: &'a Headers,
 }
 impl TransformContext<'_> {
-    /// Returns the time of the row, milliseconds since the epoch; -1 where a reader of the table has found none.
+    /// Returns the row's timestamp in milliseconds since the epoch, or -1 if a lookup found no row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -28,7 +28,7 @@ impl TransformContext<'_> {
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }
-    /// Returns headers of the update; empty where the table is read.
+    /// Returns the headers of the update. They are empty during a lookup.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -100,7 +100,7 @@ impl TransformContext<'_> {
     pub fn schedule(&self, interval: std::time::Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         self.inner.schedule(interval, kind)
     }
-    /// Asks for a commit soon, instead of at the end of the commit interval.
+    /// Requests a commit before the end of the commit interval.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -117,8 +117,7 @@ impl TransformContext<'_> {
     pub fn commit(&self) {
         self.inner.commit();
     }
-    /// Tells where the update came from: topic, partition and offset; None inside a punctuation, and where the table is
-    /// read.
+    /// Returns the update's topic, partition and offset, or `None` during a punctuation or a lookup.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -152,8 +151,7 @@ impl TransformContext<'_> {
     pub fn stream_time_ms(&self) -> i64 {
         self.inner.stream_time_ms()
     }
-    /// Returns the clock of this step, milliseconds since the epoch. It is read once for many records, and tests can
-    /// set it.
+    /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -190,7 +188,7 @@ impl TransformContext<'_> {
     pub fn task_id(&self) -> &str {
         self.inner.task_id()
     }
-    /// Returns the handle of a store; see [`ProcessorContext::store`]. Take it in `init`.
+    /// Returns a store handle; see [`ProcessorContext::store`]. Call this in `init`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -208,18 +206,18 @@ impl TransformContext<'_> {
     /// ```
     ///
     /// # Errors
-    /// When the operator is not connected to the store, or it has another kind or other types.
+    /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
     pub fn store<S: crate::store::Handle>(&self, name: &str) -> Result<S, BoxError> {
         self.inner.store(name)
     }
 }
 
-/// Makes another value of each row of a table, with state and time of its own. Used by
-/// [`KTable::transform_values`](crate::table::KTable::transform_values). Kafka Streams: `ValueTransformerWithKey`.
+/// A stateful mapping of table values, used by [`KTable::transform_values`](crate::table::KTable::transform_values).
+/// Kafka Streams: `ValueTransformerWithKey`.
 #[doc(alias = "ValueTransformerWithKey")]
 pub trait ValueTransformer<K, V, VOut> {
-    /// Called once, before the first row: take store handles and schedule punctuations here.
+    /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -258,13 +256,13 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Stop the task.
+    /// An error stops the task.
     fn init(&mut self, ctx: &TransformContext<'_>) -> Result<(), BoxError> {
         let _ = ctx;
         Ok(())
     }
-    /// The value of one row; None: the row is deleted. `value` is None where the row of the table was deleted. Also
-    /// called where a row is read and the result is not stored, so that it should give the same for the same row.
+    /// Returns a row's new value, or `None` to delete it. `value` is `None` if the input row was deleted. Lookups also
+    /// call this unless the result is materialized, so it should be deterministic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -293,9 +291,9 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler.
+    /// Errors go to the processing handler.
     fn transform(&mut self, ctx: &TransformContext<'_>, key: &K, value: Option<&V>) -> Result<Option<VOut>, BoxError>;
-    /// One run of a schedule. Nothing is done unless it is implemented.
+    /// Handles a punctuation. Does nothing by default.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -337,12 +335,12 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Go to the processing handler.
+    /// Errors go to the processing handler.
     fn punctuate(&mut self, ctx: &TransformContext<'_>, punctuation: Punctuation) -> Result<(), BoxError> {
         let _ = (ctx, punctuation);
         Ok(())
     }
-    /// Called when the task closes, also where it moves to another instance.
+    /// Called when the task closes, including when it moves to another instance.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -373,7 +371,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     ///
     /// # Errors
-    /// Are reported; the task closes all the same.
+    /// Errors are reported, and the task still closes.
     fn close(&mut self) -> Result<(), BoxError> {
         Ok(())
     }

@@ -6,10 +6,10 @@ use super::{
     BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, OptionSerde, SharedSerde, StringSerde, UnitSerde,
 };
 
-/// A type with a serde of its own: text, numbers, bytes, unit, types that implement it, and `Option` of these.
+/// A type with a default serde: strings, numbers, bytes, unit, custom implementations, and `Option` of these.
 ///
-/// Reading a topic by its name alone tells the builder of the types: `stream::<String, Order>("orders")`. From then on they
-/// need no serde anywhere, nor does `Option` of them. A type that appears in no source is named with
+/// Reading a topic by name, as in `stream::<String, Order>("orders")`, registers both types with the builder. They and
+/// their `Option` forms then need no explicit serde. Register a type that appears in no source with
 /// [`use_serde_of`](crate::stream::StreamsBuilder::use_serde_of).
 pub trait DefaultSerde: Sized + 'static {
     /// The serde of the type.

@@ -8,7 +8,7 @@ use super::{
     strict::{FINITE, KEY, Strict},
 };
 
-/// Serde of JSON text; made by [`json`].
+/// A JSON serde, created by [`json`].
 pub struct JsonSerde<T>(PhantomData<fn(T) -> T>);
 impl<T> Clone for JsonSerde<T> {
     fn clone(&self) -> Self {
@@ -17,8 +17,8 @@ impl<T> Clone for JsonSerde<T> {
 }
 impl<T> Copy for JsonSerde<T> {}
 
-/// Makes a serde of JSON for any type that implements serde's `Serialize` and `Deserialize`. A byte order mark in front
-/// of a value is skipped.
+/// Creates a JSON serde for any type that implements `Serialize` and `Deserialize`. A leading byte order mark is
+/// skipped.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;

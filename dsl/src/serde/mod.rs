@@ -1,8 +1,7 @@
-//! How do keys and values become bytes, and back?
+//! Serialization and deserialization of keys and values.
 //!
-//! A [`Serde`] knows one type. Types with one obvious format have it through [`DefaultSerde`]; everything else is
-//! given explicitly, for example [`json`]. Null is `Option` and only `Option`: its serde is the one whose
-//! [`Serde::is_null`] can be true.
+//! A [`Serde`] handles one type. Types with an obvious format implement [`DefaultSerde`]; others need an explicit serde
+//! such as [`json`]. Only `Option` represents null, which its serde reports through [`Serde::is_null`].
 #[cfg(test)]
 pub(crate) mod decoders;
 mod default;
@@ -33,7 +32,7 @@ pub use text::RowText;
 pub(crate) use text::json_of;
 pub use windowed::{SessionWindowedSerde, TimeWindowedSerde};
 
-/// Why bytes could not be read or a value not written. Never holds the payload.
+/// A serialization or deserialization error. Never contains the payload.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct SerdeError {
@@ -56,7 +55,7 @@ impl SerdeError {
         self.message = format!("a stored row cannot be deserialized as `{expected}`: {}", self.message);
         self
     }
-    /// Makes an error with a sentence, which goes to logs: it must not hold the payload.
+    /// Creates an error. The message is logged, so it must not contain the payload.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -71,9 +70,8 @@ impl SerdeError {
             fault: Fault::Record,
         }
     }
-    /// Makes the error of a value that the serde is not for: an error in the program, not in the record. Only serdes of
-    /// dynamically typed values have a use for it. The task stops, and no handler is asked. Kafka Streams:
-    /// `ClassCastException`.
+    /// Creates an error for a dynamically typed value of the wrong type. This is a bug in the program, not a bad
+    /// record, so the task stops without calling a handler. Kafka Streams: `ClassCastException`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -87,7 +85,7 @@ impl SerdeError {
             fault: Fault::Program,
         }
     }
-    /// Tells whether it was made by [`wrong_type`](Self::wrong_type).
+    /// Returns whether it was created by [`wrong_type`](Self::wrong_type).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -98,8 +96,8 @@ impl SerdeError {
     pub fn is_wrong_type(&self) -> bool {
         self.fault == Fault::Program
     }
-    /// Makes an error that says nothing about the record: what the serde needs for it cannot be had, for example because a
-    /// schema registry does not answer. The task stops, and no handler is asked, so that none gives up a good record.
+    /// Creates an error for an unavailable dependency, such as a schema registry. The task stops without calling a
+    /// handler, so that a valid record is never skipped.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -113,7 +111,7 @@ impl SerdeError {
             fault: Fault::Surroundings,
         }
     }
-    /// Tells whether it was made by [`unavailable`](Self::unavailable).
+    /// Returns whether it was created by [`unavailable`](Self::unavailable).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -160,10 +158,10 @@ pub trait Serde<T>: Send + Sync {
     /// ```
     ///
     /// # Errors
-    /// When the value has no representation; the error goes to the production handler.
+    /// Fails if the value cannot be represented. The error goes to the production handler.
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError>;
 
-    /// Reads a value from all of `bytes`.
+    /// Deserializes a value from all of `bytes`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -174,11 +172,11 @@ pub trait Serde<T>: Send + Sync {
     /// ```
     ///
     /// # Errors
-    /// When the bytes are no value of the type; the error goes to the deserialization handler.
+    /// Fails if the bytes are not a valid value. The error goes to the deserialization handler.
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError>;
 
-    /// Like [`deserialize`](Self::deserialize), into a value that may be reused: text and bytes keep their buffers, so that
-    /// a source allocates nothing per record. After an error the value is of no use.
+    /// Like [`deserialize`](Self::deserialize), but reuses `value`. Strings and byte vectors keep their buffers, which
+    /// avoids an allocation per record. After an error, the content of `value` is unspecified.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -190,13 +188,13 @@ pub trait Serde<T>: Send + Sync {
     /// ```
     ///
     /// # Errors
-    /// As [`deserialize`](Self::deserialize).
+    /// Same as [`deserialize`](Self::deserialize).
     fn deserialize_into(&self, bytes: &[u8], value: &mut T) -> Result<(), SerdeError> {
         *value = self.deserialize(bytes)?;
         Ok(())
     }
 
-    /// Whether the value is null, i.e. has no bytes at all. False except for the serde of `Option`.
+    /// Returns whether the value is null, i.e. has no bytes at all. False except for the serde of `Option`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -208,7 +206,7 @@ pub trait Serde<T>: Send + Sync {
         false
     }
 
-    /// The value that null bytes mean, for types that have null.
+    /// Returns the value that represents null, if the type has one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -220,7 +218,7 @@ pub trait Serde<T>: Send + Sync {
         None
     }
 
-    /// The part of a key's bytes that decides its partition; None: all of them. Windowed keys go by the plain key.
+    /// Returns the key bytes used for partitioning, or `None` for all of them. Windowed keys use the inner key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -234,9 +232,9 @@ pub trait Serde<T>: Send + Sync {
         None
     }
 
-    /// Appends the bytes of a record that is written to a topic. Implement it where they depend on the topic, on whether it is
-    /// a key, or on headers, for example for a schema registry. Headers may be added: they go out with the record. Default:
-    /// [`serialize`](Self::serialize), which is also what stores use.
+    /// Serializes a key or value for a topic. Implement this if the format depends on the topic, the headers or whether
+    /// it is a key, as with a schema registry. Added headers are sent with the record. Defaults to
+    /// [`serialize`](Self::serialize), which stores also use.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -269,8 +267,8 @@ pub trait Serde<T>: Send + Sync {
         self.serialize(value, out)
     }
 
-    /// Reads bytes of a record of a topic into `value`, which may hold an earlier one. The other half of
-    /// [`serialize_at`](Self::serialize_at). Default: [`deserialize`](Self::deserialize).
+    /// Deserializes a key or value from a topic into `value`, which may hold a previous one. The counterpart of
+    /// [`serialize_at`](Self::serialize_at). Defaults to [`deserialize`](Self::deserialize).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -305,8 +303,7 @@ pub trait Serde<T>: Send + Sync {
         read_into_option(self, bytes, value)
     }
 
-    /// Reads a value that somebody has typed, for example the key in the address of a query. Default: the bytes of the text
-    /// are those of the value.
+    /// Parses user input, such as the key in a query URL. By default, deserializes the bytes of the text.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -316,12 +313,12 @@ pub trait Serde<T>: Send + Sync {
     /// ```
     ///
     /// # Errors
-    /// When the text is no value of this type.
+    /// Fails if the text is not a valid value.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
         self.deserialize(text.as_bytes())
     }
 
-    /// Writes a value as JSON, for answers to people. Default: `None`, and whoever asks makes the best of its bytes.
+    /// Renders a value as JSON for display. The default is `None`, which leaves the caller to render the raw bytes.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -351,7 +348,7 @@ pub trait Serde<T>: Send + Sync {
     fn reads_keys_of(&self, _topic: &str) {}
 }
 
-/// A shared serde, as topologies keep it.
+/// A shared serde, as stored in a topology.
 pub type SharedSerde<T> = Arc<dyn Serde<T>>;
 
 /// A shared serde is a serde, so that options take either.
@@ -397,7 +394,7 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     }
 }
 
-/// Something that can be turned into a shared serde.
+/// Conversion into a shared serde.
 pub trait IntoSerde<T> {
     /// Shares the serde.
     ///
@@ -417,11 +414,11 @@ impl<T, S: Serde<T> + 'static> IntoSerde<T> for S {
     }
 }
 
-/// Where the bytes of a record come from or go to.
+/// The topic and headers of the record being serialized or deserialized.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct SerdeContext<'a> {
-    /// The topic, with its name on the cluster.
+    /// The full topic name.
     pub topic: &'a str,
     /// Whether it is the key, not the value.
     pub is_key: bool,
@@ -429,7 +426,7 @@ pub struct SerdeContext<'a> {
     pub headers: &'a Headers,
 }
 impl<'a> SerdeContext<'a> {
-    /// Of the key of a record.
+    /// Creates the context for a key.
     pub fn key(topic: &'a str, headers: &'a Headers) -> Self {
         Self {
             topic,
@@ -437,7 +434,7 @@ impl<'a> SerdeContext<'a> {
             headers,
         }
     }
-    /// Of the value of a record.
+    /// Creates the context for a value.
     pub fn value(topic: &'a str, headers: &'a Headers) -> Self {
         Self {
             topic,

@@ -5,7 +5,7 @@ use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 #[derive(Clone)]
 pub struct OptionSerde<T>(SharedSerde<T>);
 impl<T> OptionSerde<T> {
-    /// Makes a serde nullable: `None` has no bytes, which is how a deletion looks in a topic of a table.
+    /// Makes a serde nullable. `None` is serialized as null, which is a tombstone in a table's topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

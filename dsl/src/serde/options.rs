@@ -34,8 +34,8 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
     };
     (@ $options:ident, $before:literal, $after:literal) => {
         impl<K: 'static, V: 'static> $options<K, V> {
-            /// Sets the serdes of key and value. Needed where the types have no default serde, or another format is wanted. A missing
-            /// one is an error of the build.
+            /// Sets the key and value serdes, for types without a default serde or to use another format. A missing
+            /// serde is a build error.
             ///
             /// ```
             /// # use millstream_dsl::{options::*, prelude::*};
@@ -54,7 +54,7 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
             ) -> Self {
                 self.key_serde(key).value_serde(value)
             }
-            /// Sets the serde of the key. Default: the one the key came with, else that of the type or of the application.
+            /// Sets the key serde. Default: the upstream serde, or else the type's or the application's default.
             ///
             /// ```
             /// # use millstream_dsl::{options::*, prelude::*};
@@ -72,7 +72,7 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
                 self.key = Some(std::sync::Arc::new(serde));
                 self
             }
-            /// Sets the serde of the value. Default: the one the value came with, else that of the type or of the application.
+            /// Sets the value serde. Default: the upstream serde, or else the type's or the application's default.
             ///
             /// ```
             /// # use millstream_dsl::{options::*, prelude::*};

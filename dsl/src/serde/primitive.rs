@@ -121,7 +121,7 @@ impl Serde<()> for UnitSerde {
         if bytes.is_empty() {
             Ok(())
         } else {
-            Err(SerdeError::new(format!("{} bytes where null was due", bytes.len())))
+            Err(SerdeError::new(format!("expected null, found {} bytes", bytes.len())))
         }
     }
     fn is_null(&self, (): &()) -> bool {

@@ -3,18 +3,18 @@ use std::fmt::Write as _;
 
 use super::{Serde, SerdeError};
 
-/// The rows of a store as text, for whoever does not know their types.
+/// Converts a store's rows to and from text, for callers that do not know their types.
 pub trait RowText: Send + Sync {
-    /// Makes the bytes of a key of what somebody has typed.
+    /// Parses user input into a serialized key.
     ///
     /// # Errors
-    /// When the text is no key of this store.
+    /// Fails if the text is not a valid key for this store.
     fn key_bytes(&self, text: &str) -> Result<Vec<u8>, SerdeError>;
-    /// Shows the bytes of a key as JSON.
+    /// Renders a serialized key as JSON.
     fn key_json(&self, bytes: &[u8]) -> String;
-    /// Shows the bytes of a value as JSON.
+    /// Renders a serialized value as JSON.
     fn value_json(&self, bytes: &[u8]) -> String;
-    /// Returns the part of a key's bytes that decides about its partition.
+    /// Returns the key bytes used for partitioning.
     fn partition_bytes<'a>(&self, key: &'a [u8]) -> &'a [u8];
 }
 

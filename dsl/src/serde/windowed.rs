@@ -10,7 +10,7 @@ pub struct TimeWindowedSerde<K> {
     size_ms: i64,
 }
 impl<K> TimeWindowedSerde<K> {
-    /// Makes a serde of keys with windows of `size_ms` milliseconds.
+    /// Creates a serde for keys with windows of `size_ms` milliseconds.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -82,7 +82,7 @@ pub struct SessionWindowedSerde<K> {
     inner: SharedSerde<K>,
 }
 impl<K> SessionWindowedSerde<K> {
-    /// Makes a serde of keys with sessions.
+    /// Creates a serde for keys with session windows.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -9,8 +9,8 @@ use crate::{
     serde::{SerdeError, SharedSerde, read, write, write_key},
 };
 
-/// A typed handle of a store. Kinds of stores of one's own are handles over one of ours: rows, changelog, commits and
-/// aborts are taken care of there. Kafka Streams: a `StateStore` of one's own.
+/// A typed store handle. A custom store type wraps a built-in one, which handles storage, the changelog, commits and
+/// aborts. Kafka Streams: a custom `StateStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -62,7 +62,7 @@ use crate::{
 /// ```
 #[doc(alias = "StateStore")]
 pub trait Handle: Sized {
-    /// Opens the store; an error says what does not fit. See [`Handle`] for a kind of store of one's own.
+    /// Opens the store, or describes the mismatch. See [`Handle`] for custom store types.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -89,7 +89,7 @@ pub trait Handle: Sized {
     fn open(access: &StoreAccess) -> Result<Self, String>;
 }
 
-/// Serdes of a store, as the topology keeps them.
+/// The key and value serdes of a store.
 pub struct StoreSerdes<K, V> {
     /// Serde of the key.
     pub key: SharedSerde<K>,
@@ -135,35 +135,35 @@ impl Keeps {
     }
 }
 
-/// Why a store could not do what it was asked.
+/// An error from a store operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreFailure {
-    /// Key or value could not be written.
+    /// A key or value could not be serialized.
     #[error("store {store}: {error}")]
     Serialize {
         /// The store.
         store: Arc<str>,
-        /// Why.
+        /// The cause.
         #[source]
         error: SerdeError,
     },
-    /// A row could not be read as the declared types. The input is not at fault: no handler is asked, and the task stops.
+    /// A stored row could not be deserialized. The input is not at fault, so the task stops without calling a handler.
     #[error("store {store}: {error}")]
     Deserialize {
         /// The store.
         store: Arc<str>,
-        /// Why.
+        /// The cause.
         #[source]
         error: SerdeError,
     },
-    /// Null has no row.
+    /// The key is null.
     #[error("store {store}: the key is null")]
     NullKey {
         /// The store.
         store: Arc<str>,
     },
-    /// A time before the epoch.
+    /// The timestamp is negative.
     #[error("store {store}: {time} is before the epoch")]
     NegativeTime {
         /// The store.
@@ -171,12 +171,12 @@ pub enum StoreFailure {
         /// Milliseconds since the epoch.
         time: i64,
     },
-    /// The state itself failed; the task stops. The production handler decides about [`StateError::UpdateRejected`].
+    /// The storage layer failed, which stops the task. [`StateError::UpdateRejected`] goes to the production handler.
     #[error("store {store}: {error}")]
     State {
         /// The store.
         store: Arc<str>,
-        /// Why.
+        /// The cause.
         #[source]
         error: StateError,
     },

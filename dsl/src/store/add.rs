@@ -110,7 +110,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             types: PhantomData,
         }
     }
-    /// Makes a store from key to value. Its handle is [`KeyValueStore`](super::KeyValueStore).
+    /// Defines a key-value store. Its handle is [`KeyValueStore`](super::KeyValueStore).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -146,7 +146,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     pub fn key_value(name: impl Into<Arc<str>>) -> Self {
         Self::of(name, StoreKind::KeyValue { timestamped: false })
     }
-    /// Makes a store from key to value and timestamp. Its handle is
+    /// Defines a key-value store with timestamps. Its handle is
     /// [`TimestampedKeyValueStore`](super::TimestampedKeyValueStore).
     ///
     /// ```
@@ -166,9 +166,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
     pub fn timestamped_key_value(name: impl Into<Arc<str>>) -> Self {
         Self::of(name, StoreKind::KeyValue { timestamped: true })
     }
-    /// Makes a store from key to value in memory, at most `max_entries` of a task: the least recently used is deleted,
-    /// from the changelog as well; with a record cache ([`caching`](Self::caching)) it is found as long as that has
-    /// room for it. Its handle is [`KeyValueStore`](super::KeyValueStore).
+    /// Defines an in-memory key-value store with at most `max_entries` per task. The least recently used entry is
+    /// evicted and deleted from the changelog, but stays readable while in the record cache
+    /// ([`caching`](Self::caching)). Its handle is [`KeyValueStore`](super::KeyValueStore).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -195,9 +195,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
         )
         .in_memory()
     }
-    /// Makes a store from key and start of a window to value, for `retention` behind the newest window. `window_size`
-    /// is what readers get as the length of a window. `duplicates`: several values of one key and time are all kept.
-    /// Its handle is [`WindowStore`](super::WindowStore).
+    /// Defines a window store that keeps windows for `retention` before the newest one. `window_size` is the length
+    /// reported to readers. With `duplicates`, it keeps every value for the same key and time. Its handle is
+    /// [`WindowStore`](super::WindowStore).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -233,8 +233,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             },
         )
     }
-    /// Makes a store from key and start of a window to value and timestamp, else as [`window`](Self::window). See
-    /// [`TimestampedWindowStore`] for a larger example.
+    /// Like [`window`](Self::window), with a timestamp per value. See [`TimestampedWindowStore`] for a larger example.
     ///
     /// [`TimestampedWindowStore`]: super::TimestampedWindowStore
     ///
@@ -264,7 +263,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         }
         store
     }
-    /// Makes a store from key to value, timestamp and headers. See [`TimestampedKeyValueStoreWithHeaders`] for a larger
+    /// Defines a key-value store with timestamps and headers. See [`TimestampedKeyValueStoreWithHeaders`] for a larger
     /// example.
     ///
     /// [`TimestampedKeyValueStoreWithHeaders`]: super::TimestampedKeyValueStoreWithHeaders
@@ -289,8 +288,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     pub fn key_value_with_headers(name: impl Into<Arc<str>>) -> Self {
         Self::timestamped_key_value(name).keeping_headers()
     }
-    /// Makes a store from key and start of a window to value, timestamp and headers, else as [`window`](Self::window).
-    /// Its handle is [`TimestampedWindowStoreWithHeaders`](super::TimestampedWindowStoreWithHeaders).
+    /// Like [`window`](Self::window), with a timestamp and headers per value. Its handle is
+    /// [`TimestampedWindowStoreWithHeaders`](super::TimestampedWindowStoreWithHeaders).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -317,7 +316,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     ) -> Self {
         Self::timestamped_window(name, retention, window_size, duplicates).keeping_headers()
     }
-    /// Makes a store from key and session to aggregate and headers, for `retention` behind the newest end. See
+    /// Defines a session store with headers that keeps sessions for `retention` before the newest session end. See
     /// [`SessionStoreWithHeaders`] for a larger example.
     ///
     /// [`SessionStoreWithHeaders`]: super::SessionStoreWithHeaders
@@ -347,7 +346,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.spec.logged_headers = LoggedHeaders::Kept;
         self
     }
-    /// Makes a store from key and session to aggregate, for `retention` behind the newest end. Its handle is
+    /// Defines a session store that keeps sessions for `retention` before the newest session end. Its handle is
     /// [`SessionStore`](super::SessionStore).
     ///
     /// ```
@@ -377,7 +376,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             },
         )
     }
-    /// Makes a store from key and time to the value valid then, for `history` back from the newest. Its handle is
+    /// Defines a versioned store that keeps versions for `history` before the newest one. Its handle is
     /// [`VersionedKeyValueStore`](super::VersionedKeyValueStore).
     ///
     /// ```
@@ -407,8 +406,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             },
         )
     }
-    /// Sets the serdes of key and value. Default: those of the types, or of the application. A missing one is an error
-    /// of the build.
+    /// Sets the key and value serdes. Default: those of the types or the application. A missing serde is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -474,8 +472,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.spec.backend = StoreBackend::InMemory;
         self
     }
-    /// Says whether updates wait in the record cache for the commit: fewer of them go to the changelog. Default: false.
-    /// An error of the build for versioned stores; means nothing for window stores with duplicates.
+    /// Enables the record cache, which holds updates until the commit to reduce changelog traffic. Default: false. It
+    /// is a build error for versioned stores and has no effect on window stores with duplicates.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -511,8 +509,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.spec.caching = caching;
         self
     }
-    /// Says whether there is a changelog. Without one, the rows are lost with the disk, and when the task moves.
-    /// Default: true.
+    /// Enables the changelog. Without it, rows are lost when the disk fails or the task moves. Default: true.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -547,9 +544,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.spec.logging = logging;
         self
     }
-    /// Sets the length of a segment of a versioned, window or session store, at least a millisecond: rows on disk are
-    /// forgotten by segments. Default: half the retention, at least a minute; for versioned stores a part of the
-    /// history. Means nothing for other stores.
+    /// Sets the segment interval by which a versioned, window or session store expires rows on disk (at least 1 ms).
+    /// Default: half the retention but at least a minute; for versioned stores, a fraction of the history. Other stores
+    /// ignore it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -599,7 +596,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         }
         self
     }
-    /// Sets a config of the changelog topic, which replaces the usual one of this name.
+    /// Sets a changelog topic config, overriding the default for that key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -632,7 +629,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.topic_config.push((key.into(), value.into()));
         self
     }
-    /// Returns the name of the store: what processors ask for, and what the changelog is called after.
+    /// Returns the store name, which processors use to access it and which names the changelog.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

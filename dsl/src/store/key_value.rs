@@ -10,7 +10,7 @@ use super::{
 
 type Raw = millstream_state::KeyValueStore;
 
-/// Key to value. Kafka Streams: `KeyValueStore`. A processor takes it in `init`: `ctx.store("counts")?`.
+/// A key-value store. Get it in `init` with `ctx.store("counts")?`. Kafka Streams: `KeyValueStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -37,7 +37,7 @@ type Raw = millstream_state::KeyValueStore;
 /// ```
 pub struct KeyValueStore<K, V>(Rows<K, V>);
 
-/// Key to value and timestamp. Kafka Streams: `TimestampedKeyValueStore`.
+/// A key-value store with timestamps. Kafka Streams: `TimestampedKeyValueStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -62,10 +62,10 @@ pub struct KeyValueStore<K, V>(Rows<K, V>);
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-/// With another type of rows it is [`TimestampedKeyValueStoreWithHeaders`].
+/// See [`TimestampedKeyValueStoreWithHeaders`] for rows that include headers.
 pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, PhantomData<fn() -> R>);
 
-/// Key to value, timestamp and headers. Kafka Streams: `TimestampedKeyValueStoreWithHeaders`.
+/// A key-value store with timestamps and headers. Kafka Streams: `TimestampedKeyValueStoreWithHeaders`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -207,7 +207,7 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn get(&self, key: &K) -> Result<Option<V>, StoreFailure> {
         self.0.get(key, only_value)
     }
-    /// Sets the value of a key. The update goes to the changelog with the time of the record that is processed.
+    /// Sets the value of a key. The changelog record has the timestamp of the current record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -225,7 +225,7 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn put(&self, key: &K, value: &V) -> Result<(), StoreFailure> {
         self.0.put(key, value, self.0.0.time(), None)
     }
-    /// Sets the value unless there is one, which is returned then.
+    /// Sets the value if the key is absent. Otherwise returns the existing value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -248,7 +248,7 @@ impl<K, V> KeyValueStore<K, V> {
         }
         Ok(old)
     }
-    /// Removes a key and gives its value.
+    /// Removes a key and returns its value.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -266,7 +266,8 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn delete(&self, key: &K) -> Result<Option<V>, StoreFailure> {
         self.0.delete(key, only_value)
     }
-    /// Returns rows with `lo <= key <= hi` (None = open) by the bytes of the key. The store may be written meanwhile.
+    /// Returns rows with `lo <= key <= hi` in key byte order (`None` is unbounded). Writes during iteration are
+    /// allowed.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -291,7 +292,7 @@ impl<K, V> KeyValueStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(K, V), StoreFailure>>, StoreFailure> {
         self.0.range(lo, hi, false, only_value)
     }
-    /// Works as [`range`](Self::range), last key first: the newest where keys are times.
+    /// Like [`range`](Self::range), in descending key order.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -315,7 +316,7 @@ impl<K, V> KeyValueStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(K, V), StoreFailure>>, StoreFailure> {
         self.0.range(lo, hi, true, only_value)
     }
-    /// Returns all rows by the bytes of the key.
+    /// Returns all rows in key byte order.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -334,7 +335,7 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn all(&self) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
         self.0.typed(self.0.0.raw.range(None, None, false), only_value)
     }
-    /// Returns all rows, last key first.
+    /// Returns all rows in descending key order.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -354,7 +355,7 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn reverse_all(&self) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
         self.0.typed(self.0.0.raw.range(None, None, true), only_value)
     }
-    /// Sets several values, one after the other: at an error, those before it are set.
+    /// Sets several values in order. If one fails, the earlier ones remain set.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -396,7 +397,7 @@ impl<K, V> KeyValueStore<K, V> {
     pub fn prefix(&self, prefix: &[u8]) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
         self.0.typed(self.0.0.raw.prefix(prefix), only_value)
     }
-    /// Estimates how many rows there are: an estimate on disk, and what has not been committed is not counted.
+    /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -423,7 +424,7 @@ impl<K, V> KeyValueStore<K, V> {
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// for key in ["a", "b", "a", "c"] {
     ///     input.pipe(key, 1)?;
-    ///   driver.state()?; // or else the driver puts it off
+    ///   driver.state()?; // otherwise the driver defers it
     /// }
     /// assert_eq!(driver.output("out", StringSerde, I64Serde)?.read_values()?, [0, 1, 2, 2]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -453,11 +454,11 @@ impl<K, V> TimestampedKeyValueStore<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the timestamp is negative, or the store or a serde refuses.
+    /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, timestamp: i64) -> Result<(), StoreFailure> {
         self.0.put_timed(key, value, timestamp, None)
     }
-    /// Sets value and timestamp unless there is a value, which is returned then.
+    /// Sets the value and timestamp if the key is absent. Otherwise returns the existing row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -505,11 +506,11 @@ impl<K, V> TimestampedKeyValueStoreWithHeaders<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the timestamp is negative, or the store or a serde refuses.
+    /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, timestamp: i64, headers: &Headers) -> Result<(), StoreFailure> {
         self.0.put_timed(key, value, timestamp, Some(headers))
     }
-    /// Sets value, timestamp and headers unless there is a value, which is returned then.
+    /// Sets the value, timestamp and headers if the key is absent. Otherwise returns the existing row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -567,7 +568,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     pub fn get(&self, key: &K) -> Result<Option<R>, StoreFailure> {
         self.0.get(key, R::of_row)
     }
-    /// Estimates how many rows there are: an estimate on disk, and what has not been committed is not counted.
+    /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -594,7 +595,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// for key in ["a", "b", "a", "c"] {
     ///     input.pipe(key, 1)?;
-    ///   driver.state()?; // or else the driver puts it off
+    ///   driver.state()?; // otherwise the driver defers it
     /// }
     /// assert_eq!(driver.output("out", StringSerde, I64Serde)?.read_values()?, [0, 1, 2, 2]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -603,7 +604,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     pub fn approximate_count(&self) -> Result<u64, StoreFailure> {
         self.0.approximate_count()
     }
-    /// Removes a key and gives its row.
+    /// Removes a key and returns its row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -622,7 +623,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     pub fn delete(&self, key: &K) -> Result<Option<R>, StoreFailure> {
         self.0.delete(key, R::of_row)
     }
-    /// Returns rows with `lo <= key <= hi` (None = open) by the bytes of the key, or last key first.
+    /// Returns rows with `lo <= key <= hi` (`None` is unbounded) in key byte order, or in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -649,7 +650,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     ) -> Result<impl Iterator<Item = Result<(K, R), StoreFailure>>, StoreFailure> {
         self.0.range(lo, hi, reverse, R::of_row)
     }
-    /// Returns all rows by the bytes of the key.
+    /// Returns all rows in key byte order.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -660,7 +661,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// for (key, time) in [("b", 2_000), ("a", 1_000)] {
     ///     store.put(&key.to_owned(), &1, time)?;
     /// }
-    /// // What has not been heard of for a while, for example in a punctuation.
+    /// // Inactive keys, for example in a punctuation.
     /// for row in store.all() {
     ///     let (key, last) = row?;
     ///     if last.timestamp < 1_500 {

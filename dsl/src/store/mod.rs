@@ -1,4 +1,4 @@
-//! Typed stores for processors: what to add to the builder, and the handles taken in `init`.
+//! Typed state stores for processors: their definitions, and the handles obtained in `init`.
 mod access;
 mod add;
 mod key_value;

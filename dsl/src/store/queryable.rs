@@ -9,8 +9,9 @@ use crate::{
 
 use super::{Store, StoreSerdes};
 
-/// Stands for the rows of a table or store in queries of a running application. Made while the topology is: by
-/// [`KTable::queryable`](crate::table::KTable::queryable), or from the name of a store by [`Topology::queryable`].
+/// Identifies a table or store in interactive queries. Get one from
+/// [`KTable::queryable`](crate::table::KTable::queryable) while building the topology, or by store name from
+/// [`Topology::queryable`].
 pub struct Queryable<K, V> {
     store: Arc<str>,
     format: fn(&dyn Any) -> Option<RowFormat<K, V>>,
@@ -49,7 +50,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
         &self.store
     }
 
-    /// Finds out how the rows are written; an error says what does not fit.
+    /// Returns the store's row format, or describes the mismatch.
     pub fn format(&self, topology: &Topology) -> Result<RowFormat<K, V>, String> {
         let store = &self.store;
         let data = &topology.inner;
@@ -57,7 +58,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
         let known = known
             .filter(|known| known.spec.name == *store)
             .find_map(|known| known.serdes.as_ref());
-        let serdes = known.ok_or_else(|| format!("the topology has no store `{store}` that can be asked"))?;
+        let serdes = known.ok_or_else(|| format!("the topology has no store `{store}` that can be queried"))?;
         (self.format)(&**serdes).ok_or_else(|| {
             let types = std::any::type_name::<(K, V)>();
             format!("the rows of store `{store}` are not of the types {types}")
@@ -81,7 +82,7 @@ impl<K: 'static, V: 'static> Queryable<Windowed<K>, V> {
 }
 
 impl Topology {
-    /// Makes a store queryable by its name. Its types are those that its handles have; an error says what does not fit.
+    /// Makes a store queryable by name. The types must match those of its handles, or the error describes the mismatch.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -99,7 +100,7 @@ impl Topology {
         queryable.format(self).map(|_| queryable)
     }
 
-    /// Works as [`queryable`](Self::queryable), for stores of windows and sessions; `K` is the key inside the window.
+    /// Like [`queryable`](Self::queryable), for window and session stores. `K` is the inner key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -117,7 +118,7 @@ impl Topology {
 }
 
 impl<K: 'static, V: 'static> Store<K, V> {
-    /// Makes the store queryable, if it holds rows by key; see [`Topology::queryable_windows`] for those with windows.
+    /// Makes a key-value store queryable. For window stores, see [`Topology::queryable_windows`].
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -130,16 +131,16 @@ impl<K: 'static, V: 'static> Store<K, V> {
     }
 }
 
-/// A key as its store has it.
+/// A serialized store key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryKey {
-    /// Its bytes, without a window.
+    /// The key bytes, without the window.
     pub bytes: Vec<u8>,
-    /// Its window, in stores of windows and sessions.
+    /// The window, for window and session stores.
     pub window: Option<Window>,
 }
 
-/// How the keys and values of a store are written.
+/// The serialization format of a store's keys and values.
 pub struct RowFormat<K, V> {
     keys: Arc<dyn Keys<K>>,
     value: SharedSerde<V>,
@@ -208,41 +209,41 @@ impl<K: 'static> Keys<Windowed<K>> for InWindows<K> {
 }
 
 impl<K, V> RowFormat<K, V> {
-    /// Writes a key.
+    /// Serializes a key.
     ///
     /// # Errors
-    /// When its serde refuses it, or it is null.
+    /// Fails if the key is null or cannot be serialized.
     pub fn key(&self, key: &K) -> Result<QueryKey, SerdeError> {
         self.keys.write(key)
     }
 
-    /// Reads a key.
+    /// Deserializes a key.
     ///
     /// # Errors
-    /// When its serde refuses the bytes.
+    /// Fails if the serde rejects the bytes.
     pub fn read_key(&self, bytes: &[u8], window: Option<Window>) -> Result<K, SerdeError> {
         self.keys.read(bytes, window)
     }
 
-    /// Reads a value.
+    /// Deserializes a value.
     ///
     /// # Errors
-    /// When its serde refuses the bytes.
+    /// Fails if the serde rejects the bytes.
     pub fn read_value(&self, bytes: &[u8]) -> Result<V, SerdeError> {
         read(&*self.value, Some(bytes))
     }
 
-    /// Returns the part of a key's bytes that decides about its partition.
+    /// Returns the key bytes used for partitioning.
     pub fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         self.keys.partition_bytes(bytes)
     }
 }
 
 impl<K: 'static, V> RowFormat<Windowed<K>, V> {
-    /// Writes a key whose windows are asked for.
+    /// Serializes the inner key for a window query.
     ///
     /// # Errors
-    /// When its serde refuses it, or the store does not hold windows.
+    /// Fails if the key cannot be serialized or the store is not windowed.
     pub fn key_of_windows(&self, key: &K) -> Result<QueryKey, SerdeError> {
         let serde = self
             .keys

@@ -8,7 +8,7 @@ use super::{
     access::{Keeps, Row, Typed},
 };
 
-/// Key and session to aggregate. Kafka Streams: `SessionStore`.
+/// A store of aggregates by key and session. Kafka Streams: `SessionStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -33,7 +33,7 @@ use super::{
 /// ```
 pub struct SessionStore<K, V>(Sessions<K, V>);
 
-/// Key and session to aggregate and headers. Kafka Streams: `SessionStoreWithHeaders`.
+/// A session store with headers. Kafka Streams: `SessionStoreWithHeaders`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -173,7 +173,7 @@ fn only_value<V>(value: V, _: Headers) -> V {
 }
 
 impl<K, V> SessionStore<K, V> {
-    /// Sets (or with None removes) the aggregate of a session. False: the session has expired, and nothing is changed.
+    /// Sets a session's aggregate, or removes it with `None`. Returns `false` and does nothing if it has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -191,11 +191,11 @@ impl<K, V> SessionStore<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the session begins before the epoch, or the store or a serde refuses.
+    /// Fails if the session start is negative, or on a store or serde error.
     pub fn put(&self, key: &K, session: Window, value: Option<&V>) -> Result<bool, StoreFailure> {
         self.0.put(key, session, value, None)
     }
-    /// Removes a session: what grows is removed and put again with its new bounds. False: it has expired.
+    /// Removes a session, or returns `false` if it has expired. To extend a session, remove it and put it again.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -234,8 +234,8 @@ impl<K, V> SessionStore<K, V> {
     pub fn get(&self, key: &K, session: Window) -> Result<Option<V>, StoreFailure> {
         self.0.get(key, session, only_value)
     }
-    /// Returns sessions of a key that end at or after `earliest_end` and start at or before `latest_start`: with the
-    /// gap around the time of a record, those that the record belongs to.
+    /// Returns the sessions of a key that end at or after `earliest_end` and start at or before `latest_start`. Pass a
+    /// record's timestamp minus and plus the gap to find the sessions it belongs to.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -263,8 +263,8 @@ impl<K, V> SessionStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(Window, V), StoreFailure>>, StoreFailure> {
         self.0.find(key, earliest_end, latest_start, only_value)
     }
-    /// Returns sessions of the keys `lo <= key <= hi` (None = open, by the bytes of the key) that end at or after
-    /// `earliest_end` and start at or before `latest_start`, as (key, session, aggregate), or the last one first.
+    /// Returns (key, session, aggregate) for `lo <= key <= hi` in byte order (`None` is unbounded) and sessions that
+    /// end at or after `earliest_end` and start at or before `latest_start`, optionally in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -315,7 +315,7 @@ impl<K, V> SessionStore<K, V> {
 }
 
 impl<K, V> SessionStoreWithHeaders<K, V> {
-    /// Sets aggregate and headers of a session. False: the session has expired, and nothing is changed.
+    /// Sets a session's aggregate and headers. Returns `false` and does nothing if it has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -335,11 +335,11 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the session begins before the epoch, or the store or a serde refuses.
+    /// Fails if the session start is negative, or on a store or serde error.
     pub fn put(&self, key: &K, session: Window, aggregation: &V, headers: &Headers) -> Result<bool, StoreFailure> {
         self.0.put(key, session, Some(aggregation), Some(headers))
     }
-    /// Removes a session. False: it has expired.
+    /// Removes a session, or returns `false` if it has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -377,7 +377,7 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     pub fn get(&self, key: &K, session: Window) -> Result<Option<AggregationWithHeaders<V>>, StoreFailure> {
         self.0.get(key, session, AggregationWithHeaders::of_row)
     }
-    /// Returns sessions of a key that touch a stretch of time; see [`SessionStore::find`].
+    /// Returns the sessions of a key that overlap a time range; see [`SessionStore::find`].
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -1,16 +1,16 @@
 //! What stores keep beside a value.
 use millstream_state::Headers;
 
-/// What reads of a store with timestamps give: [`ValueAndTimestamp`] or [`ValueTimestampHeaders`].
+/// A row of a timestamped store: [`ValueAndTimestamp`] or [`ValueTimestampHeaders`].
 pub trait TimedRow<V> {
     /// Whether its store keeps headers.
     const HAS_HEADERS: bool;
 
-    /// The row, of what its store keeps.
+    /// Builds the row from its stored parts.
     fn of_row(value: V, timestamp: i64, headers: Headers) -> Self;
 }
 
-/// A value and when it was valid from. Kafka Streams: `ValueAndTimestamp`.
+/// A value and its timestamp. Kafka Streams: `ValueAndTimestamp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueAndTimestamp<V> {
     /// The value.
@@ -27,7 +27,7 @@ impl<V> TimedRow<V> for ValueAndTimestamp<V> {
     }
 }
 
-/// A value, when it was valid from, and the headers it was put with. Kafka Streams: `ValueTimestampHeaders`.
+/// A value with its timestamp and headers. Kafka Streams: `ValueTimestampHeaders`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueTimestampHeaders<V> {
     /// The value.
@@ -50,7 +50,7 @@ impl<V> TimedRow<V> for ValueTimestampHeaders<V> {
     }
 }
 
-/// The aggregate of a session and the headers it was put with. Kafka Streams: `AggregationWithHeaders`.
+/// A session aggregate and its headers. Kafka Streams: `AggregationWithHeaders`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AggregationWithHeaders<V> {
     /// The aggregate.

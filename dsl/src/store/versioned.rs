@@ -1,7 +1,7 @@
 //! Versioned stores for processors.
 use super::{Handle, StoreAccess, StoreFailure, access::Typed};
 
-/// Key and time to the value valid then. Kafka Streams: `VersionedKeyValueStore`.
+/// A key-value store that keeps the history of each key. Kafka Streams: `VersionedKeyValueStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -26,14 +26,14 @@ use super::{Handle, StoreAccess, StoreFailure, access::Typed};
 /// ```
 pub struct VersionedKeyValueStore<K, V>(Typed<K, V, millstream_state::VersionedStore>);
 
-/// A value with its time of validity. Kafka Streams: `VersionedRecord`.
+/// A value and its validity interval. Kafka Streams: `VersionedRecord`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionedRecord<V> {
     /// The value.
     pub value: V,
     /// Milliseconds since the epoch, inclusive.
     pub valid_from: i64,
-    /// Milliseconds since the epoch, exclusive; None: still valid.
+    /// Milliseconds since the epoch, exclusive; `None`: still valid.
     pub valid_to: Option<i64>,
 }
 
@@ -46,8 +46,8 @@ impl<K: 'static, V: 'static> Handle for VersionedKeyValueStore<K, V> {
 }
 
 impl<K, V> VersionedKeyValueStore<K, V> {
-    /// Sets (or with None ends) the value from `timestamp` (milliseconds since the epoch) on. Gives the end of its
-    /// validity: -1 undefined, `i64::MIN` not put, because the time is behind the history.
+    /// Writes a version, or a tombstone with `None`, valid from `timestamp` (milliseconds since the epoch). Returns the
+    /// end of its validity: -1 if open-ended, or `i64::MIN` if it was rejected as older than the history retention.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -72,8 +72,8 @@ impl<K, V> VersionedKeyValueStore<K, V> {
         self.0.count_late(end != i64::MIN);
         Ok(end)
     }
-    /// Ends the value at `timestamp` and gives what was valid then. None also where the time is behind the history:
-    /// then nothing is changed.
+    /// Deletes the key as of `timestamp` and returns the version that was valid then. Returns `None` and does nothing
+    /// if `timestamp` is outside the history retention.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -115,8 +115,7 @@ impl<K, V> VersionedKeyValueStore<K, V> {
         let row = self.0.with_key(key, |key| self.0.raw.get(key))?;
         row.map(|row| self.record(&row)).transpose()
     }
-    /// Returns the value valid at `timestamp`, milliseconds since the epoch. None also where the time is behind the
-    /// history.
+    /// Returns the version valid at `timestamp` (milliseconds since the epoch), or `None` if none is retained.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

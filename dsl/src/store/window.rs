@@ -10,7 +10,7 @@ use super::{
 
 type Raw = millstream_state::WindowStore;
 
-/// Key and time to value. Kafka Streams: `WindowStore`.
+/// A store of values by key and window start. Kafka Streams: `WindowStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -38,7 +38,7 @@ type Raw = millstream_state::WindowStore;
 /// ```
 pub struct WindowStore<K, V>(Windows<K, V>);
 
-/// Key and time to value and timestamp. Kafka Streams: `TimestampedWindowStore`.
+/// A window store with timestamps. Kafka Streams: `TimestampedWindowStore`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -84,7 +84,7 @@ pub struct WindowStore<K, V>(Windows<K, V>);
 /// ```
 pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>, PhantomData<fn() -> R>);
 
-/// Key and time to value, timestamp and headers. Kafka Streams: `TimestampedWindowStoreWithHeaders`.
+/// A window store with timestamps and headers. Kafka Streams: `TimestampedWindowStoreWithHeaders`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -222,8 +222,8 @@ impl<K, V> Windows<K, V> {
 }
 
 impl<K, V> WindowStore<K, V> {
-    /// Sets (or with None deletes) the value of a key in the window that begins at `start`, milliseconds since the
-    /// epoch. False: the window has expired, and nothing is changed.
+    /// Sets a key's value in the window that begins at `start` (milliseconds since the epoch), or deletes it with
+    /// `None`. Returns `false` and does nothing if the window has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -243,8 +243,8 @@ impl<K, V> WindowStore<K, V> {
     pub fn put(&self, key: &K, value: Option<&V>, start: i64) -> Result<bool, StoreFailure> {
         self.0.put(key, value, start, self.0.0.time(), None)
     }
-    /// Returns the value of a key in the window that begins at `start`. Of duplicates, as in Kafka Streams, only what
-    /// was put last into a store on disk is found: [`fetch`](Self::fetch) them.
+    /// Returns a key's value in the window that begins at `start`. With duplicates, use [`fetch`](Self::fetch): as in
+    /// Kafka Streams, this finds only the last value written to a persistent store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -263,7 +263,7 @@ impl<K, V> WindowStore<K, V> {
     pub fn get(&self, key: &K, start: i64) -> Result<Option<V>, StoreFailure> {
         self.0.get(key, start, |value, _, _| value)
     }
-    /// Returns windows of a key with `from <= start <= to`, as (start, value), or the last one first.
+    /// Returns windows of a key with `from <= start <= to`, as (start, value), optionally in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -292,9 +292,8 @@ impl<K, V> WindowStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(i64, V), StoreFailure>>, StoreFailure> {
         self.0.fetch(key, (from, to), reverse, |value, _, _| value)
     }
-    /// Returns windows of the keys `lo <= key <= hi` (None = open, by the bytes of the key) with `from <= start <= to`,
-    /// as (key, start, value). On disk they come by key and then start, in memory the other way round, as in Kafka
-    /// Streams.
+    /// Returns (key, start, value) for `lo <= key <= hi` in byte order (`None` is unbounded) and `from <= start <= to`.
+    /// As in Kafka Streams, persistent stores order by key, then start; in-memory stores by start, then key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -323,7 +322,7 @@ impl<K, V> WindowStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(K, i64, V), StoreFailure>>, StoreFailure> {
         self.0.fetch_range(keys, (from, to), reverse, |value, _, _| value)
     }
-    /// Returns all windows as (key, start, value), or the last one first.
+    /// Returns all windows as (key, start, value), optionally in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -350,7 +349,7 @@ impl<K, V> WindowStore<K, V> {
 
 impl<K, V> TimestampedWindowStore<K, V> {
     /// Sets value and timestamp of a key in the window that begins at `start`, both in milliseconds since the epoch.
-    /// False: the window has expired, and nothing is changed.
+    /// Returns `false` and does nothing if the window has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -369,7 +368,7 @@ impl<K, V> TimestampedWindowStore<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the timestamp is negative, or the store or a serde refuses.
+    /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, start: i64, timestamp: i64) -> Result<bool, StoreFailure> {
         self.0.0.check_time(timestamp)?;
         self.0.put(key, Some(value), start, timestamp, None)
@@ -378,7 +377,7 @@ impl<K, V> TimestampedWindowStore<K, V> {
 
 impl<K, V> TimestampedWindowStoreWithHeaders<K, V> {
     /// Sets value, timestamp and headers of a key in the window that begins at `start`, both times in milliseconds
-    /// since the epoch. False: the window has expired, and nothing is changed.
+    /// since the epoch. Returns `false` and does nothing if the window has expired.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -397,7 +396,7 @@ impl<K, V> TimestampedWindowStoreWithHeaders<K, V> {
     /// ```
     ///
     /// # Errors
-    /// When the timestamp is negative, or the store or a serde refuses.
+    /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, start: i64, timestamp: i64, headers: &Headers) -> Result<bool, StoreFailure> {
         self.0.0.check_time(timestamp)?;
         self.0.put(key, Some(value), start, timestamp, Some(headers))
@@ -405,7 +404,7 @@ impl<K, V> TimestampedWindowStoreWithHeaders<K, V> {
 }
 
 impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
-    /// Deletes a window. False: it has expired. Kafka Streams: `put` of null.
+    /// Deletes a window, or returns `false` if it has expired. Kafka Streams: `put` of null.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -444,7 +443,7 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     pub fn get(&self, key: &K, start: i64) -> Result<Option<R>, StoreFailure> {
         self.0.get(key, start, R::of_row)
     }
-    /// Returns windows of a key with `from <= start <= to`, as (start, row), or the last one first.
+    /// Returns windows of a key with `from <= start <= to`, as (start, row), optionally in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -502,7 +501,7 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     ) -> Result<impl Iterator<Item = Result<(K, i64, R), StoreFailure>>, StoreFailure> {
         self.0.fetch_range(keys, (from, to), reverse, R::of_row)
     }
-    /// Returns all windows as (key, start, row), or the last one first.
+    /// Returns all windows as (key, start, row), optionally in reverse.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -11,7 +11,7 @@ use crate::{
 
 use super::{Consumed, KStream, source_factory};
 
-/// Makes a topology. Kafka Streams: `StreamsBuilder`.
+/// Builds a topology with the DSL. Kafka Streams: `StreamsBuilder`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -155,8 +155,8 @@ impl StreamsBuilder {
         inner.add(&[Builder::ROOT], GraphNode::new(name, write));
     }
 
-    /// Adds a store that every instance fills from a whole topic with a processor of its own. It has no changelog;
-    /// every processor reaches it without connecting.
+    /// Adds a global store, which every instance fills from all partitions of a topic with a custom processor. It has
+    /// no changelog, and every processor can read it without connecting.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -235,7 +235,8 @@ impl StreamsBuilder {
         inner.add(&[Builder::ROOT], GraphNode::new(name, write));
     }
 
-    /// Refuses generated names of stores and internal topics at `build`. Kafka Streams: `ensure.explicit.internal.resource.naming`.
+    /// Makes `build` reject generated names for stores and internal topics. Kafka Streams:
+    /// `ensure.explicit.internal.resource.naming`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -264,7 +265,7 @@ impl StreamsBuilder {
         self.inner.borrow_mut().event_time = event_time;
     }
 
-    /// Puts something around every operator, those of the DSL included: to measure, trace or check them.
+    /// Wraps every operator, including DSL operators, for metrics, tracing or checks.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -347,8 +348,8 @@ impl StreamsBuilder {
 
     /// Uses the [`DefaultSerde`] of `T` wherever no serde of it is given or inherited.
     ///
-    /// It is needed only for a type that appears in no source: those of `stream::<K, V>("topic")`, `table::<K, V>("topic")` and
-    /// `global_table::<K, V>("topic")` are known from there, also to groupings, joins and stores.
+    /// This is needed only for types that appear in no source. `stream::<K, V>("topic")`, `table::<K, V>("topic")` and
+    /// `global_table::<K, V>("topic")` register their types for groupings, joins and stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -374,10 +375,10 @@ impl StreamsBuilder {
         self.inner.borrow_mut().learn::<T>();
     }
 
-    /// Checks every rule and gives the immutable topology.
+    /// Validates and returns the immutable topology.
     ///
     /// # Errors
-    /// All violated rules at once, each with the operator's name.
+    /// Reports all violations together, each with the operator's name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

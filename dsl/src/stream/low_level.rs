@@ -11,7 +11,7 @@ use crate::{
 
 use super::{Consumed, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pair};
 
-/// Makes a topology node by node. Kafka Streams: `Topology` (the low-level API). Nodes are named by the caller.
+/// Builds a topology from explicitly named nodes. Kafka Streams: `Topology` (the low-level API).
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -92,7 +92,7 @@ impl TopologyBuilder {
     pub fn default_serde<T: 'static>(&mut self, serde: impl Serde<T> + 'static) {
         self.serdes.set_default_serde(Arc::new(serde));
     }
-    /// Puts something around every processor that is added behind the call; see
+    /// Wraps every processor added after this call; see
     /// [`StreamsBuilder::wrap_processors`](crate::stream::StreamsBuilder::wrap_processors).
     ///
     /// ```
@@ -158,8 +158,8 @@ impl TopologyBuilder {
             self.writer.add_source(&name, consumed.topics, consumed.reset, source);
         }
     }
-    /// Adds a processor behind `parents`, sources or processors; `supplier` makes one per task. What it forwards goes
-    /// to the nodes that name it as their parent.
+    /// Adds a processor downstream of `parents`, which are sources or processors. `supplier` creates one per task. It
+    /// forwards to the nodes that name it as a parent.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -206,7 +206,7 @@ impl TopologyBuilder {
             process_node::<K, V, K2, V2, P>(supplier),
         );
     }
-    /// Adds a sink behind `parents`.
+    /// Adds a sink downstream of `parents`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -233,7 +233,7 @@ impl TopologyBuilder {
         let target = SinkTarget::Topic(produced.topic.clone());
         self.sink(name, produced, None, target, parents);
     }
-    /// Adds a sink behind `parents` that chooses the topic of each record. Kafka Streams: `addSink` with a
+    /// Adds a sink downstream of `parents` that chooses a topic per record. Kafka Streams: `addSink` with a
     /// `TopicNameExtractor`.
     ///
     /// ```
@@ -294,7 +294,7 @@ impl TopologyBuilder {
         self.writer
             .add_sink(&name, target, &shared(parents), sink_factory(options));
     }
-    /// Adds a store, connected to `processors`. A second one of the same name is an error of the build.
+    /// Adds a store and connects it to `processors`. A duplicate name is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -327,7 +327,7 @@ impl TopologyBuilder {
         let store = store.resolve(&mut self.serdes);
         self.writer.add_store(store, &shared(processors));
     }
-    /// Lets a processor use stores. Processors that share a store belong to one sub-topology.
+    /// Connects a processor to stores. Processors that share a store belong to the same sub-topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -361,7 +361,7 @@ impl TopologyBuilder {
             self.writer.connect(&processor.into(), &store);
         }
     }
-    /// Adds a store that every instance fills from a whole topic, by the processor; all other processors may read it.
+    /// Adds a global store, which the processor fills from a whole topic on every instance. All processors can read it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -476,7 +476,7 @@ impl TopologyBuilder {
             factory,
         })
     }
-    /// Checks every rule and gives the immutable topology.
+    /// Validates and returns the immutable topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -491,7 +491,7 @@ impl TopologyBuilder {
     /// ```
     ///
     /// # Errors
-    /// All violated rules at once.
+    /// Reports all violations together.
     pub fn build(mut self) -> Result<Topology, BuildError> {
         let mut violations = self.serdes.all_violations();
         if violations.is_empty() {

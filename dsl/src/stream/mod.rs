@@ -1,4 +1,4 @@
-//! A stream of records while a topology is made: cheap handles on nodes of the logical graph.
+//! Record streams and topology builders. A stream is a cheap handle to a node of the logical graph.
 mod builder;
 mod low_level;
 mod max_ahead;
@@ -24,7 +24,7 @@ pub(crate) use sink::{SinkOptions, TopicFn, sink_factory, topic_of_pair};
 pub(crate) use source::{source_factory, source_factory_without_key_bytes};
 pub use timestamps::{ExtractInput, TimestampExtractor};
 
-/// A stream of records. Kafka Streams: `KStream`. Cheap to clone; independent of the builder's life.
+/// A stream of records. Kafka Streams: `KStream`. Cheap to clone, and does not borrow the builder.
 pub struct KStream<K, V> {
     /// Shared with the builder.
     pub(crate) builder: BuilderRef,

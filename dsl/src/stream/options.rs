@@ -13,8 +13,8 @@ use super::{Partitioner, TimestampExtractor, source_factory};
 #[derive(Clone, Debug, Default)]
 pub struct Named(Option<Arc<str>>);
 impl Named {
-    /// Takes this name: it stands in `describe()`, in metrics and in the names of topics and stores behind the
-    /// operator, and stays when operators in front of it are added or removed.
+    /// Creates an explicit name. It appears in `describe()`, metrics and derived topic and store names, and stays the
+    /// same when upstream operators are added or removed.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -29,7 +29,7 @@ impl Named {
     pub fn new(name: impl Into<Arc<str>>) -> Self {
         Self(Some(name.into()))
     }
-    /// Asks for a generated name: a word for the operator and a number that counts the operators. The default.
+    /// Uses a generated name, made of the operator type and a sequence number. This is the default.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -52,7 +52,7 @@ impl<S: Into<Arc<str>>> From<S> for Named {
     }
 }
 
-/// How to read a topic. Made from a topic name where both types have a default serde.
+/// Options for reading a topic. A topic name converts to this if both types have a default serde.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -132,7 +132,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     pub fn topics<S: Into<Arc<str>>>(names: impl IntoIterator<Item = S>) -> Self {
         Self::of(SourceTopics::Names(names.into_iter().map(Into::into).collect()))
     }
-    /// Reads every topic whose whole name matches a regular expression, also those that are created later. Needs the
+    /// Reads every topic whose full name matches a regular expression, including topics created later. Requires the
     /// classic group protocol.
     ///
     /// ```
@@ -150,8 +150,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     pub fn pattern(pattern: impl Into<Arc<str>>) -> Self {
         Self::of(SourceTopics::Pattern(pattern.into()))
     }
-    /// Says where the timestamp comes from, by which windows and joins go. Default: the record's own, negative ones are
-    /// an error. Not asked for global tables and stores.
+    /// Sets the timestamp extractor, which defines event time for windows and joins. Default: the record timestamp,
+    /// which must not be negative. Global tables and stores ignore it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -173,7 +173,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self.extractor = extractor;
         self
     }
-    /// Says where to start without a committed offset. Default: what the configuration says, else earliest.
+    /// Sets where to start if there is no committed offset. Default: the configured policy, or else earliest.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -191,7 +191,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self.reset = Some(reset);
         self
     }
-    /// Sets the name of the source. Default: a generated one.
+    /// Sets the name of the source. Default: a generated name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -221,7 +221,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             _ => None,
         };
         if topic.is_none() {
-            builder.violation(name, "it reads exactly one topic, by name");
+            builder.violation(name, "it must read exactly one topic, by name");
         }
         let source = self.source(name, builder)?;
         Some((topic?, source))
@@ -256,7 +256,7 @@ impl<K: DefaultSerde, V: DefaultSerde> From<&str> for Consumed<K, V> {
     }
 }
 
-/// How to write a topic. Made from a topic name where the serdes are known.
+/// Options for writing a topic. A topic name converts to this if the serdes are known.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// # use millstream_dsl::testing::Runner;
@@ -303,7 +303,8 @@ impl<K: 'static, V: 'static> Produced<K, V> {
             name: Named::default(),
         }
     }
-    /// Takes options for a topic chosen per record; see [`KStream::to_dynamic_with`](super::KStream::to_dynamic_with).
+    /// Creates options for a topic chosen per record; see
+    /// [`KStream::to_dynamic_with`](super::KStream::to_dynamic_with).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -321,8 +322,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     pub fn options() -> Self {
         Self::topic("")
     }
-    /// Chooses partitions, several of them if a record is to be in each. Default: murmur2 of the key bytes, as Kafka's
-    /// own producers do.
+    /// Sets a custom partitioner, which may choose several partitions. Default: murmur2 of the key bytes, as in Java.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -346,7 +346,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
         self.partitioner = Some(Arc::new(partitioner));
         self
     }
-    /// Sets the name of the sink. Default: a generated one.
+    /// Sets the name of the sink. Default: a generated name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -370,7 +370,7 @@ impl<K: 'static, V: 'static> From<&str> for Produced<K, V> {
     }
 }
 
-/// How to repartition a stream.
+/// Options for repartitioning a stream.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -402,8 +402,7 @@ impl<K, V> Default for Repartitioned<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Repartitioned<K, V> {
-    /// Names the topic: `<application>-<name>-repartition`. Without a name it has a number, which changes with the
-    /// topology.
+    /// Names the topic `<application>-<name>-repartition`. A generated name changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -424,7 +423,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
             ..Self::default()
         }
     }
-    /// Sets the number of partitions, and so of tasks behind the topic; enforced. Default: as many as the sources have.
+    /// Enforces a partition count, which is also the number of downstream tasks. Default: that of the sources.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -442,7 +441,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
         self.partitions = Some(partitions);
         self
     }
-    /// Chooses partitions. Default: murmur2 of the key bytes.
+    /// Sets a custom partitioner. Default: murmur2 of the key bytes.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

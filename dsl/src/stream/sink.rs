@@ -17,9 +17,8 @@ use super::factory;
 /// Chooses the partitions of a record. Kafka Streams: `StreamPartitioner`.
 #[doc(alias = "StreamPartitioner")]
 pub trait Partitioner<K, V>: Send + Sync {
-    /// The partitions of a record for `topic`, which has `partition_count` of them. None: the default partitioner
-    /// decides. An empty list drops the record, several multicast it. A partition that does not exist is an error of
-    /// production.
+    /// Returns a record's partitions among the `partition_count` of `topic`, or `None` for the default partitioner. An
+    /// empty list drops the record, and several entries multicast it. A nonexistent partition is a production error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -52,8 +51,7 @@ where
     }
 }
 
-/// A record on its way out, as the choice of its topic sees it. Kafka Streams: `RecordContext` of a
-/// `TopicNameExtractor`.
+/// An output record, as passed to a topic name extractor. Kafka Streams: `RecordContext` of a `TopicNameExtractor`.
 #[doc(alias = "RecordContext")]
 pub struct Outgoing<'a, K, V> {
     /// The key.
@@ -67,7 +65,7 @@ pub struct Outgoing<'a, K, V> {
     cx: &'a TaskContext,
 }
 impl<K, V> Outgoing<'_, K, V> {
-    /// Tells where the record came from; None inside a punctuation.
+    /// Returns the record's origin, or `None` during a punctuation.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -1,7 +1,7 @@
 //! Where the timestamp of a record comes from.
 use std::sync::Arc;
 
-/// What a custom extractor sees.
+/// The input of a custom timestamp extractor.
 pub struct ExtractInput<'a, K, V> {
     /// The key.
     pub key: &'a K,
@@ -15,7 +15,7 @@ pub struct ExtractInput<'a, K, V> {
 
 type Custom<K, V> = Arc<dyn Fn(ExtractInput<'_, K, V>) -> i64 + Send + Sync>;
 
-/// Where the timestamp of a record comes from. Kafka Streams: `TimestampExtractor`.
+/// The source of a record's event time. Kafka Streams: `TimestampExtractor`.
 #[derive(Default)]
 pub enum TimestampExtractor<K, V> {
     /// The record's timestamp; a negative one stops the task. The default. Kafka Streams: `FailOnInvalidTimestamp`.
@@ -23,21 +23,22 @@ pub enum TimestampExtractor<K, V> {
     Record,
     /// The record's timestamp; a record with a negative one is dropped. Kafka Streams: `LogAndSkipOnInvalidTimestamp`.
     LogAndSkip,
-    /// The record's timestamp, or the partition's time. Kafka Streams: `UsePartitionTimeOnInvalidTimestamp`.
+    /// The record's timestamp, or the partition time if it is negative. Kafka Streams:
+    /// `UsePartitionTimeOnInvalidTimestamp`.
     PartitionTime,
-    /// The clock of the machine. Kafka Streams: `WallclockTimestampExtractor`.
+    /// The wall-clock time. Kafka Streams: `WallclockTimestampExtractor`.
     WallClock,
-    /// From key and value; negative: the record is dropped.
+    /// A custom function of the record. A negative result drops the record.
     Custom(Custom<K, V>),
 }
 impl<K, V> TimestampExtractor<K, V> {
-    /// Takes the time from key, value and what is known of the time; a negative result drops the record.
+    /// Extracts event time with a custom function. A negative result drops the record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
-    /// // Without a time of its own a record counts as one of the latest moment of its partition.
+    /// // A record without a timestamp gets the partition time.
     /// let known = TimestampExtractor::<String, i64>::custom(|record| match record.timestamp {
     ///     0 => record.partition_time,
     ///     time => time,

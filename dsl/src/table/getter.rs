@@ -70,7 +70,7 @@ pub(crate) fn session(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<Sess
 pub(crate) fn suppress(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<SuppressBuffer>, Box<ProcessError>> {
     of_task(scope, store, TaskState::suppress)
 }
-/// The records of a stream that wait for a table.
+/// Returns the record buffer of a stream-table join.
 pub(crate) fn record_buffer(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<RecordBuffer>, Box<ProcessError>> {
     of_task(scope, store, TaskState::record_buffer)
 }

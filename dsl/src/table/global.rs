@@ -5,10 +5,10 @@ use crate::{serde::SharedSerde, store::Queryable};
 
 use super::getter::GetterFactory;
 
-/// A table that every instance holds whole, whatever partitions it reads: to be joined with, by any key.
-/// Kafka Streams: `GlobalKTable`. Cheap to clone; independent of the builder's life.
+/// A table that is fully replicated on every instance, for joins by any key. Kafka Streams: `GlobalKTable`. Cheap to
+/// clone, and does not borrow the builder.
 ///
-/// Made by [`StreamsBuilder::global_table`](crate::stream::StreamsBuilder::global_table).
+/// Created by [`StreamsBuilder::global_table`](crate::stream::StreamsBuilder::global_table).
 pub struct GlobalKTable<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key_serde: Option<SharedSerde<K>>,
@@ -36,7 +36,7 @@ impl<K, V> fmt::Debug for GlobalKTable<K, V> {
 }
 
 impl<K: 'static, V: 'static> GlobalKTable<K, V> {
-    /// Returns the store under which the table can be queried; None: it was not named.
+    /// Returns the store name for interactive queries, or `None` if the table is unnamed.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -50,8 +50,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     pub fn queryable_store_name(&self) -> Option<&str> {
         self.queryable.as_deref()
     }
-    /// Returns the store that holds the rows: every processor reads it under this name without connecting. A generated
-    /// name where the table was not named.
+    /// Returns the store name, generated if the table is unnamed. Any processor can read the store without connecting.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -64,7 +63,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     pub fn store_name(&self) -> &str {
         &self.store
     }
-    /// Makes the rows of the table queryable while the application runs: every instance answers for all keys.
+    /// Returns a handle for interactive queries. Every instance can serve all keys.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -1,4 +1,4 @@
-//! A table while a topology is made: the latest value of each key, and the updates that lead there.
+//! Tables: the latest value of each key, and its updates.
 pub(crate) mod faults;
 pub(crate) mod getter;
 mod global;
@@ -20,8 +20,8 @@ pub use global::GlobalKTable;
 pub(crate) use plan::Planned;
 use view::TableView;
 
-/// A table: the latest value of each key. Values are never null: a null deletes the row.
-/// Kafka Streams: `KTable`. Cheap to clone; independent of the builder's life.
+/// A table: the latest value of each key. Values are never null: a null deletes the row. Kafka Streams: `KTable`. Cheap
+/// to clone, and does not borrow the builder.
 pub struct KTable<K, V> {
     pub(crate) builder: BuilderRef,
     pub(crate) node: GraphId,
@@ -68,7 +68,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     pub fn name(&self) -> &str {
         &self.name
     }
-    /// Returns the store under which the table can be queried; None: it cannot.
+    /// Returns the store name for interactive queries, or `None` if there is none.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -95,8 +95,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     pub fn queryable_store_name(&self) -> Option<&str> {
         self.queryable.as_deref()
     }
-    /// Makes the rows of the table queryable while the application runs, whether or not its store was named. A table that has no
-    /// store of its own needs one, which `build` says: name it with [`Materialized::named`](crate::options::Materialized::named).
+    /// Returns a handle for interactive queries, whether or not the store is named. If the table has no store, `build`
+    /// fails: materialize it with [`Materialized::named`](crate::options::Materialized::named).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

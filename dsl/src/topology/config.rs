@@ -1,17 +1,17 @@
 //! Settings that change what a topology looks like, and must therefore be known while it is made.
 use millstream_state::StoreBackend;
 
-/// Which rewrites of the logical graph are made at `build`. Kafka Streams: `topology.optimization`.
+/// The optimizations that `build` applies to the logical graph. Kafka Streams: `topology.optimization`.
 ///
-/// They change nodes, stores and internal topics, so an application that already has state keeps the setting it was
-/// started with. Default: none, as in Kafka Streams.
+/// They change nodes, stores and internal topics, so keep the setting once an application has state. Default: none, as
+/// in Kafka Streams.
 #[doc(alias = "topology.optimization")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Optimizations {
     /// A table read from a topic uses that topic as the changelog of its store.
     #[doc(alias = "reuse.ktable.source.topics")]
     pub reuse_table_source_topics: bool,
-    /// Repartition topics behind one change of the key become one topic.
+    /// Repartition topics downstream of the same key change are merged.
     #[doc(alias = "merge.repartition.topics")]
     pub merge_repartition_topics: bool,
     /// A stream joined with itself has one store instead of two.
@@ -19,19 +19,20 @@ pub struct Optimizations {
     pub single_store_self_join: bool,
 }
 impl Optimizations {
-    /// None: the graph is written as it was made.
+    /// No optimizations.
     pub const NONE: Self = Self {
         reuse_table_source_topics: false,
         merge_repartition_topics: false,
         single_store_self_join: false,
     };
-    /// All of them.
+    /// All optimizations.
     pub const ALL: Self = Self {
         reuse_table_source_topics: true,
         merge_repartition_topics: true,
         single_store_self_join: true,
     };
-    /// Reads the setting of Kafka Streams: `none`, `all`, or names joined by commas.
+    /// Parses the Kafka Streams setting: `none`, `all`, or a comma-separated list of names. Kafka Streams: `none`,
+    /// `all`, or names joined by commas.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -45,7 +46,7 @@ impl Optimizations {
     /// ```
     ///
     /// # Errors
-    /// A name that is unknown, or `none` or `all` beside others.
+    /// Fails if a name is unknown, or if `none` or `all` is combined with other names.
     pub fn parse(text: &str) -> Result<Self, String> {
         match text.trim() {
             "none" => return Ok(Self::NONE),
@@ -68,17 +69,17 @@ impl Optimizations {
 
 /// The version of the instances that still run during a rolling upgrade. Kafka Streams: `upgrade.from`.
 ///
-/// Records of internal topics are then written as that version understands them; all forms are always read.
+/// Internal topics are written in that version's format. All formats are always readable.
 #[doc(alias = "upgrade.from")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UpgradeFrom {
-    /// The number before the point.
+    /// The major version.
     pub major: u32,
-    /// The number behind the point.
+    /// The minor version.
     pub minor: u32,
 }
 impl UpgradeFrom {
-    /// Reads a version like `3.4`.
+    /// Parses a version such as `3.4`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -89,7 +90,7 @@ impl UpgradeFrom {
     /// ```
     ///
     /// # Errors
-    /// When the text is not of the form `MAJOR.MINOR`.
+    /// Fails if the text is not of the form `MAJOR.MINOR`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("`{text}` is not a version like `3.4`");
         let (major, minor) = text.split_once('.').ok_or_else(wrong)?;
@@ -104,7 +105,7 @@ impl UpgradeFrom {
     }
 }
 
-/// What the rows of tables and aggregations hold. Kafka Streams: `dsl.store.format`.
+/// The row format of tables and aggregations. Kafka Streams: `dsl.store.format`.
 #[doc(alias = "dsl.store.format")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreFormat {
@@ -115,7 +116,7 @@ pub enum StoreFormat {
     Headers,
 }
 
-/// Settings that a topology is made with. Kafka Streams: `TopologyConfig`.
+/// Settings for building a topology. Kafka Streams: `TopologyConfig`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -125,7 +126,7 @@ pub enum StoreFormat {
 /// let by_length = builder.stream::<String, String>("words").select_key(|_, word| word.len() as i64);
 /// by_length.group_by_key().count().to_stream().to("counts");
 /// by_length.group_by_key().reduce(|all, word| all + word).to_stream().to("texts");
-/// // One repartition topic for both: a sub-topology in front of it and one behind.
+/// // One repartition topic for both, with one sub-topology on each side.
 /// assert_eq!(builder.build()?.subtopologies().len(), 2);
 /// # Ok::<(), BuildError>(())
 /// ```
@@ -133,14 +134,14 @@ pub enum StoreFormat {
 pub struct TopologyConfig {
     /// Rewrites of the logical graph.
     pub optimizations: Optimizations,
-    /// Refuse generated names of stores and internal topics at `build`. Default: false.
+    /// Makes `build` reject generated names for stores and internal topics. Default: false.
     #[doc(alias = "ensure.explicit.internal.resource.naming")]
     pub require_explicit_names: bool,
-    /// Where tables and joins that do not say keep their rows. Default: persistent.
+    /// The backend of tables and joins that do not specify one. Default: persistent.
     #[doc(alias = "dsl.store.suppliers.class")]
     #[doc(alias = "default.dsl.store")]
     pub default_backend: StoreBackend,
-    /// What the rows of tables and aggregations hold.
+    /// The row format of tables and aggregations.
     pub store_format: StoreFormat,
     /// The version of instances that still run during a rolling upgrade. Default: none.
     pub upgrade_from: Option<UpgradeFrom>,

@@ -1,25 +1,25 @@
 //! Why a topology cannot be built: every violated rule at once.
 use std::sync::Arc;
 
-/// What kind of rule is violated.
+/// The category of a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ViolationKind {
-    /// The parts of the topology do not fit. Kafka Streams: `TopologyException`.
+    /// The topology is inconsistent. Kafka Streams: `TopologyException`.
     #[default]
     Topology,
-    /// An option has a value it cannot have. Kafka Streams: `IllegalArgumentException`.
+    /// An option has an invalid value. Kafka Streams: `IllegalArgumentException`.
     Argument,
-    /// An option that the thing it was given to does not have. Kafka Streams: `IllegalStateException`.
+    /// An option does not apply to its target. Kafka Streams: `IllegalStateException`.
     State,
 }
 
 /// One violated rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What kind of rule it is.
+    /// The category of a violation.
     pub kind: ViolationKind,
-    /// The operator, store or topic it is about.
+    /// The affected operator, store or topic.
     pub name: Arc<str>,
     /// What is wrong and what to do.
     pub message: String,
@@ -30,7 +30,7 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// A topology that breaks rules. Kafka Streams: `TopologyException`.
+/// The error for an invalid topology. Kafka Streams: `TopologyException`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuildError {
     /// All violated rules, in the order of the calls.

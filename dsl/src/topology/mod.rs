@@ -55,15 +55,16 @@ use node::Node;
 /// One connected part of the topology; one task per partition.
 #[derive(Debug)]
 pub struct Subtopology {
-    /// Number, as Kafka Streams gives it.
+    /// The ID, numbered as in Kafka Streams.
     pub id: u32,
     /// Source topics in sorted order; repartition topics are `<application>-<name>-repartition`, see `TopicRef::full_name`.
     pub sources: Vec<TopicRef>,
-    /// Where to start without a committed offset, one per source; None: the application's default (earliest).
+    /// Where to start without a committed offset, one per source; `None`: the application's default (earliest).
     pub resets: Vec<Option<OffsetReset>>,
     /// Topics written to (fixed ones).
     pub sinks: Vec<TopicRef>,
-    /// Stores of its tasks, in opening order, with the changelog of each (None: logging off, or the source topic serves as changelog).
+    /// Stores of its tasks, in opening order, with the changelog of each (`None`: logging off, or the source topic
+    /// serves as changelog).
     pub stores: Vec<StoreDefinition>,
     /// Groups of indices into `sources` that must have equal partition counts.
     pub copartition_groups: Vec<Vec<usize>>,
@@ -113,8 +114,7 @@ impl std::fmt::Display for Topology {
 }
 
 impl Topology {
-    /// Returns the connected parts, in order of their ids (ids of global tables are left out). There is a task for each
-    /// partition of each part.
+    /// Returns the sub-topologies in ID order, excluding global tables. Each has one task per partition.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -131,8 +131,8 @@ impl Topology {
     pub fn subtopologies(&self) -> &[Subtopology] {
         &self.inner.subtopologies
     }
-    /// Returns topics of which Kafka Streams asks equal partition counts, to compare with it: for a cogrouped stream
-    /// those in front of repartition topics, and not always all that belong together. What joins and tables need is in
+    /// Returns the co-partition groups that Kafka Streams would require, for comparison. For cogrouped streams they
+    /// contain the topics upstream of repartitioning and may be incomplete. The actual requirements are in
     /// [`Subtopology::copartition_groups`].
     ///
     /// ```
@@ -168,8 +168,8 @@ impl Topology {
         }
         java_hash::java_order_of_sets(&groups)
     }
-    /// Returns the text of Java's `Topology.describe()`, character by character: to compare with an application in
-    /// Java, and to see what a change does to the names of topics and stores.
+    /// Returns exactly the text of Java's `Topology.describe()`. Use it to compare with a Java application, or to see
+    /// how a change affects topic and store names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -192,7 +192,7 @@ impl Topology {
         self.inner.description.clone()
     }
     /// Returns the topology as JSON: sub-topologies with their nodes in the order in which they were written, and the
-    /// stores. Names of internal topics are without the application id, as in [`describe`](Self::describe).
+    /// stores. Names of internal topics are without the application ID, as in [`describe`](Self::describe).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -214,8 +214,7 @@ impl Topology {
     pub fn describe_json(&self) -> String {
         draw::json(&self.inner)
     }
-    /// Returns the topology as a [Mermaid](https://mermaid.js.org) flowchart: operators in their sub-topologies, topics
-    /// and stores beside them.
+    /// Returns a [Mermaid](https://mermaid.js.org) flowchart of the sub-topologies, operators, topics and stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -272,8 +271,7 @@ impl Topology {
         let of_tasks = self.subtopologies().iter().flat_map(|subtopology| &subtopology.stores);
         of_tasks.chain(self.global_stores())
     }
-    /// Returns a hash of structure and names, kept beside the state: state of another topology is not taken for its
-    /// own.
+    /// Returns a hash of the structure and names. It is stored with the state to detect a changed topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -290,7 +288,7 @@ impl Topology {
     pub fn fingerprint(&self) -> u64 {
         self.inner.fingerprint
     }
-    /// Tells whether some sink chooses its topic per record, so that the topics are not known before.
+    /// Returns whether any sink chooses its topic per record, so that output topics are not known in advance.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -315,8 +313,8 @@ impl Topology {
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
         instantiate::build_task(self, subtopology, environment)
     }
-    /// Returns the operators that fill the global stores, for the one thread of an instance that does so. Its stores
-    /// are [`global_stores`](Self::global_stores); its sources are their topics, see `TaskGraph::sources`.
+    /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
+    /// `TaskGraph::sources` lists their topics.
     pub fn build_global(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
         instantiate::build_global(self, environment)
     }

@@ -60,7 +60,7 @@ pub(crate) fn name_problem(name: &str) -> Option<String> {
     }
     if name.len() > 249 {
         return Some(format!(
-            "a name has at most 249 characters, this one has {}",
+            "a name may have at most 249 characters, but this one has {}",
             name.len()
         ));
     }

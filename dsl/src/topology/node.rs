@@ -5,7 +5,7 @@ use crate::engine::{NodeFactory, SourceFactory};
 
 use super::{InternalTopic, OffsetReset, TopicRef};
 
-/// What a source reads.
+/// The input of a source node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceTopics {
     /// Topics by name, in the order given.
@@ -25,10 +25,10 @@ impl SourceTopics {
     }
 }
 
-/// What a sink writes to.
+/// The destination of a sink node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkTarget {
-    /// A topic of the user.
+    /// A user-managed topic.
     Topic(Arc<str>),
     /// A repartition topic.
     Internal(InternalTopic),

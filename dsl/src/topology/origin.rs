@@ -4,15 +4,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{TopicRef, Topology, TopologyData, node::NodeKind};
 use crate::serde::RowText;
 
-/// Who holds the rows of a store.
+/// The owner of a store's rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreOrigin {
-    /// The tasks of a sub-topology, each those of its partition.
+    /// Each task of a sub-topology holds one partition.
     Tasks {
-        /// The number of the sub-topology.
+        /// The sub-topology ID.
         subtopology: u32,
-        /// The topics whose records lead to the rows: as many partitions as the largest of them has.
+        /// The input topics. The store has as many partitions as the largest of them.
         topics: Vec<TopicRef>,
     },
     /// Every instance holds all of them.
@@ -20,7 +20,7 @@ pub enum StoreOrigin {
 }
 
 impl Topology {
-    /// Tells who holds the rows of a store. `None`: there is no store of this name.
+    /// Returns the owner of a store's rows, or `None` if there is no such store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -54,7 +54,7 @@ impl Topology {
         })
     }
 
-    /// Returns what shows the rows of a store to people. `None`: there is no store of this name, or nobody knows its types.
+    /// Returns a text converter for a store's rows, or `None` if the store or its types are unknown.
     pub fn row_text(&self, store: &str) -> Option<Arc<dyn RowText>> {
         let data = &*self.inner;
         let all = data.stores.iter().chain(&data.global_stores_built);

@@ -8,12 +8,12 @@ use crate::serde::RowText;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// A store of a task and the topic behind it.
+/// A task's store and its changelog topic.
 #[derive(Clone, Debug)]
 pub struct StoreDefinition {
-    /// What to open.
+    /// The store specification.
     pub spec: StoreSpec,
-    /// Its own changelog.
+    /// The dedicated changelog topic.
     pub changelog: Option<InternalTopic>,
     /// The source topic that serves as its changelog.
     pub source_changelog: Option<Arc<str>>,
@@ -22,7 +22,7 @@ pub struct StoreDefinition {
 /// A store while the topology is built.
 #[derive(Clone)]
 pub(crate) struct StoreBuilder {
-    /// What to open.
+    /// The store specification.
     pub(crate) spec: StoreSpec,
     /// Configs of the changelog topic that replace or join the usual ones.
     pub(crate) topic_config: Vec<(String, String)>,

@@ -1,7 +1,7 @@
 //! Short names for lengths of time.
 use std::time::Duration;
 
-/// Makes a duration of `n` milliseconds.
+/// Creates a duration of `n` milliseconds.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
-/// Makes a duration of `n` seconds.
+/// Creates a duration of `n` seconds.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -35,7 +35,7 @@ pub const fn millis(n: u64) -> Duration {
 pub const fn seconds(n: u64) -> Duration {
     Duration::from_secs(n)
 }
-/// Makes a duration of `n` minutes.
+/// Creates a duration of `n` minutes.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -52,7 +52,7 @@ pub const fn seconds(n: u64) -> Duration {
 pub const fn minutes(n: u64) -> Duration {
     Duration::from_secs(n.saturating_mul(60))
 }
-/// Makes a duration of `n` hours.
+/// Creates a duration of `n` hours.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -69,7 +69,7 @@ pub const fn minutes(n: u64) -> Duration {
 pub const fn hours(n: u64) -> Duration {
     Duration::from_secs(n.saturating_mul(3_600))
 }
-/// Makes a duration of `n` days of 24 hours. Windows of days begin at midnight UTC.
+/// Creates a duration of `n` 24-hour days. Daily windows start at midnight UTC.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;

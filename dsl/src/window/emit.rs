@@ -1,6 +1,6 @@
 //! When does a windowed aggregation show a result?
 
-/// When a windowed aggregation forwards a result. Kafka Streams: `EmitStrategy`.
+/// Controls when a windowed aggregation emits results. Kafka Streams: `EmitStrategy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EmitStrategy {
     /// At every update (or, with caching, at every commit).

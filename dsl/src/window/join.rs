@@ -5,8 +5,8 @@ use super::whole_millis;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// A record meets the records of the other stream whose time is in `[time - before, time + after]`, both inclusive.
-/// No grace by default. Kafka Streams: `JoinWindows.ofTimeDifferenceAndGrace`.
+/// The window of a stream-stream join. A record matches records of the other stream with timestamps in
+/// `[time - before, time + after]`. No grace period by default. Kafka Streams: `JoinWindows.ofTimeDifferenceAndGrace`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -27,7 +27,7 @@ pub struct JoinWindows {
 }
 
 impl JoinWindows {
-    /// Joins records whose times differ by at most `difference`, to either side. Without grace.
+    /// Joins records whose timestamps differ by at most `difference` in either direction, with no grace period.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -55,9 +55,9 @@ impl JoinWindows {
             at_once: false,
         }
     }
-    /// Makes the windows of old applications: `JoinWindows.of` of Kafka Streams, deprecated since 3.1. A left or outer
-    /// join gives a record its result without a partner when the record comes, and another result when a partner comes
-    /// later. The grace is what is left of a day, unless [`grace`](Self::grace) says otherwise.
+    /// Creates windows like Kafka Streams' `JoinWindows.of`, deprecated since 3.1. A left or outer join emits an
+    /// unmatched result immediately, and another result if a match arrives later. The grace period is 24 hours minus
+    /// the window size, unless set with [`grace`](Self::grace).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -85,8 +85,7 @@ impl JoinWindows {
             ..windows
         }
     }
-    /// Takes records of the other stream that are at most this much older. Default: the difference given to
-    /// [`of`](Self::of).
+    /// Matches records of the other stream up to this much earlier. Default: the difference given to [`of`](Self::of).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -94,7 +93,7 @@ impl JoinWindows {
     /// let builder = StreamsBuilder::new();
     /// let orders = builder.stream::<String, i64>("in");
     /// let payments = builder.stream::<String, i64>("payments");
-    /// // A payment may come an hour before its order, but only ten seconds behind it.
+    /// // A payment may come an hour before its order, but only ten seconds after it.
     /// let windows = JoinWindows::of(seconds(10)).before(hours(1));
     /// orders.join_stream(&payments, |order, payment| order * 10 + payment, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -111,8 +110,7 @@ impl JoinWindows {
         self.before_ms = whole_millis(difference);
         self
     }
-    /// Takes records of the other stream that are at most this much younger. Default: the difference given to
-    /// [`of`](Self::of).
+    /// Matches records of the other stream up to this much later. Default: the difference given to [`of`](Self::of).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -120,7 +118,7 @@ impl JoinWindows {
     /// let builder = StreamsBuilder::new();
     /// let orders = builder.stream::<String, i64>("in");
     /// let payments = builder.stream::<String, i64>("payments");
-    /// // A payment may come an hour behind its order, but only ten seconds before it.
+    /// // A payment may come an hour after its order, but only ten seconds before it.
     /// let windows = JoinWindows::of(seconds(10)).after(hours(1));
     /// orders.join_stream(&payments, |order, payment| order * 10 + payment, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -137,9 +135,8 @@ impl JoinWindows {
         self.after_ms = whole_millis(difference);
         self
     }
-    /// Takes records of the other stream that are at least this much older than the record: the window ends before it.
-    /// Kafka Streams: `after` with a negative difference. A window that would end before it starts is an error of the
-    /// build.
+    /// Matches only records of the other stream that are at least this much earlier. A window that ends before it
+    /// starts is a build error. Kafka Streams: `after` with a negative difference.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -164,9 +161,8 @@ impl JoinWindows {
         self.after_ms = -whole_millis(difference);
         self
     }
-    /// Takes records of the other stream that are at least this much younger than the record: the window starts behind
-    /// it. Kafka Streams: `before` with a negative difference. A window that would end before it starts is an error of
-    /// the build.
+    /// Matches only records of the other stream that are at least this much later. A window that ends before it starts
+    /// is a build error. Kafka Streams: `before` with a negative difference.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -191,8 +187,8 @@ impl JoinWindows {
         self.before_ms = -whole_millis(difference);
         self
     }
-    /// Sets how much longer, in stream time, records wait for late ones of the other stream. Default: zero. The results
-    /// without a partner of left and outer joins wait for it, too.
+    /// Sets the grace period for out-of-order records of the other stream, in stream time. It also delays the unmatched
+    /// results of left and outer joins. Default: zero.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

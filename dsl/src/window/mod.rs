@@ -1,7 +1,7 @@
-//! Which windows does a moment belong to, and until when may a window still change?
+//! Window definitions and grace periods.
 //!
-//! All lengths are given as [`Duration`](std::time::Duration) (see [`millis`], [`seconds`], [`minutes`], [`hours`],
-//! [`days`]) and kept as whole milliseconds. Rules a definition breaks are reported by the build of the topology.
+//! Lengths are given as [`Duration`](std::time::Duration) (see [`millis`], [`seconds`], [`minutes`], [`hours`],
+//! [`days`]) and stored as whole milliseconds. Building the topology reports invalid definitions.
 mod duration;
 mod emit;
 mod join;
@@ -25,7 +25,7 @@ pub(crate) use duration::whole_millis;
 pub(crate) use emit::Emission;
 pub(crate) use shared::SharedWindows;
 
-/// Windows that are known from the time of a record alone: tumbling, hopping and unlimited ones.
+/// Windows that depend only on a record's timestamp: tumbling, hopping and unlimited windows.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not say what windows are wanted",
     label = "no definition of windows",
@@ -58,7 +58,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// assert_eq!(UnlimitedWindows::of().size_ms(), i64::MAX);
     /// ```
     fn size_ms(&self) -> i64;
-    /// How long after its end a window still takes records, in milliseconds.
+    /// Returns the grace period in milliseconds: how long after its end a window accepts records.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -67,7 +67,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// assert_eq!(TimeWindows::of(seconds(10)).grace(seconds(5)).grace_ms(), 5_000);
     /// ```
     fn grace_ms(&self) -> i64;
-    /// Whether a window ever closes, so that results can wait for it.
+    /// Returns whether a window ever closes, so that results can wait for it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -77,7 +77,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// assert!(!UnlimitedWindows::of().closes());
     /// ```
     fn closes(&self) -> bool;
-    /// The first rule the definition breaks: the text of an error of the build.
+    /// Returns the build error message if the definition is invalid.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use super::whole_millis;
 
-/// Sessions: records of a key belong together as long as no gap between them is longer than the inactivity gap.
-/// Both ends are inclusive. No grace by default. Kafka Streams: `SessionWindows.ofInactivityGapAndGrace`.
+/// Sessions: records of a key belong together as long as no gap between them is longer than the inactivity gap. Both
+/// ends are inclusive. No grace period by default. Kafka Streams: `SessionWindows.ofInactivityGapAndGrace`.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -27,7 +27,7 @@ pub struct SessionWindows {
     pub(crate) grace_ms: i64,
 }
 impl SessionWindows {
-    /// Makes sessions that end after `gap` without records; a gap of 0 joins records of one millisecond. Without grace.
+    /// Creates sessions that end after `gap` of inactivity, with no grace period. A zero gap merges equal timestamps.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -53,8 +53,8 @@ impl SessionWindows {
             grace_ms: 0,
         }
     }
-    /// Sets how long after its end and the gap, in stream time, a session still takes late records. Default: zero, they
-    /// are dropped.
+    /// Sets the grace period: how long after its end plus the gap, in stream time, a session accepts out-of-order
+    /// records. Later ones are dropped. Default: zero.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

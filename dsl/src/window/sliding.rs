@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use super::whole_millis;
 
-/// Windows around records: two records are in one window when their times differ by at most the difference.
-/// Both ends are inclusive. No grace by default. Kafka Streams: `SlidingWindows.ofTimeDifferenceAndGrace`.
+/// Sliding windows: two records share a window if their timestamps differ by at most the given difference. Both ends
+/// are inclusive. No grace period by default. Kafka Streams: `SlidingWindows.ofTimeDifferenceAndGrace`.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -28,9 +28,9 @@ pub struct SlidingWindows {
     pub(crate) grace_ms: i64,
 }
 impl SlidingWindows {
-    /// Makes windows `[t, t + difference]`, without grace: there is one for each set of records that are at most
-    /// `difference` apart. A difference of less than a millisecond is an error
-    /// ([`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument)) of each record, as in Kafka Streams.
+    /// Creates windows `[t, t + difference]` with no grace period, one for each set of records at most `difference`
+    /// apart. As in Kafka Streams, a difference below 1 ms fails every record with
+    /// [`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -55,7 +55,8 @@ impl SlidingWindows {
             grace_ms: 0,
         }
     }
-    /// Sets how long after its end, in stream time, a window still takes late records. Default: zero, they are dropped.
+    /// Sets the grace period: how long after its end, in stream time, a window accepts out-of-order records. Later ones
+    /// are dropped. Default: zero.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -5,8 +5,8 @@ use super::{Window, Windows, whole_millis};
 
 /// Windows of a fixed length, aligned to the epoch: `[start, start + size)`.
 ///
-/// Tumbling by default: each moment is in one window. With [`advance_by`](Self::advance_by) hopping: windows overlap.
-/// No grace by default: a window closes at its end. Kafka Streams: `TimeWindows.ofSizeAndGrace`.
+/// They are tumbling (non-overlapping) by default; [`advance_by`](Self::advance_by) makes them hopping (overlapping).
+/// Without a grace period, the default, a window closes at its end. Kafka Streams: `TimeWindows.ofSizeAndGrace`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -26,7 +26,7 @@ pub struct TimeWindows {
 }
 
 impl TimeWindows {
-    /// Makes tumbling windows of `size`, without grace. A size below one millisecond is an error of the build.
+    /// Creates tumbling windows of `size` with no grace period. A size below 1 ms is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -53,8 +53,8 @@ impl TimeWindows {
             grace_ms: 0,
         }
     }
-    /// Makes hopping windows: one starts every `interval`, so that a record is in several of them. Default: the size.
-    /// An interval below one millisecond or above the size is an error of the build.
+    /// Creates hopping windows that start every `interval`, so that a record belongs to several. Default: the window
+    /// size. An interval below 1 ms or above the size is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -76,7 +76,8 @@ impl TimeWindows {
         self.advance_ms = whole_millis(interval);
         self
     }
-    /// Sets how long after its end, in stream time, a window still takes late records. Default: zero, they are dropped.
+    /// Sets the grace period: how long after its end, in stream time, a window accepts out-of-order records. Later ones
+    /// are dropped. Default: zero.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

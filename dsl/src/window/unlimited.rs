@@ -1,7 +1,7 @@
 //! The one window that never closes.
 use super::{Window, Windows};
 
-/// One window without an end, from a start on; earlier records are in no window. Kafka Streams: `UnlimitedWindows`.
+/// A single window with a start and no end. Earlier records belong to no window. Kafka Streams: `UnlimitedWindows`.
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
@@ -23,7 +23,7 @@ pub struct UnlimitedWindows {
 }
 
 impl UnlimitedWindows {
-    /// Makes the window of all time since the epoch: an aggregation per key whose result has a windowed key.
+    /// Creates a window that starts at the epoch, which gives one aggregate per key under a windowed key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -43,7 +43,7 @@ impl UnlimitedWindows {
         Self::default()
     }
     /// Starts at `timestamp_ms`, milliseconds since the epoch; earlier records are in no window. Default: 0. A negative
-    /// one is an error of the build.
+    /// one is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

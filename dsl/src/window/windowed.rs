@@ -1,9 +1,9 @@
 //! A key within a window of time.
 
-/// A window of time, milliseconds since the epoch.
+/// A time window, in milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Window {
-    /// First millisecond.
+    /// Start, inclusive.
     pub start: i64,
     /// End: exclusive for tumbling and hopping windows, inclusive for sliding windows and sessions.
     pub end: i64,

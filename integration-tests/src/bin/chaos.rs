@@ -212,7 +212,7 @@ fn facts(arguments: &Arguments, outcomes: &[Outcome], begin: Instant) -> RunFact
         percent: 100.0 * injected as f64 / full.max(1) as f64,
         setting: format!(
             "{cores} cores; Apache Kafka {KAFKA_VERSION}, librdkafka {librdkafka}, three brokers with 256 MiB of heap \
-             each, replication 3, `min.insync.replicas=2`; session time-out 3 s, transaction time-out 6 s.",
+             each, replication 3, `min.insync.replicas=2`; session timeout 3 s, transaction timeout 6 s.",
         ),
     }
 }

@@ -46,11 +46,11 @@ pub struct Avro<T> {
 }
 
 impl SchemaRegistry {
-    /// Makes a serde for Avro records whose schema is derived from the type, with `#[derive(AvroSchema)]` of the crate
-    /// [`apache_avro`].
+    /// Creates a serde for Avro records whose schema is derived from the type, with `#[derive(AvroSchema)]` of the
+    /// crate [`apache_avro`].
     ///
     /// # Errors
-    /// When the derived schema has no meaning in Avro, for example two types of the same name.
+    /// Fails if the derived schema is invalid, for example because two types have the same name.
     pub fn avro<T>(&self) -> Result<SchemaSerde<Avro<T>>, RegistryError>
     where
         T: AvroSchema + Serialize + DeserializeOwned + 'static,
@@ -61,7 +61,7 @@ impl SchemaRegistry {
         Ok(serde)
     }
 
-    /// Makes a serde for Avro records with a schema that is given as text (a `.avsc` file). Fields, enum symbols and
+    /// Creates a serde for Avro records with a schema that is given as text (a `.avsc` file). Fields, enum symbols and
     /// named union branches are matched by name.
     ///
     /// ```
@@ -82,7 +82,7 @@ impl SchemaRegistry {
     /// ```
     ///
     /// # Errors
-    /// When the text is no schema.
+    /// Fails if the text is not a valid schema.
     pub fn avro_of<T>(&self, schema: &str) -> Result<SchemaSerde<Avro<T>>, RegistryError>
     where
         T: Serialize + DeserializeOwned + 'static,
@@ -90,11 +90,11 @@ impl SchemaRegistry {
         self.avro_with_references(schema, &[])
     }
 
-    /// Works like [`avro_of`](Self::avro_of) for a schema that uses named types from other schemas. List each of them
-    /// after those that it uses. Each has the full name of its type as its subject.
+    /// Like [`avro_of`](Self::avro_of) for a schema that uses named types from other schemas. List each of them after
+    /// those that it uses. Each has the full name of its type as its subject.
     ///
     /// # Errors
-    /// When a text is not a valid schema, or uses a type that no earlier one defines.
+    /// Fails if a text is not a valid schema, or uses a type that no earlier one defines.
     pub fn avro_with_references<T>(
         &self,
         schema: &str,

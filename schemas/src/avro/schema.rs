@@ -129,7 +129,7 @@ impl Types {
         self.mentioned.clear();
         let json = serde_json::from_str(text).map_err(|error| Mismatch::new(error.to_string()));
         let root = json.and_then(|json| self.parse(&json, "", self.nodes.len()));
-        self.root = root.map_err(|error| Mismatch::new(format!("the text is no Avro schema: {error}")))?;
+        self.root = root.map_err(|error| Mismatch::new(format!("invalid Avro schema: {error}")))?;
         Ok(())
     }
 

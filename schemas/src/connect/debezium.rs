@@ -10,28 +10,28 @@ use super::payload::{Payload, PayloadReader};
 use super::raw::{entries, find, parse};
 use super::{unreadable, write_plain};
 
-/// What has happened to a row.
+/// The kind of change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Operation {
-    /// It was there when the connector first looked.
+    /// The row was read during the initial snapshot.
     #[serde(rename = "r")]
     Snapshot,
-    /// It is new.
+    /// The row was inserted.
     #[serde(rename = "c")]
     Create,
-    /// It has changed.
+    /// The row was updated.
     #[serde(rename = "u")]
     Update,
-    /// It has gone.
+    /// The row was deleted.
     #[serde(rename = "d")]
     Delete,
-    /// All rows have gone. There is no key.
+    /// The table was truncated. The event has no key.
     #[serde(rename = "t")]
     Truncate,
 }
 
-/// Where a change comes from. Debezium tells more, and differently for each database.
+/// The origin of a change. Debezium's database-specific fields are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChangeSource {
@@ -43,7 +43,7 @@ pub struct ChangeSource {
     /// The database.
     #[serde(default)]
     pub db: String,
-    /// The schema in it, where there are such.
+    /// The schema, if the database has schemas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
     /// The table.
@@ -51,30 +51,30 @@ pub struct ChangeSource {
     pub table: String,
 }
 
-/// A change of a row.
+/// A row change event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change<R> {
     /// The row before the change, if the event has one that fits the type. Without `REPLICA IDENTITY FULL`, only its
     /// key is real: Debezium fills other columns with nulls, zeros and empty strings.
     pub before: Option<R>,
-    /// The row as it is. None: it has gone.
+    /// The row after the change; `None` if it was deleted.
     pub after: Option<R>,
-    /// What has happened.
+    /// The kind of change.
     pub op: Operation,
-    /// Where, and when.
+    /// The origin and time of the change.
     pub source: ChangeSource,
 }
 
-/// Change events of one table. [`debezium`] makes it.
+/// A serde for the change events of one table, created by [`debezium`].
 pub struct DebeziumSerde<R> {
     payloads: PayloadReader,
     of: PhantomData<fn(R) -> R>,
     table: Option<String>,
 }
 
-/// Makes a serde for the change events of Debezium, with their schema or without. A deletion is followed by a null, for which the serde is
-/// wrapped in `OptionSerde`. To get a table of the rows, use [`DebeziumTable`](crate::DebeziumTable).
+/// Creates a serde for Debezium change events, with or without an embedded schema. A tombstone follows each deletion,
+/// so wrap the serde in `OptionSerde`. To get a table of the rows, use [`DebeziumTable`](crate::DebeziumTable).
 ///
 /// ```
 /// use millstream::dsl::serde::Serde;
@@ -102,7 +102,7 @@ impl<R> DebeziumSerde<R> {
         self
     }
 
-    /// Takes changes of this table only: others, which a wrong setting of the connector sends to the same topic, are errors.
+    /// Rejects events from other tables, which a misconfigured connector may send to the same topic.
     #[must_use]
     pub fn of_table(mut self, name: &str) -> Self {
         self.table = Some(name.to_owned());

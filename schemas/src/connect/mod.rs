@@ -25,7 +25,7 @@ use written::Envelope;
 #[cfg(feature = "avro")]
 pub(crate) use {payload::Payload, types::Type};
 
-/// JSON of Kafka Connect. [`connect_json`] makes it.
+/// A serde for Kafka Connect JSON, created by [`connect_json`].
 pub struct ConnectJson<T> {
     payloads: PayloadReader,
     /// Present if each record is written with its schema.
@@ -33,12 +33,12 @@ pub struct ConnectJson<T> {
     of: PhantomData<fn(T) -> T>,
 }
 
-/// Makes a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
+/// Creates a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
 ///
-/// It reads both forms: the plain one (`schemas.enable=false`), and `{"schema": ..., "payload": ...}`. With a schema, columns are read as
-/// what they are: a decimal as text or a number, a date or a time as text, or as a number of days or milliseconds, whichever the field of
-/// the type takes. A key of one column can be read as that column's type. It writes the plain form;
-/// [`with_schema`](ConnectJson::with_schema) writes the other, which connectors to databases need.
+/// It reads both plain JSON (`schemas.enable=false`) and the `{"schema": ..., "payload": ...}` envelope. With a schema,
+/// logical types convert to the field's type: decimals to text or numbers, and dates and times to text, days or
+/// milliseconds. A single-column key can be read as that column's type. It writes plain JSON;
+/// [`with_schema`](ConnectJson::with_schema) writes the envelope, which database sink connectors require.
 ///
 /// ```
 /// use millstream::dsl::serde::Serde;
@@ -97,7 +97,7 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// ```
     ///
     /// # Errors
-    /// When the type has no schema in Connect, for example because of an enum with values.
+    /// Fails if Connect schemas cannot express the type, for example an enum with data.
     pub fn with_schema(mut self, named: &[(&str, &str)]) -> Result<Self, RegistryError> {
         let (envelope, own) = Envelope::new::<T>(named).map_err(|error| {
             let name = std::any::type_name::<T>();

@@ -142,7 +142,7 @@ where
     /// [`ConnectJson::with_schema`](crate::ConnectJson::with_schema).
     ///
     /// # Errors
-    /// When a type is unknown.
+    /// Fails if a type is unknown.
     pub fn column_types(mut self, types: &[(&str, &str)]) -> Result<Self, RegistryError> {
         let columns =
             types.iter().map(

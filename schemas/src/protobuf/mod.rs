@@ -29,19 +29,19 @@ pub struct Protobuf<T> {
 }
 
 impl SchemaRegistry {
-    /// Makes a serde for messages that `prost` has generated. `descriptors` are those of their files, which `protoc
-    /// --include_imports --descriptor_set_out` and `prost_build::Config::file_descriptor_set_path` write. Let `prost-build` implement
-    /// [`Name`](prost::Name), with `enable_type_names()`.
+    /// Creates a serde for `prost` messages. `descriptors` is the file descriptor set from
+    /// `protoc --include_imports --descriptor_set_out` or `prost_build::Config::file_descriptor_set_path`. Use
+    /// `enable_type_names()` so that `prost-build` implements [`Name`](prost::Name).
     ///
     /// # Errors
-    /// When the descriptors are none, or do not have the message.
+    /// Fails if the descriptors are invalid or do not contain the message.
     pub fn protobuf<T>(&self, descriptors: &[u8]) -> Result<SchemaSerde<Protobuf<T>>, RegistryError>
     where
         T: Message + Name + Default + 'static,
     {
         let wrong = |message: String| RegistryError::Schema(message);
         let files = FileDescriptorSet::decode(descriptors)
-            .map_err(|error| wrong(format!("these are no descriptors of Protobuf files: {error}")))?
+            .map_err(|error| wrong(format!("invalid Protobuf file descriptors: {error}")))?
             .file;
         let name = T::full_name();
         let found = files.iter().find_map(|file| Some((file, path(file, &name)?)));
@@ -126,7 +126,7 @@ fn written(path: &[i32]) -> Vec<u8> {
 
 /// Splits the message indexes from the payload.
 fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
-    let short = || SerdeError::new("the bytes end before they have said which message they are");
+    let short = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;
     let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
     // A path is no longer than messages are nested.
@@ -144,7 +144,7 @@ fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
         return Ok(file);
     }
     protox_parse::parse("schema.proto", text)
-        .map_err(|error| SerdeError::new(format!("the schema is no Protobuf file: {error}")))
+        .map_err(|error| SerdeError::new(format!("the schema is not a valid Protobuf file: {error}")))
 }
 
 impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
@@ -169,7 +169,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         if self.reader(schema, references)? == self.choice {
             return Ok(());
         }
-        Err(SerdeError::new("the latest schema has the message at another place"))
+        Err(SerdeError::new("the latest schema has the message at another index"))
     }
     fn reader(&self, written_with: &Schema, _: &[(String, Schema)]) -> Result<Vec<u8>, SerdeError> {
         if written_with.kind != SchemaKind::Protobuf {

@@ -18,7 +18,7 @@ const URL: &str = "schema.registry.url";
 /// What settings of a registry begin with, whoever reads them.
 const PREFIX: &str = "schema.registry.";
 
-/// Settings of a registry. [`SchemaRegistry::builder`] makes one.
+/// Configures a schema registry client. Created by [`SchemaRegistry::builder`].
 #[derive(Clone)]
 pub struct RegistryBuilder {
     addresses: String,
@@ -45,14 +45,14 @@ impl RegistryBuilder {
         }
     }
 
-    /// Sends a user and a password. An address of the form `https://user:password@host` does the same.
+    /// Uses HTTP Basic authentication, as does a URL of the form `https://user:password@host`.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
         self.authorization = Some(Authorization::Fixed(basic(&format!("{user}:{password}"))));
         self
     }
 
-    /// Sends a token.
+    /// Authenticates with a bearer token.
     #[must_use]
     pub fn bearer_token(mut self, token: &str) -> Self {
         self.authorization = Some(Authorization::Fixed(format!("Bearer {token}")));
@@ -77,39 +77,39 @@ impl RegistryBuilder {
         self
     }
 
-    /// Trusts the authorities in a PEM text, and no others. Default: those of the operating system.
+    /// Trusts only these PEM-encoded CA certificates. Default: the operating system's trust store.
     #[must_use]
     pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.authorities = Some(pem.into());
         self
     }
 
-    /// Shows a certificate, whose chain and key are PEM texts.
+    /// Sets the PEM-encoded client certificate chain and key for mutual TLS.
     #[must_use]
     pub fn certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.identity = Some((chain.into(), key.into()));
         self
     }
 
-    /// Waits so long for a registry that does not answer; default: a minute. No record is processed in that time. Afterwards the task stops
-    /// with an error, and no handler is asked, so that none gives up a good record.
+    /// Sets how long to retry an unreachable registry, which blocks processing. After that, the task stops without
+    /// calling a handler, so that a valid record is never skipped. Default: 1 min.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Gives each request so much time; default: 10 s.
+    /// Sets the request timeout. Default: 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Makes the client. Nothing is sent yet.
+    /// Creates the client without sending a request.
     ///
     /// # Errors
-    /// When an address or a certificate cannot be used.
+    /// Fails if a URL or certificate is invalid.
     pub fn build(self) -> Result<SchemaRegistry> {
         let mut authorization = self.authorization.clone();
         let mut addresses = Vec::new();
@@ -143,7 +143,7 @@ impl RegistryBuilder {
     fn tls(&self) -> Result<TlsConfig> {
         let provider = millstream::crypto_provider().map_err(|error| RegistryError::Setting(error.to_string()))?;
         let authorities = match &self.authorities {
-            Some(pem) => certificates("the authorities of the schema registry", pem)?,
+            Some(pem) => certificates("the CA certificates of the schema registry", pem)?,
             None => {
                 let found = rustls_native_certs::load_native_certs().certs;
                 found
@@ -199,8 +199,8 @@ impl RegistryBuilder {
                 "ssl.certificate.location" if name.starts_with(PREFIX) => chain = Some(read(name, value)?),
                 "ssl.key.location" if name.starts_with(PREFIX) => key = Some(read(name, value)?),
                 other if name.starts_with(PREFIX) && other.contains("store.") => {
-                    let message = "Java's stores of keys cannot be read: save the certificates as PEM and name the files in \
-                                   schema.registry.ssl.ca.location, .ssl.certificate.location and .ssl.key.location";
+                    let message = "Java keystores cannot be read: save the certificates as PEM and name the files in \
+                         schema.registry.ssl.ca.location, .ssl.certificate.location and .ssl.key.location";
                     return Err(wrong(name, message));
                 }
                 other if builder.serializer.set(other, value)? => {}

@@ -1,42 +1,42 @@
 //! Why a registry has not done what it was asked.
 use millstream::dsl::serde::SerdeError;
 
-/// Why a registry could not be used.
+/// A schema registry error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegistryError {
-    /// A setting cannot be used.
+    /// A setting is invalid.
     #[error("{0}")]
     Setting(String),
-    /// Nobody has answered for as long as was allowed.
+    /// The registry did not respond in time.
     #[error("the schema registry at {address} does not answer: {cause}")]
     Unreachable {
-        /// Where it should be.
+        /// The registry URL.
         address: String,
-        /// What happened to the last attempt.
+        /// The error of the last attempt.
         cause: String,
     },
-    /// The registry has answered that it will not.
+    /// The registry rejected the request.
     #[error("the schema registry refuses {what}: {message} (HTTP {status}, code {code}){hint}")]
     Refused {
-        /// What it was asked.
+        /// The request.
         what: String,
         /// HTTP status.
         status: u16,
-        /// Its own code, which is finer.
+        /// The registry's error code.
         code: u64,
-        /// Its words.
+        /// The registry's error message.
         message: String,
-        /// What to do.
+        /// The suggested remedy.
         hint: &'static str,
     },
-    /// The registry does not have it.
+    /// The subject or schema was not found.
     #[error("the schema registry does not have {what}")]
     Missing {
-        /// What was asked for.
+        /// The requested resource.
         what: String,
     },
-    /// A schema cannot be understood or used for the type.
+    /// A schema is invalid or does not match the type.
     #[error("{0}")]
     Schema(String),
 }

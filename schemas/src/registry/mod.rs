@@ -46,7 +46,7 @@ trait Backend: Send + Sync {
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered>;
 }
 
-/// A schema registry, and what has been learned from it. Cheap to clone; serdes of one registry share what it has answered.
+/// A caching schema registry client. Cheap to clone; its serdes share the cache.
 #[derive(Clone)]
 pub struct SchemaRegistry(Arc<Inner>);
 
@@ -60,24 +60,24 @@ struct Inner {
 }
 
 impl SchemaRegistry {
-    /// Uses the registry at an address, for example `http://localhost:8081`. Several addresses, separated by commas, are tried in
-    /// turn. Nothing is sent before a serde needs it. [`builder`](Self::builder) takes passwords, certificates and times.
+    /// Creates a client for a URL such as `http://localhost:8081`. Several comma-separated URLs are tried in turn. It
+    /// connects when a serde first needs it. Use [`builder`](Self::builder) for credentials, certificates and timeouts.
     ///
     /// # Errors
-    /// When it is no address.
+    /// Fails if a URL is invalid.
     pub fn connect(addresses: &str) -> Result<Self> {
         Self::builder(addresses).build()
     }
 
-    /// Starts to describe a registry that needs more than an address.
+    /// Returns a builder for further client settings.
     #[must_use]
     pub fn builder(addresses: &str) -> RegistryBuilder {
         RegistryBuilder::new(addresses)
     }
 
-    /// Reads the settings that Confluent's serializers have, for example `schema.registry.url` and `basic.auth.user.info`.
-    /// Settings such as `auto.register.schemas` become the defaults of its serdes.
-    /// Names that do not begin like one of them are left alone, so a file with all settings of an application can be given.
+    /// Creates a client from Confluent serializer properties, such as `schema.registry.url` and `basic.auth.user.info`.
+    /// Properties such as `auto.register.schemas` become the defaults of its serdes. Properties with other prefixes are
+    /// ignored, so an application's whole configuration can be passed.
     ///
     /// ```
     /// use millstream_schemas::SchemaRegistry;
@@ -88,7 +88,7 @@ impl SchemaRegistry {
     /// ```
     ///
     /// # Errors
-    /// When the address is missing, or a setting has no meaning here.
+    /// Fails if the URL is missing or a property is unsupported.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(settings: impl IntoIterator<Item = (K, V)>) -> Result<Self> {
         RegistryBuilder::from_properties(settings)?.build()
     }
@@ -102,7 +102,7 @@ impl SchemaRegistry {
         Self::from_properties(config.schema_registry_properties())
     }
 
-    /// Makes a registry inside the process, for tests: it takes every schema.
+    /// Creates an in-process registry for tests, which accepts every schema.
     ///
     /// ```
     /// use millstream_schemas::{Schema, SchemaRegistry};
@@ -131,27 +131,27 @@ impl SchemaRegistry {
         }))
     }
 
-    /// Registers a schema under a subject and gives its number. The same schema has the same number everywhere.
+    /// Registers a schema under a subject and returns its schema ID, which is the same for all subjects.
     ///
     /// # Errors
-    /// When the registry refuses it, for example because records with earlier versions could not be read, or does not answer.
+    /// Fails if the registry is unreachable or rejects the schema, for example as incompatible with earlier versions.
     pub fn register(&self, subject: &str, schema: &Schema) -> Result<u32> {
         self.registered(subject, schema, self.0.settings.normalize)
             .map(|registered| registered.number)
     }
 
-    /// Gives the schema with a number.
+    /// Returns the schema with this ID.
     ///
     /// # Errors
-    /// When there is none, or the registry does not answer.
+    /// Fails if the ID is unknown or the registry is unreachable.
     pub fn schema(&self, number: u32) -> Result<Arc<Schema>> {
         self.by_id(SchemaId::Number(number), "")
     }
 
-    /// Gives the latest version of a subject.
+    /// Returns the latest version of a subject.
     ///
     /// # Errors
-    /// When there is no such subject, or the registry does not answer.
+    /// Fails if there is no such subject, or the registry does not respond.
     pub fn latest_version(&self, subject: &str) -> Result<Schema> {
         self.latest(subject).map(|latest| latest.schema.unwrap_or_default())
     }
@@ -225,7 +225,7 @@ impl SchemaRegistry {
         loop {
             match ask(&*self.0.backend) {
                 Err(error) if error.is_temporary() && start.elapsed() + pause < self.0.patience => {
-                    tracing::warn!(%error, patience = ?self.0.patience, "asking the schema registry again");
+                    tracing::warn!(%error, patience = ?self.0.patience, "retrying a request to the schema registry");
                     thread::sleep(pause);
                     pause = (pause * 2).min(PAUSES.end);
                 }

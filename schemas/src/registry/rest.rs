@@ -114,7 +114,7 @@ fn refused(what: &str, status: u16, answer: Option<&Value>) -> RegistryError {
         what: what.to_owned(),
         status,
         code: code.unwrap_or_else(|| status.into()),
-        message: message.unwrap_or("no explanation that can be read").to_owned(),
+        message: message.unwrap_or("no readable error message").to_owned(),
         hint,
     }
 }
@@ -159,7 +159,7 @@ fn schema(answer: &Value) -> Result<Schema> {
 
 fn registered(answer: &Value) -> Result<Registered> {
     Ok(Registered {
-        number: number(&answer["id"]).ok_or_else(|| not_understood("the number of a schema"))?,
+        number: number(&answer["id"]).ok_or_else(|| not_understood("the schema ID"))?,
         universal: answer["guid"].as_str().and_then(framing::universal),
         version: number(&answer["version"]),
         schema: answer["schema"].is_string().then(|| schema(answer)).transpose()?,
@@ -171,7 +171,7 @@ fn number(value: &Value) -> Option<u32> {
 }
 
 fn not_understood(what: &str) -> RegistryError {
-    RegistryError::Schema(format!("the answer of the schema registry lacks {what}"))
+    RegistryError::Schema(format!("the response of the schema registry lacks {what}"))
 }
 
 /// A subject may hold anything, also a slash.
@@ -194,7 +194,7 @@ impl Backend for Rest {
             SchemaId::Number(number) => format!("/schemas/ids/{number}"),
             SchemaId::Universal(_) => format!("/schemas/guids/{id}"),
         };
-        schema(&self.ask("a schema with this number", &path, None)?)
+        schema(&self.ask("a schema with this ID", &path, None)?)
     }
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("to register this schema under the subject `{subject}`");

@@ -1,6 +1,6 @@
 //! A schema as registries keep it.
 
-/// The language of a schema.
+/// The schema format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SchemaKind {
@@ -30,25 +30,25 @@ impl SchemaKind {
     }
 }
 
-/// A schema that another one uses, by its place in the registry.
+/// A reference to another registered schema.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reference {
-    /// How the other schema calls it: a full name in Avro, an import in Protobuf, an address in JSON Schema.
+    /// The name used in the referencing schema: an Avro full name, a Protobuf import or a JSON Schema URL.
     pub name: String,
-    /// Where it is registered.
+    /// The subject.
     pub subject: String,
-    /// Which version of that subject.
+    /// The version within the subject.
     pub version: u32,
 }
 
-/// The text of a schema, and what it refers to.
+/// A schema definition and its references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Schema {
-    /// Its language.
+    /// The schema format.
     pub kind: SchemaKind,
-    /// Its text. For Protobuf also a descriptor of the file in base64.
+    /// The definition. For Protobuf, it may be a base64-encoded file descriptor.
     pub text: String,
-    /// Schemas that the text names but does not hold.
+    /// The referenced schemas.
     pub references: Vec<Reference>,
 }
 

@@ -20,7 +20,7 @@ const VERSION: i32 = 11;
 pub(crate) enum PayloadError {
     #[error("it ends before its last field")]
     Short,
-    #[error("it has a length below zero")]
+    #[error("it has a negative length")]
     Length,
     #[error("it has a text that is not UTF-8")]
     Text,

@@ -44,7 +44,7 @@ type Outcome = std::result::Result<Option<String>, String>;
 pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<StreamsConfig> {
     let count = source.entries.len();
     if count > MOST_ENTRIES {
-        let message = format!("there are {count} settings, where {MOST_ENTRIES} are allowed");
+        let message = format!("there are {count} settings, but at most {MOST_ENTRIES} are allowed");
         return Err(Error::new(ErrorKind::Configuration, message));
     }
     let mut entries: Vec<(&Entry, Meaning)> = source.entries.iter().map(|e| (e, meaning(&e.name))).collect();

@@ -62,7 +62,7 @@ fn toml(_: &str) -> Found {
         pairs: Vec::new(),
         wrong: vec![(
             1,
-            "TOML is read by builds with the cargo feature `toml`; a properties file by all".into(),
+            "reading TOML requires the cargo feature `toml`; enable it or use a properties file".into(),
         )],
     }
 }

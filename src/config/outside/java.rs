@@ -25,7 +25,7 @@ pub(super) fn read(text: &str) -> Found {
         logical.push_str(natural);
         let end = natural.trim_end_matches(BLANKS);
         if end.len() < natural.len() && goes_on(end) {
-            let what = "has blanks behind the `\\` at its end: remove them, or the next line does not belong to it";
+            let what = "has blanks after its final `\\`: remove them to continue on the next line";
             found.wrong.push((number, what.into()));
             continue;
         }
@@ -80,7 +80,7 @@ fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<S
         };
         units.extend_from_slice(plain.encode_utf16(&mut [0; 2]));
     }
-    String::from_utf16(&units).map_err(|_| "has half a character: after one \\u of a pair the other must follow")
+    String::from_utf16(&units).map_err(|_| "has an unpaired \\u surrogate: the other half must follow")
 }
 
 fn unit(rest: &mut Peekable<Chars<'_>>) -> Option<u16> {

@@ -34,7 +34,7 @@ struct Found {
 /// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, `100ms`, `5min`, `64 MiB`; names that end in `.ms` take
 /// plain milliseconds, and all sizes plain bytes. [`notes`](Self::notes) tells what had no effect.
 impl StreamsConfig {
-    /// Defaults, and over them a file; see [`read_file`](Self::read_file).
+    /// Loads a file on top of the defaults; see [`read_file`](Self::read_file).
     ///
     /// ```
     /// use millstream::prelude::*;
@@ -48,39 +48,39 @@ impl StreamsConfig {
     /// ```
     ///
     /// # Errors
-    /// Those of [`read_file`](Self::read_file).
+    /// Same as [`read_file`](Self::read_file).
     #[doc(alias = "StreamsConfig(Map)")]
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self> {
         Self::new("").read_file(path)
     }
 
-    /// Defaults, and over them the environment variables that begin with `MILLSTREAM_`; see [`read_env`](Self::read_env).
+    /// Loads the `MILLSTREAM_` environment variables on top of the defaults; see [`read_env`](Self::read_env).
     ///
     /// # Errors
-    /// Those of [`read_env`](Self::read_env).
+    /// Same as [`read_env`](Self::read_env).
     pub fn from_env() -> Result<Self> {
         Self::new("").read_env("MILLSTREAM_")
     }
 
-    /// Lays the settings of a file over these. A file that ends in `.toml` is TOML (cargo feature `toml`): its table `[millstream]` counts,
-    /// or all of it if there is none, and names of tables are joined by dots. Any other is a Java properties file, in which a pair of
-    /// quotes around a value is left out. At most 1 MiB.
+    /// Overrides these settings from a file of at most 1 MiB. A `.toml` file (Cargo feature `toml`) is read from its
+    /// `[millstream]` table, or whole if it has none, with nested table names joined by dots. Any other file is read as
+    /// Java properties, and quotes around a value are removed.
     ///
     /// # Errors
-    /// One of kind `Configuration` with all that is wrong, each with its line and what to do, never with a value: a file that cannot be
-    /// read, a value that is not what is expected, a name that looks like a known one, and a setting of Kafka Streams without which
-    /// results would differ.
+    /// One `Configuration` error lists every problem with its line and remedy, but never a value: an unreadable file,
+    /// an invalid value, a misspelled name, or an unsupported Kafka Streams setting that affects results.
     pub fn read_file(self, path: impl AsRef<Path>) -> Result<Self> {
         let source = file::read(path.as_ref()).map_err(|message| Error::new(ErrorKind::Configuration, message))?;
         apply::apply(self, source)
     }
 
-    /// Lays the environment variables that begin with `prefix` over these settings. Behind it is a name in upper case, with `_` where it
-    /// has a dot: `MILLSTREAM_STREAM_THREADS`, `MILLSTREAM_COMMIT_INTERVAL_MS`, `MILLSTREAM_SASL_PASSWORD`. Empty variables count as
-    /// not set, but an empty `HTTP_TOKEN` is an error. The names of [client tags](Self::client_tag) become lower case.
+    /// Overrides these settings from environment variables. Each name is `prefix` plus the setting in upper case, with
+    /// `_` for dots: `MILLSTREAM_STREAM_THREADS`, `MILLSTREAM_COMMIT_INTERVAL_MS`, `MILLSTREAM_SASL_PASSWORD`. Empty
+    /// variables count as unset, but an empty `HTTP_TOKEN` is an error. The names of [client tags](Self::client_tag)
+    /// are converted to lower case.
     ///
     /// # Errors
-    /// One of kind `Configuration` with all that is wrong, as for [`read_file`](Self::read_file).
+    /// One `Configuration` error lists every problem, as for [`read_file`](Self::read_file).
     pub fn read_env(self, prefix: &str) -> Result<Self> {
         apply::apply(self, environment::read(prefix, std::env::vars_os()))
     }

@@ -68,7 +68,7 @@ settings! { |c, v|
         /// Processing threads, up to 1,024.
         stream_threads ["num.stream.threads"] = "`1`", NUMBER => c.stream_threads = v.number()?;
         /// Replicas of new internal topics; -1 in a file means the broker default.
-        replication_factor ["replication.factor"] = "`-1`", "a whole number, or -1 for what the brokers give a topic"
+        replication_factor ["replication.factor"] = "`-1`", "an integer, or -1 for the broker default"
             => c.replication_factor = Some(v.number()?).filter(|n: &i16| *n != -1);
     }
     "Processing and memory" {

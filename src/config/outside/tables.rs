@@ -31,7 +31,7 @@ pub(super) fn read(text: &str) -> Found {
             Some(value) => found.pairs.push((line(at), name, value)),
             None => found.wrong.push((
                 line(at),
-                "has a value that is no text, number, true, false or list of these".into(),
+                "has a value that is not a string, number, boolean or list of these".into(),
             )),
         }
     }

@@ -14,7 +14,7 @@ pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
     let file = File::open(path).map_err(cannot)?;
     file.take(MOST_BYTES + 1).read_to_end(&mut bytes).map_err(cannot)?;
     if bytes.len() as u64 > MOST_BYTES {
-        return Err("is larger than 1 MiB: it is no configuration".into());
+        return Err("is larger than 1 MiB, the limit for a configuration file".into());
     }
     decoded(bytes, latin1)
 }

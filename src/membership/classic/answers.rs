@@ -205,8 +205,8 @@ impl ClassicMembership {
             self.failure = Some(ClusterError {
                 class: ErrorClass::Fatal,
                 message: format!(
-                    "somebody else has joined the group {} as {}: two processes run on one state directory, or on copies of one. \
-                     Give each process a directory of its own ({})",
+                    "another process has joined the group {} as {}: two processes run on one state directory, or on \
+                     copies of one. Give each process its own directory ({})",
                     self.config.group_id, self.config.instance_id, error.message
                 ),
                 ..error.clone()

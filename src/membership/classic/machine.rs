@@ -215,7 +215,7 @@ impl ClassicMembership {
         }
     }
 
-    /// The driver has done what it was asked to and owns exactly these tasks now. Call `step` soon after.
+    /// Reports that the driver has completed its actions and owns exactly these tasks. Call `step` soon after.
     pub(crate) fn acknowledge(&mut self, owned: TaskLists) {
         self.owned = tasks::normalized(owned);
         let done = match &self.asked {
@@ -242,7 +242,7 @@ impl ClassicMembership {
         self.leaving = true;
     }
 
-    /// The identity commits are made under at this moment: take it when the commit is built. None: not a member.
+    /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
     ///
     /// If the group may have given the tasks of this member away without asking it, this stays the old one until they are
     /// dropped: the new one would let commits through that undo those of the others.
@@ -274,7 +274,7 @@ impl ClassicMembership {
         self.leads && self.phase != Phase::Finished
     }
 
-    /// When `step` wants to be called if nothing happens before; `i64::MAX`: only an answer or a call changes anything.
+    /// Returns the deadline for the next `step`, or `i64::MAX` if only a response or a call can change the state.
     pub(crate) fn next_wake_ms(&self) -> i64 {
         let planning = self.planning.as_ref().map_or(i64::MAX, |planning| planning.again_ms);
         let request = match self.phase {

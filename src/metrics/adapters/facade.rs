@@ -4,8 +4,8 @@ use ::metrics::{Label, counter, gauge};
 use super::{super::MetricsHandle, MetricKind, singles};
 
 impl MetricsHandle {
-    /// Hands all figures to the recorder of the crate `metrics`. Call it as often as you want new ones, for instance every 10 s. Counters
-    /// are whole numbers there: sums of seconds are gauges.
+    /// Publishes all metrics to the recorder of the `metrics` crate. Call it periodically, for example every 10 s. That
+    /// crate's counters are integers, so sums of seconds are published as gauges.
     #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
     pub fn record(&self) {
         for single in singles(self.report().families()) {

@@ -38,8 +38,8 @@ impl Look {
 }
 
 impl MetricsHandle {
-    /// Makes an instrument of `meter` for each metric. They are read whenever the meter's reader collects, as long as the meter's
-    /// provider lives.
+    /// Registers an observable instrument on `meter` for each metric. They are read at each collection for the lifetime
+    /// of the meter's provider.
     #[cfg_attr(docsrs, doc(cfg(feature = "opentelemetry")))]
     pub fn observe_with(&self, meter: &Meter) {
         let look = Arc::new(Look {

@@ -18,7 +18,7 @@ pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport)
         counter(
             "aborts",
             "",
-            "Commits and transactions that were given up and repeated.",
+            "Commits and transactions that were aborted and retried.",
             |c| whole(c.aborts),
         ),
         counter(
@@ -36,19 +36,19 @@ pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport)
         counter(
             "standby",
             "records",
-            "Changelog records read to keep copies of state.",
+            "Changelog records read by standby replicas.",
             |c| whole(c.standby_records),
         ),
         counter(
             "standby_takeovers",
             "",
-            "Tasks that came to run where a copy of their state was kept.",
+            "Standby replicas promoted to active tasks.",
             |c| whole(c.standby_takeovers),
         ),
         counter(
             "standby_misfits",
             "",
-            "Those of them whose copy had to be read again.",
+            "Promoted standby replicas that had to be restored again.",
             |c| whole(c.standby_misfits),
         ),
         counter("failed_threads", "", "Stream threads that ended with an error.", |c| {

@@ -10,15 +10,15 @@ use super::{Histogram, MetricsReport};
 /// Begins every name.
 const PREFIX: &str = "millstream";
 
-/// What a number means.
+/// The metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MetricKind {
-    /// It is so now.
+    /// A current value.
     Gauge,
-    /// It only grows, until it begins at 0 again.
+    /// A value that only increases, until it resets to 0.
     Counter,
-    /// How often something took how long.
+    /// A distribution of durations.
     Histogram,
 }
 
@@ -26,25 +26,25 @@ pub enum MetricKind {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MetricFamily {
-    /// With its unit at the end, as in `millstream_task_lag_seconds`, and without the `_total` that Prometheus adds to counters.
+    /// The name with its unit suffix, as in `millstream_task_lag_seconds`, without the `_total` of Prometheus counters.
     pub name: String,
-    /// What its numbers mean.
+    /// The metric type.
     pub kind: MetricKind,
-    /// `records`, `seconds`, `bytes`, or nothing.
+    /// `records`, `seconds`, `bytes`, or empty.
     pub unit: &'static str,
-    /// A sentence.
+    /// A one-sentence description.
     pub help: &'static str,
-    /// One for each set of labels.
+    /// One sample per label set.
     pub samples: Vec<MetricSample>,
 }
 
-/// A number, and what it is about.
+/// A value and its labels.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MetricSample {
     /// Names and values.
     pub labels: Labels,
-    /// The number.
+    /// The value.
     pub value: MetricValue,
 }
 
@@ -55,16 +55,17 @@ pub type Labels = Vec<(&'static str, Arc<str>)>;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum MetricValue {
-    /// Something that is counted.
+    /// An integer.
     Whole(u64),
-    /// Something that is measured.
+    /// A floating-point number.
     Real(f64),
-    /// Of a histogram.
+    /// A histogram.
     Histogram(Histogram),
 }
 
 impl MetricsReport {
-    /// The report as named metrics: for a library that collects them. See [`openmetrics`](Self::openmetrics) for Prometheus.
+    /// Returns the report as metric families for a custom exporter. For Prometheus, see
+    /// [`openmetrics`](Self::openmetrics).
     pub fn families(&self) -> Vec<MetricFamily> {
         let mut families = Vec::new();
         instance::counters(&mut families, self);

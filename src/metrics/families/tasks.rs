@@ -14,7 +14,7 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
 
     let uncommitted = |task: &TaskReport| (vec![("task", task.task.clone())], task.uncommitted_bytes);
     let uncommitted: Vec<(Labels, u64)> = report.tasks.iter().map(uncommitted).collect();
-    let help = "State that waits for the next commit.";
+    let help = "Uncommitted store writes.";
     families.push(gauge("task_uncommitted", "bytes", help, |n| whole(*n)).of(&uncommitted));
 
     let stream_time = |task: &TaskReport| Some((vec![("task", task.task.clone())], task.stream_time_ms? as f64 / 1e3));
@@ -104,12 +104,9 @@ pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsRe
         gauge("store_rows", "", "Rows of the store, estimated.", |s| {
             s.rows.map(MetricValue::Whole)
         }),
-        gauge(
-            "store_disk",
-            "bytes",
-            "What the rows take on the disk, estimated.",
-            |s| s.disk_bytes.map(MetricValue::Whole),
-        ),
+        gauge("store_disk", "bytes", "Estimated size of the rows on disk.", |s| {
+            s.disk_bytes.map(MetricValue::Whole)
+        }),
         counter(
             "store_restored",
             "records",
@@ -125,7 +122,7 @@ pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsRe
         gauge(
             "store_remaining",
             "seconds",
-            "How long reading them takes at the pace so far.",
+            "Estimated time left to restore the store.",
             |s| s.remaining_seconds.map(MetricValue::Real),
         ),
     ];

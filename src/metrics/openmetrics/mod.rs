@@ -8,10 +8,10 @@ use std::{fmt::Write, sync::Arc};
 use super::{Histogram, MetricFamily, MetricKind, MetricValue, MetricsReport};
 
 impl MetricsReport {
-    /// The content type of [`openmetrics`](Self::openmetrics), for the header of an HTTP answer.
+    /// The HTTP content type of [`openmetrics`](Self::openmetrics).
     pub const OPENMETRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-    /// The report as OpenMetrics text, which Prometheus reads.
+    /// Formats the report as OpenMetrics text for Prometheus.
     pub fn openmetrics(&self) -> String {
         let mut text = String::new();
         // A string takes everything.

@@ -279,7 +279,7 @@ impl ClassicControl {
             }
             FromLeader::TopicsChanged { member } => {
                 if let Some(m) = self.member(member) {
-                    tracing::info!("the topics of the application have changed: its tasks are shared out anew");
+                    tracing::info!("the application's topics have changed; reassigning its tasks");
                     m.membership.join_again();
                 }
             }
@@ -558,7 +558,7 @@ impl Member {
 fn decode(bytes: &[u8]) -> Option<Instructions> {
     let log = |error: &PayloadError| match bytes.is_empty() {
         true => tracing::debug!(%error, "the leader of the group did not know this member yet"),
-        false => tracing::warn!(%error, "the leader of the group says something that cannot be read"),
+        false => tracing::warn!(%error, "the assignment from the group leader cannot be read"),
     };
     Instructions::decode(bytes).inspect_err(log).ok()
 }

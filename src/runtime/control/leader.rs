@@ -394,7 +394,7 @@ impl GroupLeader {
         let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
         admission.complete(&mut plan.instructions);
         for (member, error) in &plan.unreadable {
-            tracing::warn!(member, %error, "what this member of the group says cannot be read: it gets no task");
+            tracing::warn!(member, %error, "a subscription in the group cannot be read; its member gets no tasks");
         }
         let encoded = plan.instructions.into_iter();
         encoded
@@ -415,7 +415,7 @@ impl GroupLeader {
         {
             Ok(ends) => ends,
             Err(error) => {
-                tracing::warn!(%error, "nobody knows how long the changelogs are: tasks stay where they are");
+                tracing::warn!(%error, "could not fetch the end offsets of changelogs; keeping the assignment");
                 return;
             }
         };
@@ -490,7 +490,7 @@ impl GroupLeader {
         watching.look_at = now.elapsed + watching.interval;
         let (seen, all_read) = match seen {
             Ok(seen) => seen,
-            Err(error) => return tracing::debug!(%error, "the topics are looked at again later"),
+            Err(error) => return tracing::debug!(%error, "could not check the topics; retrying later"),
         };
         let due = watching.again_at.is_some_and(|at| at <= now.elapsed);
         let same = watching.counts.get_or_insert_with(|| seen.clone()) == &seen;
@@ -534,7 +534,7 @@ pub(super) fn written(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, C
         ClusterError::new(
             ErrorClass::Fatal,
             0,
-            format!("the group cannot be told of the application: {error}"),
+            format!("could not encode the application's metadata for the group: {error}"),
         )
     })
 }

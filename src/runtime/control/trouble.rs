@@ -48,7 +48,8 @@ impl Complaints {
                     let error = Error::new(kind, s.detail.trim_end_matches('.').to_owned());
                     match s.detail.contains(NO_RIGHT) {
                         true => error.advised(
-                            "grant the user of the application the right CREATE on the topics that begin with its id, then start again",
+                            "grant the user of the application the CREATE ACL on topics prefixed with its ID, then \
+                             start again",
                         ),
                         false => error,
                     }
@@ -102,7 +103,7 @@ impl Outage {
         if now >= since + COORDINATOR_MOVES
             && let Some(left_out) = repeated::left_out(&error.message)
         {
-            tracing::warn!(%error, left_out, "the group coordinator gives no usable answer; it is asked again");
+            tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");
         }
     }
 }
@@ -138,7 +139,8 @@ fn grown_input(detail: &str) -> Option<Error> {
         )
     } else {
         format!(
-            "Start all instances again: they go on with {found}, unless the topic is joined with one that has another number"
+            "Start all instances again: they continue with {found}, unless the topic is joined with one that has \
+             another number of partitions"
         )
     };
     let message = format!(

@@ -123,8 +123,8 @@ impl Deployment {
         };
         if members > 0 {
             let why = format!(
-                "{members} threads of the version before are still members of the group, or were killed less than a minute ago; stop \
-                 them all, then start this version"
+                "{members} threads of the previous version are still members of the group, or were killed less than a \
+                 minute ago; stop them all, then start this version"
             );
             return Err(Trouble::Wait(self.refused(&why, &changes)));
         }
@@ -141,7 +141,7 @@ impl Deployment {
         let group = &self.config.application_id;
         match operator.groups.set_configs(group, &configs, REQUEST_LIMIT) {
             Err(error) if FORBIDDEN.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
-                tracing::warn!(group, ?configs, %error, "the settings of the group could not be changed: ask who runs the cluster to do it");
+                tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
                 Ok(())
             }
             Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
@@ -215,7 +215,7 @@ impl Deployment {
             list = format!("{list}; and {} more", changes.sentences.len() - MOST);
         }
         let group = &self.config.application_id;
-        let message = format!("the topology is not the one the group {group} was made with ({list}): {why}");
+        let message = format!("the topology differs from the one the group {group} was created with ({list}): {why}");
         Error::new(ErrorKind::TopologyChanged, message)
     }
 
@@ -233,7 +233,7 @@ impl Deployment {
         if !changes.begun.is_empty() {
             for topic in operator.with_records(&changes.abandoned)? {
                 lost.push(format!(
-                    "the rows in {topic} would be given up, and a store that is new begin empty"
+                    "the rows in {topic} would be given up, and a new store would start empty"
                 ));
             }
         }
@@ -245,7 +245,7 @@ impl Deployment {
             let left = operator.unprocessed(topic, &committed)?;
             if left > 0 {
                 lost.push(format!(
-                    "{left} records in {topic} would be left out: let the version before process them"
+                    "{left} records in {topic} would be left out: let the previous version process them"
                 ));
             }
         }
@@ -260,7 +260,7 @@ impl Deployment {
         tracing::info!(
             group,
             changes = changes.sentences.join("; "),
-            "the group is made anew for this topology"
+            "recreating the group for this topology"
         );
         for (topic, settings) in &changes.settings {
             // Topics keep the settings they were created with, whatever the group says.
@@ -326,8 +326,8 @@ impl Deployment {
             return Err(self.again());
         }
         let message = format!(
-            "there is state ({}), but no group {group} and no committed offset: the group was deleted, or its offsets have expired. \
-             What the state stands for would be processed a second time",
+            "there is state ({}), but no group {group} and no committed offset: the group was deleted, or its offsets \
+             have expired. Input that is already in the state would be processed a second time",
             with_rows.join(", ")
         );
         Err(Trouble::Final(Error::new(ErrorKind::OffsetsLost, message)))
@@ -356,7 +356,10 @@ impl Deployment {
     }
 
     fn again(&self) -> Trouble {
-        let message = format!("the group {} changes while it is looked at", self.config.application_id);
+        let message = format!(
+            "the group {} changed while it was being inspected",
+            self.config.application_id
+        );
         Trouble::Wait(Error::new(ErrorKind::Retry, message))
     }
 
@@ -396,15 +399,16 @@ pub(super) fn refused_join(error: ClusterError, input_has_grown: bool) -> Error 
         return error.into();
     }
     if input_has_grown {
-        let message = "the input of the application has got more partitions, and instances that started before are still at work: they \
-                       end by themselves, and all go on when they are started again";
+        let message = "partitions were added to the input, and instances that started earlier are still running: they \
+             stop automatically, and all resume once restarted";
         return Error::new(ErrorKind::PartitionsAdded, message)
             .advised("start this instance again")
             .caused_by(error);
     }
-    let message = "the group was made with another topology. Another version has started, or the input has got more partitions, since this \
-                   instance looked: start it again, and it says what has changed. If it says this once more, other topics are joined, or a \
-                   repartition topic is declared with another number of partitions: then export the committed offsets with \
-                   kafka-streams-groups, delete the group, and import them";
+    let message = "the group was created with another topology. Another version started, or partitions were added to \
+         the input, after this instance checked: start it again to see what changed. If this error appears \
+         once more, other topics are joined, or a repartition topic is declared with another number of \
+         partitions: export the committed offsets with kafka-streams-groups, delete the group, and import \
+         them";
     Error::new(ErrorKind::TopologyChanged, message).caused_by(error)
 }

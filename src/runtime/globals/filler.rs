@@ -204,7 +204,7 @@ impl Filler {
         let counts = match clients.admin.partition_counts(&names, REQUEST_LIMIT) {
             Ok(counts) => counts,
             Err(error) => {
-                tracing::debug!(%error, "partition counts of global topics are asked for again later");
+                tracing::debug!(%error, "could not fetch the partition counts of global topics; retrying later");
                 return Ok(());
             }
         };
@@ -445,8 +445,8 @@ fn positions(
     if misfits {
         tracing::warn!(
             topic = &*topic.name,
-            "the rows of a global store do not fit its topic, or are so old that it may have forgotten deletions; it is filled from the \
-             beginning"
+            "the rows of a global store do not match its topic, or are so old that tombstones may have been compacted \
+             away; reloading it from the beginning"
         );
     }
     // Rows without any position are what a crash left of emptying; usually there are none.

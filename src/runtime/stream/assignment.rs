@@ -179,7 +179,7 @@ impl StreamThread {
                 }
                 match database {
                     Some(database) => self.cx.updater.send(Command::Close(name, database)),
-                    None => tracing::error!(task = name, "somebody still holds a store of a closed task"),
+                    None => tracing::error!(task = name, "a store of a closed task is still referenced"),
                 }
             }
             Slot::Restoring(ticket) => self.cancel_opening(ticket),
@@ -406,6 +406,6 @@ pub(super) fn lost() -> crate::cluster::ClusterError {
     crate::cluster::ClusterError::new(
         ErrorClass::Migrated,
         FENCED_MEMBER_EPOCH,
-        "the group has given the tasks to somebody else",
+        "the group has reassigned the tasks to another member",
     )
 }

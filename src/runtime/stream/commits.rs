@@ -186,7 +186,7 @@ impl StreamThread {
         self.interleaving.aborted();
         if self.aborts_in_a_row > MAX_ABORTS {
             let times = self.aborts_in_a_row;
-            return Err(Error::from(cause).after(&format!("{times} commits in a row came to nothing, the last one")));
+            return Err(Error::from(cause).after(&format!("{times} commits in a row failed, the last one")));
         }
         if planted(Mutant::StateBeforeCommit) {
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {

@@ -155,7 +155,7 @@ fn wait_for(
     if missing_for.is_zero() {
         tracing::warn!(
             task = &**task.name(), topic = &*partition.topic, partition = partition.partition, %error,
-            "the brokers know no such partition; it is waited for"
+            "the partition is unknown to the brokers; waiting for it"
         );
     }
     Ok(())

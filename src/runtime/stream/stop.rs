@@ -15,18 +15,18 @@ use crate::{
     runtime::{Next, link::ToThread, state_machine::ThreadState},
 };
 
-/// What happens after a stream thread has ended with an error.
+/// The action to take when a stream thread fails.
 #[doc(alias = "StreamThreadExceptionResponse")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UncaughtAction {
-    /// A new thread takes its place and goes on from the last commit. An error that comes back at once will come back again.
+    /// Starts a new thread, which resumes from the last commit. A persistent error will recur.
     #[doc(alias = "REPLACE_THREAD")]
     ReplaceThread,
-    /// This instance stops; others of the application go on. The default.
+    /// Stops this instance; the others continue. This is the default.
     #[doc(alias = "SHUTDOWN_CLIENT")]
     #[default]
     ShutdownClient,
-    /// All instances of the application stop.
+    /// Stops all instances of the application.
     #[doc(alias = "SHUTDOWN_APPLICATION")]
     ShutdownApplication,
 }

@@ -37,7 +37,7 @@ fn counts(admin: &mut dyn Admin, topics: &[String]) -> Vec<(String, i32)> {
         return Vec::new();
     }
     admin.partition_counts(topics, REQUEST_LIMIT).unwrap_or_else(|error| {
-        tracing::debug!(%error, "partition counts are asked for again later");
+        tracing::debug!(%error, "could not fetch partition counts; retrying later");
         Vec::new()
     })
 }

@@ -112,13 +112,13 @@ impl Purge {
     /// Once for all topics: what is missing is a right, mostly, and the application works without it.
     fn say(&mut self, topic: &str, error: &ClusterError) {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || std::mem::replace(&mut self.said, true) {
-            tracing::debug!(topic, %error, "processed records could not be deleted; tried again later");
+            tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");
             return;
         }
         tracing::warn!(
             topic, %error,
-            "processed records of repartition topics cannot be deleted and stay on the brokers: the application needs the right \
-             DELETE on these topics"
+            "processed records of repartition topics cannot be deleted and stay on the brokers: the application needs \
+             the DELETE ACL on these topics"
         );
     }
 }

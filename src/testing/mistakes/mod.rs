@@ -19,13 +19,13 @@ use crate::{
     mutants::{Mutant, planted},
 };
 
-/// A cluster whose clients make the planted mistake, if there is one.
+/// A cluster whose clients exhibit the injected bug, if any.
 pub struct Mistaken<C> {
     cluster: C,
 }
 
 impl<C: Cluster> Mistaken<C> {
-    /// The same cluster otherwise.
+    /// Wraps a cluster.
     pub fn new(cluster: C) -> Self {
         Self { cluster }
     }

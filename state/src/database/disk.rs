@@ -28,7 +28,7 @@ struct Inner {
     writes_to_fail: u32,
 }
 
-/// What a disk held at some time.
+/// A snapshot of a simulated disk.
 pub struct DiskCopy(BTreeMap<String, Files>);
 
 #[derive(Clone)]
@@ -44,7 +44,7 @@ struct Files {
 }
 
 impl MemoryDisk {
-    /// An empty disk of the instance with this process id.
+    /// An empty disk of the instance with this process ID.
     pub fn new(process_id: impl Into<Arc<str>>) -> Self {
         Self {
             process_id: process_id.into(),
@@ -60,8 +60,8 @@ impl MemoryDisk {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The power fails: of each task's batches that were not flushed only the first few are left, as many as `keep` says
-    /// (it gets their number). No engine may be open. Gives how many batches were lost.
+    /// Simulates a power failure and returns the number of lost batches. For each task, `keep` receives the number of
+    /// unflushed batches and returns how many of the oldest survive. No engine may be open.
     pub fn cut_power(&self, mut keep: impl FnMut(usize) -> usize) -> usize {
         let mut lost = 0;
         for files in self.lock().tasks.values_mut() {
@@ -76,9 +76,8 @@ impl MemoryDisk {
         lost
     }
 
-    /// A part of what was written reaches the disk for good, as databases flush in the background whenever they like: of each
-    /// task's batches the first few, as many as `how_many` says (it gets their number). Engines may be open. Gives how many
-    /// batches that were.
+    /// Simulates a background flush and returns the number of flushed batches. For each task, `how_many` receives the
+    /// number of unflushed batches and returns how many of the oldest become durable. Engines may be open.
     pub fn flush_in_background(&self, mut how_many: impl FnMut(usize) -> usize) -> usize {
         let mut all = 0;
         for files in self.lock().tasks.values_mut() {
@@ -91,8 +90,8 @@ impl MemoryDisk {
         all
     }
 
-    /// The files of one task become unreadable: `which` gets the number of tasks. Engines may be open; whoever reads or writes
-    /// finds out. Gives whether there was one.
+    /// Corrupts one task's files, or returns `false` if there is no task. `which` receives the task count and picks
+    /// one. Open engines fail on their next access.
     pub fn damage(&self, which: impl FnOnce(usize) -> usize) -> bool {
         let mut inner = self.lock();
         let nth = which(inner.tasks.len());
@@ -100,22 +99,22 @@ impl MemoryDisk {
         files.map(|files| files.damaged = true).is_some()
     }
 
-    /// Everything as it is now: what would be left after a kill.
+    /// Takes a snapshot of what would survive a process kill.
     pub fn copy(&self) -> DiskCopy {
         DiskCopy(self.lock().tasks.clone())
     }
 
-    /// The disk is what it was when the copy was made. No engine may be open.
+    /// Reverts the disk to a snapshot. No engine may be open.
     pub fn put_back(&self, copy: DiskCopy) {
         self.lock().tasks = copy.0;
     }
 
-    /// The directory is deleted. No engine may be open.
+    /// Deletes the directory. No engine may be open.
     pub fn erase(&self) {
         self.lock().tasks.clear();
     }
 
-    /// That many of the next batches fail, whatever task they are of.
+    /// Fails the next `count` batches, of any task.
     pub fn fail_writes(&self, count: u32) {
         self.lock().writes_to_fail = count;
     }

@@ -84,7 +84,7 @@ pub(crate) trait Database: Send {
         Ok(0)
     }
     fn mark(&self, family: usize) -> Mark;
-    /// What was last noted under this name.
+    /// Returns the metadata entry with this name.
     fn note(&self, _name: &str) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }

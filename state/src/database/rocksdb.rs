@@ -216,7 +216,7 @@ impl RocksDatabase {
             Change::Rows => {
                 tracing::info!(
                     store = &*spec.name,
-                    "rows are laid out anew: the store is restored from its changelog"
+                    "the format of the rows has changed: the store is restored from its changelog"
                 );
                 self.wipe(family)?;
             }

@@ -114,7 +114,8 @@ impl Directory {
         if let Some(other) = home.belongs_elsewhere(cluster_id) {
             tracing::warn!(
                 directory = %self.path.display(),
-                "the state is of the cluster {other}, and this is {cluster_id}: it is deleted, and restored from the changelogs there are"
+                "the state belongs to cluster {other}, but this is {cluster_id}: it is deleted and restored from this \
+                 cluster's changelogs"
             );
             self.clear()?;
         }

@@ -66,7 +66,7 @@ impl StateEngine {
         })
     }
 
-    /// Everything in memory; nothing survives. For the test driver, and where the `rocksdb` feature is off.
+    /// Creates a non-persistent engine, for the test driver and for builds without the `rocksdb` feature.
     pub fn in_memory() -> Self {
         let inner = Inner {
             process_id: new_process_id(),
@@ -79,7 +79,7 @@ impl StateEngine {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Everything on a disk in memory, which outlives the engine.
+    /// Creates an engine on a simulated disk, which outlives it.
     pub fn on_memory_disk(disk: &MemoryDisk) -> Self {
         let inner = Inner {
             process_id: disk.process_id().to_owned(),
@@ -97,20 +97,20 @@ impl StateEngine {
         &self.inner.process_id
     }
 
-    /// The state is of this cluster from now on. What was of another one is deleted: it stands for offsets of other changelogs. Before
-    /// any task is opened.
+    /// Binds the state to a cluster. State from another cluster is deleted, because its checkpoints refer to other
+    /// changelogs. Call this before opening any task.
     ///
     /// # Errors
-    /// When the directory cannot be read or written.
+    /// Fails if the directory cannot be read or written.
     pub fn belong_to(&self, cluster_id: &str) -> Result<()> {
         let directory = self.inner.directory.as_ref();
         directory.map_or(Ok(()), |directory| directory.belong_to(cluster_id))
     }
 
-    /// Tasks that have state on disk that nobody uses here.
+    /// Returns the tasks whose state is on disk but not in use.
     ///
     /// # Errors
-    /// When the directory cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn idle_tasks(&self) -> Result<Vec<String>> {
         let mut tasks = match &self.inner.disk {
             Some(disk) => disk.tasks(),
@@ -124,7 +124,7 @@ impl StateEngine {
     /// Tasks (`0_1`) that have a directory.
     ///
     /// # Errors
-    /// When the directory cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn tasks_on_disk(&self) -> Result<Vec<String>> {
         self.inner
             .directory
@@ -184,7 +184,7 @@ impl StateEngine {
     /// Deletes what an [idle task](Self::idle_tasks) has on disk.
     ///
     /// # Errors
-    /// [`StateError::Locked`] when it is in use by now; [`StateError::Io`].
+    /// [`StateError::Locked`] if the task is now in use; [`StateError::Io`].
     pub fn wipe_idle_task(&self, task: &str) -> Result<()> {
         let in_memory = |open: &HashMap<_, _>| open.get(task) == Some(&false);
         // Who runs it without files here will not begin to use them before it is closed.
@@ -219,10 +219,10 @@ impl StateEngine {
     }
 }
 
-/// Deletes all state an application has below `state_dir`. Its identity stays, and an application without state is no error.
+/// Deletes an application's state under `state_dir`, if any, and keeps its process ID.
 ///
 /// # Errors
-/// [`StateError::Locked`] while an instance is at work there; otherwise as the file system says.
+/// [`StateError::Locked`] while an instance uses the directory; otherwise the I/O error.
 pub fn clean_up(state_dir: &Path, application_id: &str) -> Result<()> {
     Directory::clean_up(state_dir, application_id)
 }

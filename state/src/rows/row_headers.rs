@@ -13,7 +13,7 @@ fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
     out.extend_from_slice(part.unwrap_or_default());
 }
 
-/// Puts the headers in front of the bytes of a value: a row of a store that keeps headers.
+/// Prepends encoded headers to a value, forming a row for a store with headers.
 pub fn keep_headers(headers: &Headers, value: &mut Vec<u8>) {
     let mut kept = Vec::new();
     headers.for_each(|name, value| {

@@ -6,7 +6,7 @@ struct Ends {
     value: usize,
 }
 
-/// Rows as they were when they were read.
+/// A snapshot of rows.
 #[derive(Debug, Default)]
 pub struct RowList {
     bytes: Vec<u8>,

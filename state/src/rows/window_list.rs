@@ -49,7 +49,7 @@ impl WindowList {
         self.rows.push(Row { times, timestamp, end });
     }
 
-    /// All of them.
+    /// Iterates over all rows.
     pub fn rows(&self) -> impl Iterator<Item = ListedRow<'_>> {
         let mut from = 0;
         self.rows.iter().map(move |row| {

@@ -21,7 +21,7 @@ use crate::{
     UpdateContext,
 };
 
-/// An update that leaves the record cache.
+/// An update flushed from the record cache.
 pub struct CachedUpdate<'a> {
     /// Key as in the changelog.
     pub key: &'a [u8],
@@ -31,8 +31,8 @@ pub struct CachedUpdate<'a> {
     pub old: Option<(&'a [u8], i64)>,
     /// The record of the newest update.
     pub context: &'a RecordContext,
-    /// False: the row had expired when it left the cache and is gone. It is logged and forwarded all the same, as in
-    /// Kafka Streams, and counts as a dropped record.
+    /// `false` if the row expired before the flush. As in Kafka Streams, it is still logged and forwarded, and counts
+    /// as a dropped record.
     pub kept: bool,
 }
 

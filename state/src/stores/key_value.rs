@@ -8,7 +8,7 @@ use crate::{
     stores::core::{Beneath, CachedUpdate, Core},
 };
 
-/// Key-value rows, all bytes. Key order is unsigned byte order. Plain stores: the timestamp read is -1.
+/// An untyped key-value store, in unsigned byte order. Stores without timestamps report -1.
 pub struct KeyValueStore {
     pub(crate) core: Rc<Core>,
     timestamped: bool,
@@ -36,16 +36,16 @@ impl KeyValueStore {
     pub fn name(&self) -> &str {
         &self.core.spec.name
     }
-    /// True when updates wait in the record cache: the caller must not forward but let `flush_cache` do it.
+    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
     pub fn is_cached(&self) -> bool {
         self.core.is_cached()
     }
-    /// Hears the keys that are about to be used, in their order, so that their rows in memory are looked up together. False: it makes no
-    /// use of that. Other keys may be used all the same.
+    /// Prefetches the in-memory rows of upcoming keys, given in order. Returns `false` if the store ignores this hint.
+    /// Other keys remain accessible.
     pub fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
         self.core.expect(keys.map(hash_of))
     }
-    /// Reads into `value` (cleared first); gives the timestamp of the row, or None when there is none.
+    /// Replaces `value` with the row's value and returns its timestamp, or `None` if there is no row.
     pub fn get(&self, key: &[u8], value: &mut Vec<u8>) -> Result<Option<i64>> {
         if self.core.spec.keeps_headers() {
             return Ok(self.get_with_headers(key, value)?.map(|(timestamp, _)| timestamp));
@@ -54,7 +54,7 @@ impl KeyValueStore {
         self.note_use(key, found.is_some());
         Ok(found)
     }
-    /// [`get`](Self::get), with the headers that the row keeps; none in other stores.
+    /// Like [`get`](Self::get), with the row's headers, which are empty if the store keeps none.
     pub fn get_with_headers(&self, key: &[u8], value: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         let found = self.core.get_with_headers(key, value)?;
         self.note_use(key, found.is_some());
@@ -69,12 +69,12 @@ impl KeyValueStore {
                 .recency(self.core.index, |recency| recency.touch(key));
         }
     }
-    /// Whether its rows keep headers.
+    /// Returns whether its rows keep headers.
     pub fn keeps_headers(&self) -> bool {
         self.core.spec.keeps_headers()
     }
-    /// Writes, or deletes with None; logged to the changelog at once unless cached.
-    /// `context` is that of the record being processed (its timestamp is logged for plain stores and for deletes).
+    /// Writes a row, or deletes it with `None`, and logs it immediately unless cached. `context` is the current record,
+    /// whose timestamp is logged for plain stores and deletions.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<()> {
         self.core.check_writable()?;
         let logged_at = || {
@@ -127,7 +127,7 @@ impl KeyValueStore {
         Ok(())
     }
 
-    /// Rows with lo <= key <= hi (`None` = open) in order, or in reverse.
+    /// Rows with lo <= key <= hi (`None` is unbounded) in order, or in reverse.
     pub fn range(self: &Rc<Self>, lo: Option<&[u8]>, hi: Option<&[u8]>, reverse: bool) -> Rows {
         let bound = |key: Option<&[u8]>| key.map_or(Bound::Unbounded, |key| Bound::Included(key.into()));
         Rows {
@@ -135,10 +135,10 @@ impl KeyValueStore {
         }
     }
 
-    /// At most about `max_rows` rows from the key `lo` on, in order, into a list that is used again; none only at the end.
+    /// Reads up to about `max_rows` rows in order from key `lo` into a reusable list, which is empty only at the end.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn list(&self, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         self.core.list(lo, max_rows, list)
     }
@@ -151,34 +151,33 @@ impl KeyValueStore {
         }
     }
 
-    /// Number of rows; an estimate in RocksDB, and without what is not yet committed.
+    /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn approximate_count(&self) -> Result<u64> {
         self.core.database.with(self.core.index, |database| {
             database.approximate_count(self.core.index.0 as usize)
         })
     }
 
-    /// Whether the record cache is over its budget: flush it soon.
+    /// Returns whether the record cache is over its budget: flush it soon.
     pub fn cache_is_full(&self) -> bool {
         self.core.cache_is_full()
     }
 
-    /// Logs every cached update and gives it to `f`, in the order of the last update of each key.
+    /// Logs every cached update and passes it to `f`, in the order of the last update of each key.
     ///
     /// # Errors
-    /// Of the database, of the changelog, or of `f`.
+    /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
         self.core.flush(Some(f), self).map(|_| ())
     }
 
-    /// Logs every cached update, also of a row that was made and deleted since the last time: nobody listens who could
-    /// be spared that.
+    /// Logs every cached update without forwarding, including rows created and deleted since the last flush.
     ///
     /// # Errors
-    /// Of the database or of the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<()> {
         self.core.flush(None, self).map(|_| ())
     }
@@ -212,11 +211,11 @@ pub struct Row {
     pub value: Rc<[u8]>,
     /// Milliseconds since the epoch; -1 in plain stores.
     pub timestamp: i64,
-    /// Those the row keeps; none in other stores.
+    /// The row's headers; empty if the store keeps none.
     pub headers: Headers,
 }
 
-/// Rows of a range read. Reads page by page and owns what it has read, so the store may be written meanwhile.
+/// An iterator over a key range. It reads owned pages, so the store may be written during iteration.
 pub struct Rows {
     scan: Scan,
 }

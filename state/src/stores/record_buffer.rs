@@ -17,13 +17,13 @@ const PREFIX: u8 = 0;
 const TIME_ENDS: usize = 9;
 const NUMBER_BYTES: usize = 4;
 
-/// A record that has waited long enough.
+/// A record whose grace period has elapsed.
 pub struct Waited<'a> {
     /// Key bytes.
     pub key: &'a [u8],
     /// Value bytes.
     pub value: &'a [u8],
-    /// Where and when it came from.
+    /// The record's origin and timestamp.
     pub context: &'a RecordContext,
 }
 
@@ -35,7 +35,7 @@ struct Earliest {
     life: u64,
 }
 
-/// Records in the order of their time.
+/// A buffer of records in timestamp order.
 pub struct RecordBuffer {
     core: Rc<Core>,
     earliest: Cell<Option<Earliest>>,
@@ -68,10 +68,10 @@ impl RecordBuffer {
         &self.core.spec.name
     }
 
-    /// Takes a record, unless it is more than `grace_ms` older than the newest one that was taken: false.
+    /// Buffers a record, or returns `false` if it is more than `grace_ms` older than the newest one accepted.
     ///
     /// # Errors
-    /// When the changelog cannot be written.
+    /// Fails if the changelog cannot be written.
     pub fn put(&self, key: &[u8], value: &[u8], context: &dyn UpdateContext, grace_ms: i64) -> Result<bool> {
         let time = context.timestamp();
         if self.core.observed().saturating_sub(grace_ms) > time {
@@ -100,11 +100,11 @@ impl RecordBuffer {
         Ok(true)
     }
 
-    /// Lends to `f`, and removes, the records that are at least `grace_ms` older than the newest one, earliest first.
-    /// Nothing is borrowed while `f` runs, and the record is still in the buffer.
+    /// Passes records at least `grace_ms` older than the newest to `f`, oldest first, and removes them. While `f` runs,
+    /// the buffer is not borrowed and still contains the record.
     ///
     /// # Errors
-    /// Of the database, or of `f`; the record then stays.
+    /// Propagates errors from the database and `f`. The entry then stays buffered.
     pub fn release<E: From<StateError>>(
         &self,
         grace_ms: i64,

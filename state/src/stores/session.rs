@@ -20,11 +20,11 @@ pub struct SessionRow {
     pub end: i64,
     /// Bytes of the aggregate.
     pub value: Rc<[u8]>,
-    /// Those the row keeps; none in other stores.
+    /// The row's headers; empty if the store keeps none.
     pub headers: Headers,
 }
 
-/// Sessions of keys, filed by their end.
+/// An untyped session store, segmented by session end.
 pub struct SessionStore {
     core: Rc<Core>,
     segments: Segments,
@@ -63,24 +63,25 @@ impl SessionStore {
         &self.core.spec.name
     }
 
-    /// True when updates wait in the record cache: the caller must not forward but let `flush_cache` do it.
+    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
     pub fn is_cached(&self) -> bool {
         self.core.is_cached()
     }
 
-    /// Whether the rows are in memory only.
+    /// Returns whether the rows are in memory only.
     #[deprecated(note = "the store was made from a `StoreSpec`, whose `backend` says it")]
     pub fn is_in_memory(&self) -> bool {
         self.core.spec.backend == StoreBackend::InMemory
     }
 
-    /// Whether the record cache is over its budget: flush it soon.
+    /// Returns whether the record cache is over its budget: flush it soon.
     pub fn cache_is_full(&self) -> bool {
         self.core.cache_is_full()
     }
 
-    /// Sessions of lo <= key <= hi (`None` = open) with end >= `earliest_end` and start <= `latest_start`: on disk in order of
-    /// (key, end, start) within a segment; in memory, without a record cache, of (end, key), the last start first.
+    /// Sessions of lo <= key <= hi (`None` is unbounded) with end >= `earliest_end` and start <= `latest_start`: on
+    /// disk in order of (key, end, start) within a segment; in memory, without a record cache, of (end, key), the last
+    /// start first.
     pub fn find(
         self: &Rc<Self>,
         lo: Option<&[u8]>,
@@ -99,11 +100,11 @@ impl SessionStore {
         if by_end { rows.by_end(reverse) } else { rows }
     }
 
-    /// Sessions of a key with end >= `earliest_end` and start <= `latest_start`, in order of (end, start), into a list that
-    /// is cleared first: a read that allocates nothing once the list is big enough.
+    /// Replaces the list with a key's sessions that have end >= `earliest_end` and start <= `latest_start`, ordered by
+    /// (end, start). Does not allocate once the list is large enough.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn find_into(
         self: &Rc<Self>,
         key: &[u8],
@@ -136,7 +137,7 @@ impl SessionStore {
     /// their ends; those that end together as in Kafka Streams: on disk by start, in memory by key.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn find_kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
         let mut rows = self.kept(earliest_end, latest_end)?;
         match self.core.spec.backend {
@@ -187,18 +188,18 @@ impl SessionStore {
         }
     }
 
-    /// Reads into `value` (cleared first); false: no such session.
+    /// Replaces `value` with the session's aggregate. Returns `false` if there is no such session.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get(&self, key: &[u8], start: i64, end: i64, value: &mut Vec<u8>) -> Result<bool> {
         Ok(self.get_with_headers(key, start, end, value)?.is_some())
     }
 
-    /// [`get`](Self::get), with the headers that the row keeps; none in other stores.
+    /// Like [`get`](Self::get), with the row's headers, which are empty if the store keeps none.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get_with_headers(&self, key: &[u8], start: i64, end: i64, value: &mut Vec<u8>) -> Result<Option<Headers>> {
         value.clear();
         let found = self.with_row_key(key, start, end, |row_key| {
@@ -211,15 +212,15 @@ impl SessionStore {
         Ok(found.map(|(_, headers)| headers))
     }
 
-    /// Whether its rows keep headers.
+    /// Returns whether its rows keep headers.
     pub fn keeps_headers(&self) -> bool {
         self.core.spec.keeps_headers()
     }
 
-    /// Writes, or removes with `None`. False: the session has expired, the row is dropped.
+    /// Writes a session, or removes it with `None`. Returns `false` and drops the row if the session has expired.
     ///
     /// # Errors
-    /// Of the database or the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn put(
         &self,
         key: &[u8],
@@ -283,25 +284,25 @@ impl SessionStore {
         self.core.with_row_key(segment, key, &suffix, f)
     }
 
-    /// Whether its rows are of the format with headers.
+    /// Returns whether its rows are of the format with headers.
     pub fn is_header_aware(&self) -> bool {
         self.core.spec.logged_headers != LoggedHeaders::Never
     }
 
-    /// Logs every cached update and gives it to `f`, in the order of the last update of each session.
-    /// The key is `key ++ end(8) ++ start(8)`.
+    /// Logs every cached update and passes it to `f`, in the order of the last update of each session. The key is
+    /// `key ++ end(8) ++ start(8)`.
     ///
     /// # Errors
-    /// Of the database, of the changelog, or of `f`.
+    /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
         self.segments.flush(&self.core, Some(f)).map(|_| ())
     }
 
-    /// Logs every cached update, also of a row that was made and deleted since the last time: nobody listens who could
-    /// be spared that. Gives the number of rows that had expired, each of which counts as a dropped record.
+    /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
+    /// the number of expired rows, which count as dropped records.
     ///
     /// # Errors
-    /// Of the database or of the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<u64> {
         self.segments.flush(&self.core, None)
     }

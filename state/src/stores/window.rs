@@ -24,11 +24,11 @@ pub struct WindowRow {
     pub value: Rc<[u8]>,
     /// Time of the last update; -1 in plain stores.
     pub timestamp: i64,
-    /// Those the row keeps; none in other stores.
+    /// The row's headers; empty if the store keeps none.
     pub headers: Headers,
 }
 
-/// Windows of keys; rows older than the retention cannot be read and leave in segments.
+/// An untyped window store. Rows past the retention are unreadable and are deleted by segment.
 pub struct WindowStore {
     core: Rc<Core>,
     segments: Segments,
@@ -36,7 +36,7 @@ pub struct WindowStore {
     order: Cell<RowOrder>,
 }
 
-/// How rows of several keys are given out. One key's rows always come by their start.
+/// The order of multi-key scans. The rows of one key are always ordered by window start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RowOrder {
     /// By key and then start on disk, by start and then key in memory, as in Kafka Streams.
@@ -44,7 +44,7 @@ pub enum RowOrder {
     OfBackend,
     /// By start and then key: Kafka Streams' store of windows that are emitted when they close.
     ByStart,
-    /// The same, but by key and then start where a bound of the keys is given: its store with an index by key.
+    /// Like `ByStart`, but by key and then start if a key bound is given, as in Kafka Streams' key-indexed store.
     ByStartOverAllKeys,
 }
 
@@ -65,7 +65,7 @@ impl WindowStore {
         }
     }
 
-    /// Changes the order of rows of several keys, for all who hold the store.
+    /// Sets the order of multi-key scans for all handles of the store.
     pub fn set_order(&self, order: RowOrder) {
         self.order.set(order);
     }
@@ -100,37 +100,37 @@ impl WindowStore {
         }
     }
 
-    /// True when updates wait in the record cache: the caller must not forward but let `flush_cache` do it.
+    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
     pub fn is_cached(&self) -> bool {
         self.core.is_cached()
     }
 
-    /// Whether the record cache is over its budget: flush it soon.
+    /// Returns whether the record cache is over its budget: flush it soon.
     pub fn cache_is_full(&self) -> bool {
         self.core.cache_is_full()
     }
 
-    /// Hears the keys and starts of the windows that are about to be used, in their order, so that their rows in memory are looked up
-    /// together. False: it makes no use of that. Other keys may be used all the same.
+    /// Prefetches the in-memory rows of upcoming keys and window starts, given in order. Returns `false` if the store
+    /// ignores this hint. Other keys remain accessible.
     pub fn expect<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)>) -> bool {
         let hash = |(key, start)| self.with_row_key(key, start, 0, |row_key| hash_of(row_key));
         self.core.expect(windows.map(hash))
     }
 
-    /// Reads into `value` (cleared first); gives the timestamp of the row, or `None` when there is none.
+    /// Replaces `value` with the row's value and returns its timestamp, or `None` if there is no row.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get(&self, key: &[u8], start: i64, value: &mut Vec<u8>) -> Result<Option<i64>> {
         Ok(self
             .get_with_headers(key, start, value)?
             .map(|(timestamp, _)| timestamp))
     }
 
-    /// [`get`](Self::get), with the headers that the row keeps; none in other stores.
+    /// Like [`get`](Self::get), with the row's headers, which are empty if the store keeps none.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get_with_headers(&self, key: &[u8], start: i64, value: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         value.clear();
         // Of duplicates Kafka Streams looks for the one that was put last into the store, and in memory for none.
@@ -147,7 +147,7 @@ impl WindowStore {
         })
     }
 
-    /// Whether its rows keep headers.
+    /// Returns whether its rows keep headers.
     pub fn keeps_headers(&self) -> bool {
         self.core.spec.keeps_headers()
     }
@@ -169,10 +169,11 @@ impl WindowStore {
         self.core.with_row_key(segment, key, &suffix, f)
     }
 
-    /// Writes, or deletes with `None`; logged at once unless cached. False: the window has expired, the row is dropped.
+    /// Writes a row, or deletes it with `None`, and logs it immediately unless cached. Returns `false` and drops the
+    /// row if the window has expired.
     ///
     /// # Errors
-    /// Of the database or the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn put(
         &self,
         key: &[u8],
@@ -273,19 +274,18 @@ impl WindowStore {
         self.rows(Keys::of(key), from, to, reverse)
     }
 
-    /// The same in order of start, into a list that is cleared first: a read that allocates nothing once the list is big
-    /// enough.
+    /// Like `fetch` in ascending order, replacing the list's contents. Does not allocate once the list is large enough.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn fetch_into(self: &Rc<Self>, key: &[u8], from: i64, to: i64, list: &mut WindowList) -> Result<()> {
         self.read_into(key, (from, to), false, list, &mut |_| false)
     }
 
-    /// The same, newest first; nothing behind the first window of which `is_last` is true is read.
+    /// Like `fetch_into`, newest first, stopping at the first window for which `is_last` is true.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn fetch_back_into(
         self: &Rc<Self>,
         key: &[u8],
@@ -324,7 +324,7 @@ impl WindowStore {
         Ok(())
     }
 
-    /// Windows of lo <= key <= hi (`None` = open).
+    /// Windows of lo <= key <= hi (`None` is unbounded).
     pub fn fetch_range(
         self: &Rc<Self>,
         lo: Option<&[u8]>,
@@ -344,11 +344,11 @@ impl WindowStore {
         )
     }
 
-    /// Windows of all keys with from <= start <= to, by key or by start: what whoever emits windows when they close asks for,
-    /// who goes on from `to`. Costs what it gives, once a segment was read for the first time.
+    /// Returns all windows with from <= start <= to, by key or by start, for emit-on-close operators, which resume from
+    /// `to`. After a segment's first read, the cost is proportional to the result.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn fetch_closed(self: &Rc<Self>, from: i64, to: i64) -> Result<Vec<WindowRow>> {
         let readable = self.segments.readable_from(self.core.observed());
         let Some(found) = self.segments.by_time(&self.core, (from.max(0), to), readable)? else {
@@ -399,20 +399,20 @@ impl WindowStore {
         if by_key { rows } else { rows.by_start(reverse) }
     }
 
-    /// Logs every cached update and gives it to `f`, in the order of the last update of each window.
-    /// The key is `key ++ start(8) ++ seq(4)`.
+    /// Logs every cached update and passes it to `f`, in the order of the last update of each window. The key is
+    /// `key ++ start(8) ++ seq(4)`.
     ///
     /// # Errors
-    /// Of the database, of the changelog, or of `f`.
+    /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
         self.segments.flush(&self.core, Some(f)).map(|_| ())
     }
 
-    /// Logs every cached update, also of a row that was made and deleted since the last time: nobody listens who could
-    /// be spared that. Gives the number of rows that had expired, each of which counts as a dropped record.
+    /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
+    /// the number of expired rows, which count as dropped records.
     ///
     /// # Errors
-    /// Of the database or of the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<u64> {
         self.segments.flush(&self.core, None)
     }

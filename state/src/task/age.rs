@@ -36,11 +36,11 @@ fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
 }
 
 impl TaskDatabase {
-    /// When nothing was missing in the rows, in milliseconds since the epoch: of a database that has no such time, when its files
-    /// were last written. `None`: nobody knows.
+    /// Returns when the state was last complete, in milliseconds since the epoch. Falls back to the files' modification
+    /// time, or `None` if unknown.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn whole_at_ms(&self) -> Result<Option<i64>> {
         Ok(self.noted_whole()?.or(self.last_written_ms()))
     }
@@ -50,10 +50,10 @@ impl TaskDatabase {
         Ok(noted.map(i64::from_be_bytes))
     }
 
-    /// At this time nothing was missing in the rows. Written about once a minute.
+    /// Records that the state was complete at this time. Written about once a minute.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn set_whole_at_ms(&mut self, at_ms: i64) -> Result<()> {
         if !has_moved(self.noted_whole()?, at_ms) {
             return Ok(());
@@ -63,7 +63,7 @@ impl TaskDatabase {
 }
 
 impl TaskState {
-    /// Nothing is missing in the rows that the next commit writes. Goes with it, about once a minute; gives whether it does.
+    /// Marks the next commit's state as complete. Returns whether the time is written with it (about once a minute).
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
         let news = self.written_whole().is_news(at_ms);
         if news {

@@ -137,17 +137,17 @@ impl TaskDatabase {
         }
     }
 
-    /// Changelog offset (next to read) the store's data stands for; `None`: nothing known, restore from the beginning.
+    /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
     pub fn offset(&self, store: StoreIndex) -> Option<i64> {
         let kept_back = self.loads.get(store.0 as usize).and_then(Option::as_ref);
         let mark = kept_back.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
         mark.offset
     }
 
-    /// All committed rows of a store as bytes, in key order, however they lie there: to compare two databases.
+    /// Returns a store's committed rows in key order, regardless of their layout, for comparing databases.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     #[expect(clippy::type_complexity, reason = "pairs of bytes")]
     pub fn rows(&self, store: StoreIndex) -> Result<Vec<(Box<[u8]>, Box<[u8]>)>> {
         let everything = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
@@ -158,7 +158,7 @@ impl TaskDatabase {
         }
     }
 
-    /// Whether the rows of a store keep the headers of changelog records.
+    /// Returns whether the rows of a store keep the headers of changelog records.
     pub fn keeps_headers(&self, store: StoreIndex) -> bool {
         self.specs.get(store.0 as usize).is_some_and(StoreSpec::keeps_headers)
     }
@@ -166,7 +166,7 @@ impl TaskDatabase {
     /// Applies changelog records and `next_offset` in one atomic batch.
     ///
     /// # Errors
-    /// When the database refuses the batch, or a key is too short for its store.
+    /// Fails if the write fails or a key is too short for its store.
     pub fn restore(&mut self, store: StoreIndex, records: &[ChangelogRecord<'_>], next_offset: i64) -> Result<()> {
         // What had expired before a rewind is deleted first, as it was in the store that wrote the changelog.
         if let Some(at) = records.iter().rposition(is_marker).filter(|at| *at > 0) {
@@ -219,11 +219,11 @@ impl TaskDatabase {
         })
     }
 
-    /// As [`restore`](Self::restore), but the rows may wait in memory until many can be written at once. Nobody reads them, and a crash
-    /// forgets them together with their offset, before [`settle`](Self::settle).
+    /// Like [`restore`](Self::restore), but may buffer rows to write larger batches. Until [`settle`](Self::settle),
+    /// they are not readable, and a crash discards them together with their offset.
     ///
     /// # Errors
-    /// The same.
+    /// Same as `restore`.
     pub fn restore_later(
         &mut self,
         store: StoreIndex,
@@ -255,10 +255,10 @@ impl TaskDatabase {
         Ok(())
     }
 
-    /// Writes what [`restore_later`](Self::restore_later) has kept back.
+    /// Writes the rows that [`restore_later`](Self::restore_later) has buffered.
     ///
     /// # Errors
-    /// When the database refuses. The offsets are then those of what it has.
+    /// Fails on a database error. The offsets then match the rows that were written.
     pub fn settle(&mut self) -> Result<()> {
         let mut stores = (0..).map(StoreIndex).take(self.loads.len());
         stores.try_for_each(|store| self.write_load(store, true))
@@ -330,10 +330,10 @@ impl TaskDatabase {
         self.recency.get_mut(store.0 as usize)
     }
 
-    /// Empties one store and forgets its offset.
+    /// Clears one store and its checkpoint.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn wipe(&mut self, store: StoreIndex) -> Result<()> {
         if let Some(recency) = self.recency(store) {
             *recency = Recency::default();
@@ -360,16 +360,16 @@ impl TaskDatabase {
     /// Makes everything durable.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn flush(&mut self) -> Result<()> {
         self.settle()?;
         self.persistent.flush()
     }
 
-    /// Makes everything durable and gives the directory free.
+    /// Makes everything durable and releases the directory.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn close(mut self) -> Result<()> {
         self.flush()
     }

@@ -68,10 +68,10 @@ pub struct GlobalState {
 }
 
 impl GlobalState {
-    /// Opens the database of these stores. One that is damaged is emptied: its topics fill it again.
+    /// Opens the database of these stores. A corrupt one is wiped, to be reloaded from its topics.
     ///
     /// # Errors
-    /// When the database cannot be opened.
+    /// Fails if the database cannot be opened.
     pub fn open(engine: &StateEngine, stores: &[StoreSpec]) -> Result<Self> {
         let positions = POSITIONS.map(|(name, backend)| StoreSpec {
             name: name.into(),
@@ -129,35 +129,35 @@ impl GlobalState {
         }
     }
 
-    /// The offset of the next record of a partition that the store's rows do not stand for yet. `None`: nothing is known.
+    /// Returns the offset of the partition's next record to apply to the store, if known.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn position(&self, store: StoreIndex, topic: &str, partition: i32) -> Result<Option<i64>> {
         let mut value = Vec::new();
         let found = self.positions(store).get(&position_key(topic, partition), &mut value)?;
         Ok(found.and(value.try_into().ok().map(i64::from_be_bytes)))
     }
 
-    /// When nothing was missing in the rows, in milliseconds since the epoch, as far as is known.
+    /// Returns when the state was last complete, in milliseconds since the epoch, if known.
     pub fn whole_at_ms(&self) -> Option<i64> {
         self.state.written_whole().get()
     }
 
-    /// Becomes part of the next commit.
+    /// Sets a partition's position as part of the next commit.
     ///
     /// # Errors
-    /// None that is known.
+    /// No failure is currently known.
     pub fn set_position(&self, store: StoreIndex, topic: &str, partition: i32, offset: i64) -> Result<()> {
         let key = position_key(topic, partition);
         self.positions(store)
             .put(&key, Some(&offset.to_be_bytes()), -1, &no_record())
     }
 
-    /// Empties a store and forgets all positions of its topic. Only before there are readers.
+    /// Clears a store and all positions of its topic. Allowed only before a reader is created.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn reset(&self, store: StoreIndex, topic: &str) -> Result<()> {
         let positions = self.positions(store);
         let of_topic: Vec<_> = positions.prefix(&position_prefix(topic)).collect::<Result<_>>()?;
@@ -171,10 +171,10 @@ impl GlobalState {
         self.state.wipe(store)
     }
 
-    /// The rows and positions written since the last commit become one batch, which readers then see.
+    /// Writes the uncommitted rows and positions in one batch, which makes them visible to readers.
     ///
     /// # Errors
-    /// When the database refuses. Nothing more is accepted then.
+    /// Fails on a database error, after which all writes are rejected.
     pub fn commit(&self) -> Result<()> {
         let dirty = self.state.dirty();
         self.state.commit(&[])?;
@@ -187,10 +187,10 @@ impl GlobalState {
         Ok(())
     }
 
-    /// Lets others read. From here on no store can be reset.
+    /// Creates a reader for other threads. After this, no store can be reset.
     ///
     /// # Errors
-    /// When the state has been closed.
+    /// Fails if the state has been closed.
     pub fn reader(&self) -> Result<GlobalReader> {
         Ok(GlobalReader {
             specs: Arc::clone(&self.specs),
@@ -199,19 +199,19 @@ impl GlobalState {
         })
     }
 
-    /// Lets any thread ask for rows.
+    /// Returns a view for queries from any thread.
     ///
     /// # Errors
-    /// When the state has been closed.
+    /// Fails if the state has been closed.
     pub fn view(&self) -> Result<Option<CommittedView>> {
         self.state.view()
     }
 
-    /// Drops what was not committed and makes the rest durable; the operators must be gone. What turned out to be damaged
-    /// is deleted, so that the next start fills it again.
+    /// Discards uncommitted writes and makes the rest durable. Drop the operators first. Corrupt state is deleted, so
+    /// that the next start reloads it.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn close(self, damaged: bool) -> Result<()> {
         let Self {
             engine, state, shared, ..

@@ -21,7 +21,7 @@ const CLEAN_BYTES: usize = 2 << 20;
 /// At least so many: the hot keys of a store.
 const MIN_CLEAN_BYTES: usize = 64 << 10;
 
-/// What the persistent stores of an instance have where nobody says how much.
+/// The default memory budget for an instance's persistent stores.
 pub const STATE_MEMORY_BYTES: usize = 64 << 20;
 
 /// Bytes of committed rows that one of so many stores may keep.
@@ -62,7 +62,7 @@ struct Inner {
     whole: Written,
 }
 
-/// How much memory the stores of a task may take, and what it sees of other stores.
+/// A task's memory budgets and its access to global stores.
 #[derive(Clone, Copy, Default)]
 pub struct TaskOptions<'a> {
     /// The record cache of this task; 0 switches caching off for every store.
@@ -70,7 +70,7 @@ pub struct TaskOptions<'a> {
     /// Memory for committed rows of this task, so that they need not be read from the database again. See
     /// [`row_cache_bytes`](crate::row_cache_bytes).
     pub row_cache_bytes: usize,
-    /// Stores every instance holds whole: the task reads them under their names.
+    /// The global stores, which the task reads by name.
     pub globals: Option<&'a GlobalReader>,
 }
 
@@ -92,7 +92,7 @@ impl TaskState {
         Self::with(database, logger, options)
     }
 
-    /// As [`new`](Self::new), with more to say.
+    /// Like [`new`](Self::new), with more options.
     pub fn with(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, options: TaskOptions<'_>) -> Self {
         let specs = database.specs().to_vec();
         let whole = Written::new(database.whole_at_ms().unwrap_or_default());
@@ -176,8 +176,7 @@ impl TaskState {
         Ok(())
     }
 
-    /// Gives the record cache and the committed rows of this task other budgets: the tasks of a thread share what it
-    /// has, and their number changes.
+    /// Changes the task's record cache and row cache budgets, as the number of tasks on its thread changes.
     pub fn share_memory(&self, cache_bytes: usize, row_cache_bytes: usize) {
         let own = self.inner.cores.len().max(1);
         let share = cache_bytes / own;
@@ -240,7 +239,7 @@ impl TaskState {
         }
     }
 
-    /// The records of a stream that wait for a table.
+    /// Returns the record buffer of a stream-table join.
     pub fn record_buffer(&self, name: &str) -> Option<Rc<RecordBuffer>> {
         match self.inner.handles.get(name) {
             Some(Handle::Records(store)) => Some(Rc::clone(store)),
@@ -248,11 +247,10 @@ impl TaskState {
         }
     }
 
-    /// The overlay goes to the database together with the changelog offsets (next to write) it stands for.
-    /// Caches must have been flushed.
+    /// Writes the overlay and its changelog offsets (next to write) to the database. Flush the caches first.
     ///
     /// # Errors
-    /// When the database refuses. The state is then poisoned: no further write is accepted.
+    /// Fails on a database error, after which all writes are rejected.
     pub fn commit(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
         let cores = &self.inner.cores;
         // What lives where, and the marks, are read before the database is borrowed for writing.
@@ -298,18 +296,18 @@ impl TaskState {
         self.inner.cores.iter().try_for_each(|core| rewind(core, limit, to))
     }
 
-    /// Forgets everything since the last commit.
+    /// Discards all uncommitted writes.
     pub fn discard(&self) {
         self.inner.cores.iter().for_each(|core| core.discard());
         self.inner.notes.clear();
     }
 
-    /// Bytes that wait for the next commit, with their overhead.
+    /// Returns the size of the uncommitted writes, including overhead.
     pub fn uncommitted_bytes(&self) -> usize {
         self.inner.cores.iter().map(|core| core.uncommitted_bytes()).sum()
     }
 
-    /// Whether a record cache is over its budget: flush the caches soon.
+    /// Returns whether a record cache is over its budget: flush the caches soon.
     pub fn cache_is_full(&self) -> bool {
         self.inner.cores.iter().any(|core| core.cache_is_full())
     }
@@ -332,12 +330,12 @@ impl TaskState {
     /// Makes everything committed durable.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn flush(&self) -> Result<()> {
         self.inner.database.with_mut(TaskDatabase::flush)
     }
 
-    /// Takes the database back; uncommitted writes are dropped, and handles of stores that are still around fail with
+    /// Returns the database and discards uncommitted writes. Remaining store handles fail with
     /// [`StateError::Closed`](crate::StateError::Closed).
     pub fn into_database(self) -> Option<TaskDatabase> {
         self.discard();

@@ -25,18 +25,18 @@ impl PendingNotes {
 }
 
 impl TaskDatabase {
-    /// What was last noted under this name.
+    /// Returns the metadata entry with this name.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {
         self.persistent().note(name)
     }
 
-    /// Notes something by itself.
+    /// Writes a metadata entry outside a commit.
     ///
     /// # Errors
-    /// When the database refuses.
+    /// Fails on a database error.
     pub fn write_note(&mut self, name: &str, value: &[u8]) -> Result<()> {
         self.persistent_mut().apply(&mut |batch| {
             batch.note(name, value);
@@ -46,7 +46,7 @@ impl TaskDatabase {
 }
 
 impl TaskState {
-    /// Becomes part of the next commit. What is discarded with the rows was never noted.
+    /// Writes a metadata entry with the next commit. It is discarded if the uncommitted rows are.
     pub fn note(&self, name: &str, value: &[u8]) {
         let mut notes = self.pending_notes().0.borrow_mut();
         notes.insert(name.to_owned(), value.to_vec());

@@ -46,7 +46,7 @@ impl Drop for Showing {
     }
 }
 
-/// Reads what one task has committed, from any thread. Cheap to clone. Once the task has closed, every read answers
+/// Reads a task's committed state from any thread. Cheap to clone. After the task closes, reads fail with
 /// [`StateError::Closed`].
 ///
 /// ```
@@ -91,7 +91,7 @@ impl std::fmt::Debug for CommittedView {
     }
 }
 
-/// A store of a [`CommittedView`]. It belongs to the thread that asked for it, and is only read.
+/// A read-only store of a [`CommittedView`], bound to the thread that opened it.
 pub enum CommittedStore {
     /// Rows by key.
     KeyValue(Rc<KeyValueStore>),
@@ -104,7 +104,7 @@ pub enum CommittedStore {
 }
 
 impl CommittedView {
-    /// Whether the task has not closed yet.
+    /// Returns whether the task has not closed yet.
     pub fn is_open(&self) -> bool {
         self.shown
             .readers
@@ -118,7 +118,7 @@ impl CommittedView {
         self.shown.wipes.load(Ordering::SeqCst)
     }
 
-    /// Opens a store. `None`: there is none of this name, or it belongs to one operator alone, as the buffer of a join does.
+    /// Opens a store. Returns `None` if it does not exist or is private to an operator, like a join buffer.
     pub fn store(&self, name: &str) -> Option<CommittedStore> {
         let (index, spec) = self.find(name)?;
         if is_append_only(&spec.kind) || spec.kind == StoreKind::Raw {
@@ -147,10 +147,10 @@ impl CommittedView {
         specs.find(|(_, spec)| *spec.name == *name)
     }
 
-    /// Names and sizes of all stores, as far as the databases know them: of rows on disk both are estimates.
+    /// Returns the names and sizes of all stores. For persistent stores, row and byte counts are estimates.
     ///
     /// # Errors
-    /// When the task has closed, or its databases cannot be read.
+    /// Fails if the task has closed, or its databases cannot be read.
     pub fn sizes(&self) -> Result<Vec<StoreSize>> {
         let size = |(family, spec): (usize, &StoreSpec)| {
             let which = usize::from(!spec.is_on_disk());
@@ -173,14 +173,14 @@ impl CommittedView {
     }
 }
 
-/// How much a store of a task holds.
+/// The size of a task's store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSize {
     /// Its name.
     pub store: Arc<str>,
-    /// About how many rows.
+    /// The approximate row count.
     pub rows: u64,
-    /// Bytes of its files; 0 where rows are in memory.
+    /// The size on disk; 0 for in-memory stores.
     pub disk_bytes: u64,
 }
 

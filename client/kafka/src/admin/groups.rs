@@ -29,7 +29,7 @@ const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
 /// What a group is; None: there is no streams group of this name.
 pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
     if connection.api_versions.version(describe::KEY, (0, 0)).is_none() {
-        return Err(no_streams_groups("it does not know StreamsGroupDescribe"));
+        return Err(no_streams_groups("it does not support StreamsGroupDescribe"));
     }
     let mut answer = connection
         .exchange(describe::FRAME, |body| {

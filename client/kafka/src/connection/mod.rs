@@ -60,7 +60,7 @@ impl Shared {
             .thread_name("millstream-wire")
             .enable_all()
             .build()
-            .map_err(|error| errors::fatal(0, format!("no thread for connections to Kafka: {error}")))?;
+            .map_err(|error| errors::fatal(0, format!("could not start the Kafka client thread: {error}")))?;
         Ok(Arc::new(Self {
             runtime: Arc::new(Runtime(Some(runtime))),
             settings,

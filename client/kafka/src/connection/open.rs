@@ -163,7 +163,7 @@ impl Connection {
         if response.error_code != 0 {
             return Err(fatal(
                 i32::from(response.error_code),
-                format!("{} refused to tell its versions", self.address),
+                format!("{} rejected the ApiVersions request", self.address),
             ));
         }
         self.api_versions = ApiVersions::of(response);

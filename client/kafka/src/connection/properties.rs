@@ -23,7 +23,7 @@ pub enum Verdict {
 /// `name` is without `consumer.` and `producer.`; the answer never has the value in it.
 pub fn judge(name: &str, value: &str) -> Verdict {
     match translated(name, value) {
-        Ok(pairs) if pairs.is_empty() => Verdict::Needless("nothing: these clients do it by themselves".into()),
+        Ok(pairs) if pairs.is_empty() => Verdict::Needless("nothing: the clients handle this automatically".into()),
         Ok(_) => Verdict::Taken,
         Err(why) => match effect(name) {
             Some(Effect::Tuning(instead)) => Verdict::Needless(instead.into()),
@@ -125,7 +125,7 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
         "ssl.endpoint.identification.algorithm" if value.trim().is_empty() => as_it_is(name, "none"),
         "sasl.jaas.config" => credentials(value),
         "sasl.mechanism" | "sasl.mechanisms" if value.eq_ignore_ascii_case("AWS_MSK_IAM") => Err(format!(
-            "AWS_MSK_IAM is spoken by Java only; the same brokers take {TOKENS}"
+            "AWS_MSK_IAM is supported by Java clients only; the same brokers accept {TOKENS}"
         )),
         "sasl.mechanisms" => as_it_is("sasl.mechanism", value),
         // Unlike other providers of Java, these restrict the algorithms.

@@ -16,7 +16,7 @@ pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "properties that the library decides itself were set; remove them: {}",
+        "properties that Millstream manages were set; remove them: {}",
         refused.join(", ")
     );
     Err(ClusterError::new(ErrorClass::Fatal, 0, message))

@@ -161,7 +161,9 @@ fn tls(properties: &Properties) -> Result<Tls> {
     };
     let is_off = |name, value: &str| get(name).is_some_and(|set| set.trim().eq_ignore_ascii_case(value));
     let check = if is_off("enable.ssl.certificate.verification", "false") {
-        tracing::warn!("enable.ssl.certificate.verification=false: anybody can pose as a broker");
+        tracing::warn!(
+            "enable.ssl.certificate.verification=false: brokers are not authenticated and can be impersonated"
+        );
         Check::Nothing
     } else if is_off("ssl.endpoint.identification.algorithm", "none") {
         Check::Authority
@@ -227,8 +229,8 @@ fn kerberos(properties: &Properties) -> Result<Mechanism> {
 
 #[cfg(not(feature = "kerberos"))]
 fn kerberos(_: &Properties) -> Result<Mechanism> {
-    let message = "sasl.mechanism=GSSAPI: this build speaks no Kerberos; switch on the feature `kerberos` of the crate \
-         `millstream`, or use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
+    let message = "sasl.mechanism=GSSAPI: this build does not support Kerberos; enable the feature `kerberos` of the \
+         crate `millstream`, or use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
     Err(fatal(0, message.into()))
 }
 

@@ -3,7 +3,7 @@ use std::{error::Error, fmt, sync::Arc, time::SystemTime};
 
 use futures::future::BoxFuture;
 
-/// A token that proves to the brokers who the application is, until it expires.
+/// An expiring OAuth bearer token that authenticates the application to the brokers.
 #[derive(Clone)]
 pub struct SaslToken {
     pub(crate) value: String,
@@ -12,7 +12,7 @@ pub struct SaslToken {
 }
 
 impl SaslToken {
-    /// The token as it is sent, and until when brokers accept it.
+    /// Creates a token from its value and expiry time.
     pub fn new(value: impl Into<String>, expires: SystemTime) -> Self {
         Self {
             value: value.into(),
@@ -21,7 +21,7 @@ impl SaslToken {
         }
     }
 
-    /// Something more that the brokers want to know, for instance Confluent Cloud's `logicalCluster`. The name has letters only.
+    /// Adds a SASL extension, such as Confluent Cloud's `logicalCluster`. The name may contain only letters.
     pub fn extension(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.extensions.push((name.into(), value.into()));
         self
@@ -40,12 +40,12 @@ impl fmt::Debug for SaslToken {
 type Answer = Result<SaslToken, Box<dyn Error + Send + Sync>>;
 type Provider = dyn Fn() -> BoxFuture<'static, Answer> + Send + Sync;
 
-/// Where tokens come from: a function that is asked for a new one whenever the last is about to expire. Cheap to clone.
+/// A token provider, called whenever the current token is about to expire. Cheap to clone.
 #[derive(Clone)]
 pub struct SaslTokens(Arc<Provider>);
 
 impl SaslTokens {
-    /// `provide` runs on a thread of its own with a tokio runtime around it; it may block. It has 10 s to answer.
+    /// Creates a provider. `provide` runs on its own thread in a tokio runtime, may block, and times out after 10 s.
     pub fn new<F, Answered>(provide: F) -> Self
     where
         F: Fn() -> Answered + Send + Sync + 'static,

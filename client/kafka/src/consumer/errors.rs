@@ -84,8 +84,8 @@ pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError
 
 pub(super) fn damaged(partition: &TopicPartition, damage: &Corruption) -> ClusterError {
     let message = format!(
-        "reading {}: {damage}. Nothing behind it was read; a healthy replica may have it, or it has to be passed over by \
-         committing a later offset",
+        "reading {}: {damage}. Later records were not read; use a healthy replica, or skip the batch by committing a \
+         later offset",
         place(partition)
     );
     error(ErrorClass::Fatal, CORRUPT_MESSAGE, message, partition)

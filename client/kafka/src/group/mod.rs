@@ -135,7 +135,7 @@ async fn beat(
     heard: &Endpoints,
 ) -> Result<GroupResponse> {
     if connection.api_versions.version(heartbeat::KEY, (0, 0)).is_none() {
-        return Err(no_streams_groups("it does not know StreamsGroupHeartbeat"));
+        return Err(no_streams_groups("it does not support StreamsGroupHeartbeat"));
     }
     if !connection.api_versions.has_feature("streams.version", 1) {
         return Err(no_streams_groups("feature streams.version is off"));
@@ -181,7 +181,7 @@ fn may_not_create(group_id: &str, response: &HeartbeatResponse) -> Option<Cluste
         .iter()
         .find_map(|(_, detail)| detail.split_once(REFUSAL));
     let topics = detail?.1.trim_end_matches('.');
-    let what = format!("making the internal topics of group {group_id} ({topics})");
+    let what = format!("creating the internal topics of group {group_id} ({topics})");
     Some(broker_error(
         Call::CreateTopics,
         TOPIC_AUTHORIZATION_FAILED,

@@ -250,7 +250,12 @@ impl<T> Channel<T> {
     }
 
     fn answered(&mut self, mut frame: Bytes) -> Result<Response<T>> {
-        let unexpected = || retry(MALFORMED, format!("{} answers what nobody asked", self.parts.address));
+        let unexpected = || {
+            retry(
+                MALFORMED,
+                format!("{} sent a response that matches no request", self.parts.address),
+            )
+        };
         let expected = self.unanswered.front().ok_or_else(unexpected)?;
         let header = ResponseHeader::decode(&mut frame, expected.frame.response_header).map_err(|_| unexpected())?;
         if header.correlation_id != expected.correlation {

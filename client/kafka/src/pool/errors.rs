@@ -71,12 +71,13 @@ fn missing_right(call: Call, code: ErrorCode) -> Option<&'static str> {
 fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
         (Call::Membership, INCONSISTENT_GROUP_PROTOCOL) => {
-            "the group has members of another kind: stop them, or give this application another id. Those that have left \
-             without a word are forgotten after their session time-out"
+            "the group has members of another kind: stop them, or give this application another ID. Members that have \
+             left without a word expire after their session timeout"
         }
         (Call::Membership, INVALID_GROUP_ID) => "give this application an id that is not empty",
         (Call::Membership, INVALID_SESSION_TIMEOUT) => {
-            "the session time-out has to be between group.min.session.timeout.ms and group.max.session.timeout.ms of the brokers"
+            "the session timeout must be between group.min.session.timeout.ms and group.max.session.timeout.ms of the \
+             brokers"
         }
         (Call::Membership, GROUP_MAX_SIZE_REACHED) => {
             "the group is full: raise group.max.size of the brokers, or run fewer threads"

@@ -45,7 +45,7 @@ impl NativeProducer {
                             self.failed.get_or_insert(error(class, code.into(), message, None));
                         }
                     }
-                    Err(error) => tracing::debug!(%error, "asking for a producer id again"),
+                    Err(error) => tracing::debug!(%error, "retrying the request for a producer ID"),
                 }
             }
             Tag::Coordinate(call, round) => self.coordinated(call, round, version, body, now),
@@ -142,7 +142,7 @@ impl NativeProducer {
             None => {
                 let last = match failure.refused.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
                     Some(0) => "; the connection was lost".to_owned(),
-                    Some(code) => format!("; the last answer was {}", describe(code.into())),
+                    Some(code) => format!("; the last response was {}", describe(code.into())),
                     None => String::new(),
                 };
                 let count = failure.records;

@@ -178,7 +178,7 @@ impl NativeProducer {
                     continue;
                 }
             };
-            let message = format!("topic {name} to write to: {why}; create it, or check its name and the rights");
+            let message = format!("topic {name} to write to: {why}; create it, or check its name and the ACLs");
             return Err(error(class, code, message, None));
         }
     }

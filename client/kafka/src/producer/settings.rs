@@ -70,7 +70,12 @@ impl<'a> Found<'a> {
         let Some((name, text)) = self.text(&["compression.type", "compression.codec"]) else {
             return Ok((Codec::None, None));
         };
-        let wrong = || fatal(0, format!("{name} is none of none, gzip, snappy, lz4 and zstd"));
+        let wrong = || {
+            fatal(
+                0,
+                format!("invalid {name}: expected `none`, `gzip`, `snappy`, `lz4` or `zstd`"),
+            )
+        };
         let codec = Codec::named(text).ok_or_else(wrong)?;
         let levels = match codec {
             Codec::Gzip => 1..=9,

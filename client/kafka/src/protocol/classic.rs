@@ -77,7 +77,7 @@ pub(crate) fn joined(group_id: &str, join: &JoinGroup, answer: JoinGroupResponse
             "" => String::new(),
             name => format!(" as {name}"),
         };
-        format!("joining group {group_id}{as_whom} with a session time-out of {timeout} ms")
+        format!("joining group {group_id}{as_whom} with a session timeout of {timeout} ms")
     })?;
     let members = answer.members.into_iter().map(|member| JoinedMember {
         member_id: member.member_id.to_string(),

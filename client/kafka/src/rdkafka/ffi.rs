@@ -275,7 +275,7 @@ impl Drop for Handle {
         let watcher = move || {
             if finished.recv_timeout(DESTROY_DEADLINE) == Err(mpsc::RecvTimeoutError::Timeout) {
                 tracing::warn!(
-                    "a Kafka client is still closing after {DESTROY_DEADLINE:?}; it goes on in the background"
+                    "a Kafka client is still closing after {DESTROY_DEADLINE:?}; it continues in the background"
                 );
             }
         };
@@ -285,7 +285,7 @@ impl Drop for Handle {
                 .spawn(watcher)
         });
         if let Err(error) = watched {
-            tracing::warn!(%error, "no thread to close a Kafka client on");
+            tracing::warn!(%error, "could not start a thread to close a Kafka client");
         }
     }
 }

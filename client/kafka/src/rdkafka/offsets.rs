@@ -30,7 +30,7 @@ impl<J: Send + 'static> Calls<J> {
             }
         };
         let spawned = std::thread::Builder::new().name("millstream-txn".into()).spawn(work);
-        spawned.map_err(|e| RawError::local(FAILED, format!("no thread for a transaction: {e}")))?;
+        spawned.map_err(|e| RawError::local(FAILED, format!("could not start a thread for a transaction: {e}")))?;
         Ok(Self {
             jobs,
             answers,
@@ -67,7 +67,7 @@ impl<J: Send + 'static> Calls<J> {
 impl<J> Drop for Calls<J> {
     fn drop(&mut self) {
         if self.under_way {
-            tracing::warn!("a call of librdkafka has not returned; it is left behind with its client");
+            tracing::warn!("a call to librdkafka has not returned; abandoning it and its client");
         }
     }
 }

@@ -29,9 +29,8 @@ use subscribe::Extractor;
 pub(crate) use wire::FOREIGN_KEY_HEADER;
 
 impl<K: 'static, V: 'static> KTable<K, V> {
-    /// Joins each row with the row of `other` that `foreign_key` names; a row that names none, or one that is not
-    /// there, has no result. `foreign_key` gives a key of `other`, or an `Option` of one. The tables need not have the
-    /// same number of partitions.
+    /// Performs an inner foreign-key join. `foreign_key` returns a key of `other`, or an `Option` of one. A row without
+    /// a foreign key or a matching row has no result. The tables may have different partition counts.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -70,8 +69,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Materialized::new(),
         )
     }
-    /// Works as [`join_on`](Self::join_on), with options, by a foreign key that may also depend on the key. The result
-    /// is stored if it is named, or if an operator needs that.
+    /// Like [`join_on`](Self::join_on), with options and a foreign key that may depend on the key. The result is
+    /// materialized if it is named or an operator requires it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -115,8 +114,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             materialized,
         )
     }
-    /// Works as [`join_on_with`](Self::join_on_with), by functions that can fail, or say with None that there is no
-    /// row. An error goes to the processing handler.
+    /// Like [`join_on_with`](Self::join_on_with), with fallible functions that return `None` for no row. Errors go to
+    /// the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -174,7 +173,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             false,
         )
     }
-    /// Joins each row with the row of `other` that `foreign_key` names, or None where there is none.
+    /// Performs a left foreign-key join. The joiner receives `None` if `foreign_key` matches no row of `other`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -211,7 +210,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Materialized::new(),
         )
     }
-    /// Works as [`left_join_on`](Self::left_join_on), with options, by a foreign key that may also depend on the key.
+    /// Like [`left_join_on`](Self::left_join_on), with options and a foreign key that may depend on the key.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -255,8 +254,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             materialized,
         )
     }
-    /// Works as [`left_join_on_with`](Self::left_join_on_with), by functions that can fail, or say with None that there
-    /// is no row. An error goes to the processing handler.
+    /// Like [`left_join_on_with`](Self::left_join_on_with), with fallible functions that return `None` for no row.
+    /// Errors go to the processing handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

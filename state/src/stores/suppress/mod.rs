@@ -31,7 +31,7 @@ const ROW_PREFIX_BYTES: usize = 9;
 /// Header of a changelog record that tells its format.
 const FORMAT: (&str, &[u8]) = ("v", &[3]);
 
-/// What waits in a buffer.
+/// The size of a suppression buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BufferTotals {
     /// Number of keys.
@@ -40,7 +40,7 @@ pub struct BufferTotals {
     pub bytes: u64,
 }
 
-/// An update that leaves the buffer.
+/// An update evicted from the buffer.
 pub struct Evicted<'a> {
     /// Key bytes.
     pub key: &'a [u8],
@@ -107,7 +107,7 @@ impl Unlogged {
     }
 }
 
-/// Updates that wait for more updates of their key.
+/// A buffer of the latest suppressed update per key.
 pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
@@ -145,18 +145,18 @@ impl SuppressBuffer {
         &self.core.spec.name
     }
 
-    /// How much waits.
+    /// Returns the buffer's size.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn totals(&self) -> Result<BufferTotals> {
         Ok(self.counted()?.totals)
     }
 
-    /// Adds an update, or replaces the one that waits; that one's place and prior value are kept.
+    /// Adds an update, or replaces the key's buffered one while keeping its position and prior value.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn put(
         &self,
         key: &[u8],
@@ -168,10 +168,10 @@ impl SuppressBuffer {
         self.put_one(key, (time, false), (new, old), context)
     }
 
-    /// The same where all updates of a key have the same time: where it waits need not be looked up first.
+    /// Like `put`, for keys whose updates all have the same time, which saves a lookup.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn put_at_time_of_key(
         &self,
         key: &[u8],
@@ -246,10 +246,11 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// The value of a key before the updates that wait. `None`: nothing waits. `Some(false)`: there was none.
+    /// Reads a key's value from before its buffered updates. Returns `None` if nothing is buffered, and `Some(false)`
+    /// if there was no value.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn prior(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<bool>> {
         let (mut place, mut found) = (Vec::new(), Vec::new());
         index_key(key, &mut place);
@@ -265,12 +266,11 @@ impl SuppressBuffer {
         ))
     }
 
-    /// Lends the updates to `f` and removes them, earliest time first, as long as `go_on` says so of the time of the
-    /// next one and of what waits. Nothing is borrowed while `f` runs, and the update still waits: operators behind may
-    /// look it up.
+    /// Passes updates to `f` and removes them, oldest first, while `go_on` accepts the next time and the buffer's size.
+    /// While `f` runs, the buffer is not borrowed, and downstream operators can still look up the update.
     ///
     /// # Errors
-    /// Of the database, or of `f`; the update then stays.
+    /// Propagates errors from the database and `f`. The entry then stays buffered.
     pub fn evict_while<E: From<StateError>>(
         &self,
         mut go_on: impl FnMut(i64, BufferTotals) -> bool,
@@ -333,7 +333,7 @@ impl SuppressBuffer {
     /// Writes the newest state of each key that changed to the changelog. Part of every commit.
     ///
     /// # Errors
-    /// Of the database or the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn log_changes(&self) -> Result<()> {
         self.counted()?;
         let mut unlogged = self.unlogged.take();

@@ -70,9 +70,9 @@ impl Retention {
 pub struct VersionedRow {
     /// Value bytes.
     pub value: Rc<[u8]>,
-    /// First moment at which it was valid.
+    /// Start of validity, inclusive.
     pub valid_from: i64,
-    /// First moment at which it was not any more; `None`: it is the newest.
+    /// End of validity, exclusive; `None` for the latest version.
     pub valid_to: Option<i64>,
 }
 
@@ -115,11 +115,11 @@ impl VersionedStore {
         &self.core.spec.name
     }
 
-    /// Adds a version. Gives the end of its validity, -1 if it is the newest, `i64::MIN` if it is too old to be kept:
-    /// the return codes of Kafka Streams.
+    /// Adds a version. As in Kafka Streams, returns the end of its validity, -1 if it is the newest, or `i64::MIN` if
+    /// it is too old to keep.
     ///
     /// # Errors
-    /// Of the database or the changelog.
+    /// Propagates errors from the database and the changelog.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<i64> {
         self.core.check_writable()?;
         if self.core.needs_admission(key, value, context) {
@@ -195,7 +195,7 @@ impl VersionedStore {
     /// The newest version, if it is not a deletion.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Option<VersionedRow>> {
         Ok(self.newest(key)?.0)
     }
@@ -219,7 +219,7 @@ impl VersionedStore {
     /// The version that was valid at a time, if it is still kept.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn get_as_of(&self, key: &[u8], timestamp: i64) -> Result<Option<VersionedRow>> {
         let (newest, since) = self.newest(key)?;
         let observed = self.core.observed();
@@ -232,11 +232,11 @@ impl VersionedStore {
         }
     }
 
-    /// Versions that were valid at some time of `from..=to`. For a `to` that is older than the history, only the newest
-    /// version is asked, which never expires.
+    /// Returns the versions valid at any time in `from..=to`. If `to` is outside the history retention, only the newest
+    /// version, which never expires, is considered.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn history(&self, key: &[u8], from: i64, to: i64, ascending: bool) -> Result<Vec<VersionedRow>> {
         let (newest, since) = self.newest(key)?;
         let observed = self.core.observed();

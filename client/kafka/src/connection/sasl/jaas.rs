@@ -29,14 +29,18 @@ impl Login {
         let flags = ["required", "requisite", "sufficient", "optional"];
         match words.next()? {
             Some(Word::Text(flag)) if flags.contains(&flag.to_ascii_lowercase().as_str()) => {}
-            _ => return Err("the word `required` is missing behind the login module"),
+            _ => return Err("the word `required` is missing after the login module"),
         }
         let mut options = Vec::new();
         loop {
             match words.next()? {
                 Some(Word::Text(name)) => match (words.next()?, words.next()?) {
                     (Some(Word::Equals), Some(Word::Text(value))) => options.push((name, value)),
-                    _ => return Err("an option has no value; values with signs or spaces need double quotes"),
+                    _ => {
+                        return Err(
+                            "an option has no value; values with special characters or spaces need double quotes",
+                        );
+                    }
                 },
                 Some(Word::Equals) => return Err("an option has no name"),
                 Some(Word::End) | None => break,
@@ -83,7 +87,7 @@ impl Words<'_> {
     fn quoted(&mut self, quote: char) -> Result<String, &'static str> {
         let mut text = String::new();
         loop {
-            match self.0.next().ok_or("a quote does not end")? {
+            match self.0.next().ok_or("a quote is not closed")? {
                 '\\' => text.push(self.escaped()?),
                 c if c == quote => return Ok(text),
                 c => text.push(c),
@@ -92,7 +96,7 @@ impl Words<'_> {
     }
 
     fn escaped(&mut self) -> Result<char, &'static str> {
-        Ok(match self.0.next().ok_or("a quote does not end")? {
+        Ok(match self.0.next().ok_or("a quote is not closed")? {
             'n' => '\n',
             't' => '\t',
             'r' => '\r',

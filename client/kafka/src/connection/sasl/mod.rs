@@ -58,7 +58,7 @@ impl Mechanism {
 }
 
 const CREDENTIALS: &str = "the user name or password, sasl.username and sasl.password";
-const TOKEN: &str = "the token: it may have expired, or be meant for somebody else";
+const TOKEN: &str = "the token: it may have expired, or be intended for another audience";
 
 /// Gives how long the session lasts, if it has an end.
 pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechanism) -> Result<Option<Duration>> {
@@ -182,6 +182,6 @@ fn missing(what: String) -> millstream_cluster::ClusterError {
 }
 
 fn unexpected(address: &str, what: &str) -> millstream_cluster::ClusterError {
-    let message = format!("the broker at {address} did not keep to SASL: it sent {what}");
+    let message = format!("the broker at {address} violated the SASL protocol: it sent {what}");
     fatal(AUTHENTICATION, message)
 }

@@ -80,7 +80,7 @@ impl<'a> Scram<'a> {
     /// # Errors
     /// What is wrong with the challenge.
     pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
-        let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is no text")?;
+        let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
         if fields.contains_key("m") {
             return Err("an extension of SCRAM that is not known here".into());
@@ -92,7 +92,7 @@ impl<'a> Scram<'a> {
             return Err("a challenge that does not continue our nonce".into());
         }
         let salt = BASE64.decode(salt).map_err(|_| "a salt that cannot be read")?;
-        let iterations: u32 = iterations.parse().map_err(|_| "a number of iterations that is none")?;
+        let iterations: u32 = iterations.parse().map_err(|_| "an invalid number of iterations")?;
         if !(FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(&iterations) {
             return Err(format!(
                 "{iterations} iterations, where {FEWEST_ITERATIONS} to {MOST_ITERATIONS} are accepted"
@@ -121,7 +121,7 @@ impl Expected {
     /// # Errors
     /// What it said instead of that.
     pub(super) fn check(&self, last: &[u8]) -> Result<(), String> {
-        let last = std::str::from_utf8(last).map_err(|_| "a last message that is no text")?;
+        let last = std::str::from_utf8(last).map_err(|_| "a last message that is not UTF-8")?;
         let fields = fields(last);
         if let Some(error) = fields.get("e") {
             return Err(format!("the error {error:?}"));

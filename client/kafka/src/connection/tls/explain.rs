@@ -11,7 +11,7 @@ pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
     Some(match error {
         Error::InvalidCertificate(why) => {
             let what = certificate(error, why);
-            format!("shows a certificate that is not accepted: {what}")
+            format!("presented a certificate that is not accepted: {what}")
         }
         Error::AlertReceived(alert) => refused(*alert),
         Error::InvalidMessage(_) => {
@@ -21,12 +21,12 @@ pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
         Error::PeerIncompatible(why) => {
             format!("supports no TLS parameters that this client allows ({why:?}); {RESTRICTIONS}")
         }
-        other => format!("does not keep to TLS: {other}"),
+        other => format!("violated the TLS protocol: {other}"),
     })
 }
 
 fn certificate(error: &Error, why: &CertificateError) -> String {
-    const AUTHORITY: &str = "set ssl.ca.location to a PEM file with the authority's certificate";
+    const AUTHORITY: &str = "set ssl.ca.location to a PEM file with the CA certificate";
     match why {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "it has expired (or the clock of this machine is wrong)".into()
@@ -53,11 +53,11 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
         }
         CertificateError::BadSignature => format!("it was not signed by the authority it names; {AUTHORITY}"),
         _ if is_authority(error) => {
-            format!("it signed itself and is not trusted; {AUTHORITY}, or with this very certificate")
+            format!("it is self-signed and is not trusted; {AUTHORITY}, or with this certificate itself")
         }
         _ => match reason(error) {
             Some(webpki::Error::UnsupportedCertVersion) => {
-                "it is of the old version 1; sign it anew with extensions, subjectAltName among them".into()
+                "it is an X.509 version 1 certificate; reissue it with extensions, including subjectAltName".into()
             }
             Some(other) => format!("{other}"),
             None => format!("{why}"),
@@ -77,8 +77,8 @@ fn refused(alert: AlertDescription) -> String {
         | AlertDescription::BadCertificate
         | AlertDescription::HandshakeFailure
         | AlertDescription::NoCertificate => format!(
-            "ended the TLS handshake ({alert:?}): it may want a certificate of ours; set ssl.certificate.location and ssl.key.location, \
-             or {RESTRICTIONS}"
+            "ended the TLS handshake ({alert:?}): it may require a client certificate (mutual TLS); set \
+             ssl.certificate.location and ssl.key.location, or {RESTRICTIONS}"
         ),
         AlertDescription::UnknownCA
         | AlertDescription::CertificateUnknown
@@ -86,7 +86,7 @@ fn refused(alert: AlertDescription) -> String {
         | AlertDescription::CertificateRevoked
         | AlertDescription::AccessDenied
         | AlertDescription::UnsupportedCertificate => {
-            format!("does not accept our certificate ({alert:?}); see ssl.certificate.location")
+            format!("does not accept the client certificate ({alert:?}); see ssl.certificate.location")
         }
         AlertDescription::ProtocolVersion | AlertDescription::InsufficientSecurity => {
             format!("ended the TLS handshake ({alert:?}); {RESTRICTIONS}")

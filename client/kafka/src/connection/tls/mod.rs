@@ -67,7 +67,7 @@ impl Tls {
                 let chain = files::certificates(certificate).map_err(wrong)?;
                 let key = files::key(key, files.key_password).map_err(wrong)?;
                 let config = config.with_client_auth_cert(chain, key);
-                config.map_err(|error| wrong(format!("certificate and key of this client do not fit: {error}")))?
+                config.map_err(|error| wrong(format!("the client certificate and key do not match: {error}")))?
             }
         };
         if files.revoked.is_some() {
@@ -94,16 +94,18 @@ fn authorities(files: &Files<'_>) -> std::result::Result<Authorities, String> {
         let found = rustls_native_certs::load_native_certs();
         roots.add_parsable_certificates(found.certs);
         if roots.is_empty() {
-            return Err("this machine has no list of trusted authorities (Debian: package ca-certificates): install it, or set \
-                        ssl.ca.location to a PEM file"
-                .into());
+            return Err(
+                "this machine has no list of trusted CA certificates (Debian: package ca-certificates): \
+                 install it, or set ssl.ca.location to a PEM file"
+                    .into(),
+            );
         }
         return Ok((roots, Vec::new()));
     };
     let trusted = files::certificates(source)?;
     roots.add_parsable_certificates(trusted.iter().cloned());
     match roots.is_empty() {
-        true => Err("the certificates of the trusted authorities cannot be read".into()),
+        true => Err("the trusted CA certificates cannot be read".into()),
         false => Ok((roots, trusted)),
     }
 }
