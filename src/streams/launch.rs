@@ -93,10 +93,9 @@ impl KafkaStreamsBuilder {
 
     fn launch_blocking(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<KafkaStreams> {
         let config = Arc::new(self.config);
-        topology
-            .warnings()
-            .iter()
-            .for_each(|warning| tracing::warn!("{warning}"));
+        for warning in topology.warnings().iter() {
+            tracing::warn!("{warning}");
+        }
         let engine = state_of(&config, &topology)?;
         let process_id = engine.process_id().to_owned();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;

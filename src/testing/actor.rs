@@ -48,7 +48,7 @@ impl Park for Flag {
 
 pub(super) enum Machine {
     Control(Control),
-    Updater(StateUpdater),
+    Updater(Box<StateUpdater>),
     Leader(GroupLeader),
     Global(GlobalRunner),
     Stream(StreamRunner),

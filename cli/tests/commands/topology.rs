@@ -89,7 +89,7 @@ fn enabling_ordering_keeps_the_state_and_asks_to_drain_the_repartition_topics() 
     let [old, new] = [EventTime::default(), EventTime::ordered()].map(|event_time| {
         described(|builder| {
             builder.event_time(event_time);
-            builder
+            let _ = builder
                 .stream::<String, String>("lines")
                 .group_by(|_, word| word.clone())
                 .count_with("words");

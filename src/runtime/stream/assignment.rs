@@ -324,15 +324,11 @@ impl StreamThread {
             ));
         };
         let application_id = &self.cx.config.application_id;
-        let full = |name: String| -> Arc<str> { name.into() };
-        let sinks = subtopology
-            .sinks
-            .iter()
-            .map(|t| full(t.full_name(application_id)))
-            .collect();
+        let full = |topic: &TopicRef| -> Arc<str> { topic.full_name(application_id).into() };
+        let sinks = subtopology.sinks.iter().map(full).collect();
         let stores = || subtopology.stores.iter().enumerate();
         let changelogs: Vec<Option<Arc<str>>> = stores()
-            .map(|(_, s)| s.changelog.as_ref().map(|t| full(t.full_name(application_id))))
+            .map(|(_, s)| s.changelog.as_ref().map(|t| t.full_name(application_id).into()))
             .collect();
         let logged = stores()
             .zip(&changelogs)
