@@ -85,6 +85,12 @@ fn an_offset_without_a_topic_id_is_not_carried_over_to_a_recreated_topic() {
     }
 }
 
+/// The control thread stalls for 27 s while the stream thread keeps trying to commit.
+#[test]
+fn a_removed_member_waits_for_its_next_heartbeat_instead_of_stopping() {
+    lifecycle::run(lifecycle::FIRST_SEED + 1_049_757, false).unwrap().unwrap();
+}
+
 /// The histories of these simulations are right; with one thing made wrong they are not.
 #[test]
 fn whatever_is_wrong_in_a_history_is_found() {

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 use super::{BACKOFF, StreamThread, offsets::Io, slot::Slot};
 use crate::{
     clock::Now,
-    cluster::{ClusterError, ErrorClass, TaskId, TaskLists},
+    cluster::{ClusterError, ErrorClass, TaskId, TaskLists, codes},
     commit::{Attempt, CommitStep, Outcome},
     error::{Error, Result},
     failpoint::fail_point,
@@ -28,6 +28,10 @@ pub(super) enum Purpose {
 
 /// After so many commits that came to nothing, one after the other, the thread gives up.
 const MAX_ABORTS: u32 = 20;
+/// The backoff grows with each of the first so many aborts.
+const BACKOFF_STEPS: u32 = 10;
+/// The errors of a commit by a member that the group has removed.
+const REMOVED: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
 /// Longest sleep while a commit is under way, in case a client forgets to wake us.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -182,7 +186,13 @@ impl StreamThread {
     /// Nothing took effect: every task starts again from what is committed. Whether it is still ours, the next heartbeat says.
     fn undone(&mut self, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
-        self.aborts_in_a_row += 1;
+        // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.
+        let rejected_as = self.link.shared.identity().filter(|_| REMOVED.contains(&cause.code));
+        let awaits_heartbeat = rejected_as.is_some() && rejected_as == self.rejected_as;
+        self.rejected_as = rejected_as;
+        if !awaits_heartbeat || self.aborts_in_a_row < BACKOFF_STEPS {
+            self.aborts_in_a_row += 1;
+        }
         self.interleaving.aborted();
         if self.aborts_in_a_row > MAX_ABORTS {
             let times = self.aborts_in_a_row;
@@ -212,7 +222,7 @@ impl StreamThread {
         }
         let at_once = !matches!(cause.class, ErrorClass::Migrated | ErrorClass::Corrupted);
         let pause = if at_once { Duration::ZERO } else { BACKOFF };
-        self.resume_at = now.elapsed + pause * self.aborts_in_a_row.min(10);
+        self.resume_at = now.elapsed + pause * self.aborts_in_a_row.min(BACKOFF_STEPS);
         Ok(())
     }
 }

@@ -120,6 +120,8 @@ pub(crate) struct StreamThread {
     /// Those of [`StopFlags`] that have been answered.
     commits_wanted: u64,
     aborts_in_a_row: u32,
+    /// The identity under which the group rejected the last commit.
+    rejected_as: Option<crate::cluster::GroupIdentity>,
     /// Of the last commit.
     signature: i64,
     resume_at: Duration,
@@ -182,6 +184,7 @@ impl StreamThread {
             commit_requested: false,
             commits_wanted: 0,
             aborts_in_a_row: 0,
+            rejected_as: None,
             signature: first_signature(&cx, now),
             resume_at: Duration::ZERO,
             worked_last: None,
