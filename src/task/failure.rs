@@ -8,7 +8,7 @@ const UNREADABLE_ROW: &str = "make the store's serde read the rows that earlier 
     #[serde(default)]), or reset the application; no handler skips the input record, because the fault is in the state";
 const REJECTED_UPDATE: &str = "keep the row smaller, raise max.message.bytes of the changelog topic and max.request.size \
     of the producer, or install a production handler that skips the update";
-pub(super) const INVALID_TIMESTAMP: &str = "correct the producer, the timestamp extractor or the clock; to skip such records, \
+pub(super) const INVALID_TIMESTAMP: &str = "correct the topology or the record, or check the clock; to skip such records, \
     use Consumed::max_ahead with a deserialization handler that continues (future timestamps) or \
     TimestampExtractor::LogAndSkip (negative ones)";
 

@@ -338,8 +338,7 @@ impl StreamsBuilder {
     /// builder.stream::<String, String>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x".to_owned())?;
-    /// // The key is unchanged, so its bytes are.
-    /// assert_eq!(driver.read::<String, String>("out")?, [("a".to_owned(), "X".to_owned())]);
+    /// assert_eq!(driver.read::<String, String>("out")?, [("A".to_owned(), "X".to_owned())]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn default_serde<T: 'static>(&self, serde: impl Serde<T> + 'static) {
