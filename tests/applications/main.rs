@@ -2,6 +2,7 @@
 
 mod backlogs;
 mod bad_state;
+mod cached_joins;
 mod client;
 mod closing;
 mod failures;

@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 use millstream_state::StoreIndex;
 
-use super::{NodeScope, ProcessResult, TaskContext, TaskGraph, factory::Hook};
+use super::{NodeScope, ProcessResult, SourceIndex, TaskContext, TaskGraph, factory::Hook};
 
 /// The record cache of a table.
 #[doc(hidden)]
@@ -12,6 +12,7 @@ pub struct TableCache {
     context: Rc<TaskContext>,
     flush: Hook,
     only_writes: bool,
+    feeds_join: bool,
 }
 
 impl TableCache {
@@ -49,9 +50,14 @@ impl NodeScope<'_> {
             context: self.context.clone(),
             flush: Box::new(f.clone()),
             only_writes: self.children_only_write(),
+            feeds_join: self.feeds_join(),
         };
         self.hooks.caches.push(cache);
         self.on_flush(f);
+    }
+
+    pub(crate) fn feeds_join(&self) -> bool {
+        self.children.iter().any(|(_, port)| port.feeds_join)
     }
 
     pub(crate) fn children_only_write(&self) -> bool {
@@ -60,6 +66,23 @@ impl NodeScope<'_> {
 }
 
 impl TaskGraph {
+    /// Flushes the caches upstream of table joins before a record of another source than the last.
+    ///
+    /// A join reads the other table through its cache. If both sides held updates, each would see a row that the join has
+    /// not been told of: two deletions would hide each other, and a row that never leaves the cache would keep its result.
+    #[inline]
+    pub(super) fn switch_to(&self, source: SourceIndex) -> ProcessResult {
+        if self.last_source.replace(Some(source)) == Some(source) {
+            return Ok(());
+        }
+        let mut caches = self
+            .hooks
+            .caches
+            .iter()
+            .filter(|cache| cache.feeds_join && cache.updates() > 0);
+        caches.try_for_each(|cache| cache.flush(usize::MAX))
+    }
+
     /// Returns the record caches of tables, upstream ones first.
     #[doc(hidden)]
     pub fn table_caches(&self) -> &[TableCache] {

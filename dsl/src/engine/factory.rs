@@ -21,13 +21,23 @@ pub struct AnyPort {
     pub(crate) only_writes: bool,
     /// The operator takes the late records of its parent instead of the results.
     pub(crate) takes_late: bool,
+    /// The operator, or one downstream in the same task, is a side of a table-table or foreign-key join.
+    pub(crate) feeds_join: bool,
 }
 impl AnyPort {
+    /// Marks the operator as a side of a join of two tables.
+    pub(crate) fn joining(self) -> Self {
+        Self {
+            feeds_join: true,
+            ..self
+        }
+    }
     /// The edge with something around its operator.
     pub(crate) fn wrapped(self, name: &Arc<str>, around: Rc<dyn Around>) -> Self {
-        let takes_late = self.takes_late;
+        let (takes_late, feeds_join) = (self.takes_late, self.feeds_join);
         Self {
             takes_late,
+            feeds_join,
             ..(self.wrap)(&*self.edge, name, around).unwrap_or(self)
         }
     }
@@ -83,6 +93,7 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
         edge: Box::new(port),
         only_writes: false,
         takes_late: false,
+        feeds_join: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<StreamPort<K, V>>()?.clone();
             let name = name.clone();
@@ -97,6 +108,7 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
         edge: Box::new(port),
         only_writes: false,
         takes_late: false,
+        feeds_join: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<TablePort<K, V>>()?.clone();
             let name = name.clone();

@@ -1,5 +1,8 @@
 //! The operators of one task, and the steps its owner drives it with.
-use std::{cell::RefCell, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
 
 use millstream_state::{Headers, TaskState};
 
@@ -35,6 +38,7 @@ pub struct TaskGraph {
     pub(crate) sink_topics: Vec<TopicRef>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) hooks: Hooks,
+    pub(crate) last_source: Cell<Option<SourceIndex>>,
     pub(crate) timed: Vec<super::time::TimedNode>,
     pub(crate) headers: RefCell<Headers>,
 }
@@ -89,6 +93,7 @@ impl TaskGraph {
     /// what `extract_timestamp` gave.
     pub fn process(&self, source: SourceIndex, record: RawRecord<'_>, timestamp: i64) -> ProcessResult {
         let entry = self.entry(source)?;
+        self.switch_to(source)?;
         let by_pattern = record.topic.map(Rc::from);
         self.enter(entry, by_pattern, &entry.with_topic(&record), timestamp)
     }
@@ -102,6 +107,7 @@ impl TaskGraph {
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
+        self.switch_to(source)?;
         let by_pattern = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
         let timestamp = entry.port.extract_timestamp(&self.context, record, partition_time)?;

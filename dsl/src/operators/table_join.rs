@@ -214,7 +214,8 @@ fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             other: other(scope)?,
             joiner: joiner.clone(),
             children: scope.table_children()?,
-        }))
+        })
+        .joining())
     })
 }
 

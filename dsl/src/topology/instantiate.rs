@@ -102,7 +102,9 @@ pub(super) fn build(
                 entries.extend(topics.refs().into_iter().map(|topic| (topic, port.clone(), *global)));
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
+                let feeds_join = scope.feeds_join();
                 let mut port = factory.instantiate(&mut scope)?;
+                port.feeds_join |= feeds_join;
                 port.only_writes |= matches!(node.kind, NodeKind::Sink { .. });
                 let wrapper = data.wrapper.as_ref().filter(|_| node.is_processor());
                 if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
@@ -123,6 +125,7 @@ pub(super) fn build(
     let entries = entries.collect();
     all.init.drain(..).try_for_each(|init| init(&context))?;
     Ok(TaskGraph {
+        last_source: Default::default(),
         context,
         source_topics,
         sink_topics,

@@ -136,7 +136,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 foreign_key: foreign_key.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
-            }))
+            })
+            .joining())
         });
         writer.add_processor(&names.subscribe, std::slice::from_ref(&self.primary_name), subscribe);
         let nullable: SharedSerde<Option<KO>> = Arc::new(OptionSerde::new(self.foreign_key.clone()));
@@ -215,7 +216,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 value: value.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
-            }))
+            })
+            .joining())
         });
         writer.add_processor(&names.answer_all, std::slice::from_ref(&self.foreign_name), answer_all);
         let foreign = Arc::new(self.foreign_key.clone());

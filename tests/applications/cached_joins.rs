@@ -1,0 +1,108 @@
+//! Table joins converge although both tables change while their updates are in record caches.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+
+use crate::support::{PATIENCE, until};
+
+type Table = KTable<i64, i64>;
+type Rows = BTreeMap<i64, i64>;
+
+const KEYS: i64 = 200;
+
+/// Caches are on, and only `until_caught_up` commits.
+fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
+    KafkaStreams::builder("joins")
+        .state_dir(dir)
+        .commit_interval(minutes(10))
+}
+
+/// Applies seeded updates and deletions to two tables in several commits. Returns both tables and the result.
+async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    let (topics, nullable) = (["left", "right", "out"], || OptionSerde::new(I64Serde));
+    cluster.create_topics(&topics, 8).unwrap();
+    let builder = StreamsBuilder::new();
+    join(&builder.table("left"), &builder.table("right"))
+        .to_stream()
+        .to("out");
+    let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
+    let (app, mut seed) = (app.await.unwrap(), 1_i64);
+    let mut below = |limit: i64| {
+        seed = seed * 48_271 % 0x7fff_ffff;
+        seed % limit
+    };
+    for round in 0..6 {
+        app.handle().pause().unwrap();
+        for (side, topic) in (0..).zip(&topics[..2]) {
+            let mut writer = cluster.writer(topic, I64Serde, nullable()).unwrap();
+            for n in 0..2 * KEYS {
+                let value = (below(2) == 0).then(|| below(KEYS));
+                writer
+                    .send_at(below(KEYS), value, (round * 2 * KEYS + n) * 2 + side + 1)
+                    .unwrap();
+            }
+            writer.flush().unwrap();
+        }
+        app.handle().resume().unwrap();
+        app.until_caught_up(PATIENCE).await.unwrap();
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+    topics.map(|topic| {
+        let latest = BTreeMap::from_iter(cluster.read(topic, I64Serde, nullable()).unwrap());
+        latest.into_iter().filter_map(|(key, row)| Some((key, row?))).collect()
+    })
+}
+
+#[tokio::test]
+async fn an_inner_join_deletes_a_result_when_both_rows_are_deleted() {
+    let [left, right, out] = run(|left, right| left.join(right, |a, b| a + b)).await;
+    let expected = left.iter().filter_map(|(key, a)| Some((*key, a + right.get(key)?)));
+    assert_eq!(out, expected.collect());
+}
+
+#[tokio::test]
+async fn an_aggregate_of_a_join_counts_each_result_once() {
+    let count = |left: &Table, right: &Table| left.join(right, |a, _| *a).group_by(|_, a| (0_i64, *a)).count();
+    let [left, right, out] = run(count).await;
+    assert_eq!(
+        out[&0],
+        left.keys().filter(|key| right.contains_key(key)).count() as i64
+    );
+}
+
+#[tokio::test]
+async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    let nullable = || OptionSerde::new(I64Serde);
+    cluster.create_topics(&["left", "right", "out"], 8).unwrap();
+    let builder = StreamsBuilder::new();
+    let table = |topic: &str, store| builder.stream::<i64, Option<i64>>(topic).to_table_opt_with(store);
+    let left: Table = table("left", Materialized::named("left").caching(false));
+    let right: Table = table("right", Materialized::named("right"));
+    let joined = left.join_on(&right, |row| Some(*row), |row, _| *row);
+    joined.to_stream().to("out");
+    let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
+    let app = app.await.unwrap();
+    app.until_caught_up(PATIENCE).await.unwrap();
+    let write = |topic, exists: bool| {
+        let rows = (0..KEYS).map(|key| (key, exists.then_some(key)));
+        cluster.write(topic, I64Serde, nullable(), rows).unwrap();
+    };
+    let results = || {
+        let latest = BTreeMap::from_iter(cluster.read("out", I64Serde, nullable()).unwrap());
+        latest.values().flatten().count() as i64
+    };
+    // The thread flushes early until it has measured what a flush costs.
+    for _ in 0..5 {
+        write("right", true);
+        write("left", true);
+        until("every row has a result", || results() == KEYS).await;
+        write("right", false);
+        app.until_caught_up(PATIENCE).await.unwrap();
+        assert_eq!(results(), 0);
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+}
