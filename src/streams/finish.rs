@@ -23,7 +23,7 @@ impl KafkaStreams {
     /// Processes all input, then closes every open window and waits until the results are committed. This also releases
     /// suppressed updates, unmatched records of outer joins and records in the grace period of a join.
     ///
-    /// Call it after the input has ended, and on every instance of the application. The instance keeps running. Records that
+    /// Call it after the input has ended, concurrently on every instance. The instance keeps running. Records that
     /// arrive later for the closed windows are late, also after a restart. No punctuation runs because of it.
     ///
     /// # Errors

@@ -159,7 +159,6 @@ impl TaskContext {
             return;
         }
         let (from, now, hint) = (self.stream_time(), self.wall_clock_ms(), unit_hint(timestamp));
-        self.warnings.last_jump.replace(Some((timestamp, self.position())));
         let written = if kafka_timestamp < 0 {
             now
         } else {
@@ -169,6 +168,10 @@ impl TaskContext {
         // A jump to the present ends a quiet period.
         let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > JUMP_MS;
         let is_suspect = is_future || is_large || !hint.is_empty();
+        // The first record of a task always jumps.
+        if is_suspect || from >= 0 {
+            self.warnings.last_jump.replace(Some((timestamp, self.position())));
+        }
         if !is_suspect || !self.warnings.reports_jumps.get() || self.restores_until.get().is_some() {
             return;
         }
@@ -184,7 +187,7 @@ impl TaskContext {
                 to = timestamp,
                 wall_clock = now,
                 "stream time jumped, so older records may be dropped as late{hint}; if the timestamp is wrong, correct \
-                 the producer or the extractor, set Consumed::max_ahead, and recover with rewind_stream_time"
+                 the producer or the extractor; if it is in the future, set Consumed::max_ahead and recover with rewind_stream_time"
             );
         }
     }
