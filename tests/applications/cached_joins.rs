@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use millstream::prelude::*;
 
@@ -75,6 +76,7 @@ async fn an_aggregate_of_a_join_counts_each_result_once() {
 
 #[tokio::test]
 async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
+    static JOINED: AtomicI64 = AtomicI64::new(0);
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let nullable = || OptionSerde::new(I64Serde);
     cluster.create_topics(&["left", "right", "out"], 8).unwrap();
@@ -82,13 +84,13 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
     let table = |topic: &str, store| builder.stream::<i64, Option<i64>>(topic).to_table_opt_with(store);
     let left: Table = table("left", Materialized::named("left").caching(false));
     let right: Table = table("right", Materialized::named("right"));
-    let joined = left.join_on(&right, |row| Some(*row), |row, _| *row);
+    let joined = left.join_on(&right, |row| Some(*row), |_, _| JOINED.fetch_add(1, SeqCst));
     joined.to_stream().to("out");
     let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
     let app = app.await.unwrap();
     app.until_caught_up(PATIENCE).await.unwrap();
-    let write = |topic, exists: bool| {
-        let rows = (0..KEYS).map(|key| (key, exists.then_some(key)));
+    let write = |topic, round: i64, exists: bool| {
+        let rows = (round * KEYS..(round + 1) * KEYS).map(|key| (key, exists.then_some(key)));
         cluster.write(topic, I64Serde, nullable(), rows).unwrap();
     };
     let results = || {
@@ -96,11 +98,12 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
         latest.values().flatten().count() as i64
     };
     // The thread flushes early until it has measured what a flush costs.
-    for _ in 0..5 {
-        write("right", true);
-        write("left", true);
-        until("every row has a result", || results() == KEYS).await;
-        write("right", false);
+    for round in 0..5 {
+        JOINED.store(0, SeqCst);
+        write("right", round, true);
+        write("left", round, true);
+        until("every row has a result", || JOINED.load(SeqCst) >= KEYS).await;
+        write("right", round, false);
         app.until_caught_up(PATIENCE).await.unwrap();
         assert_eq!(results(), 0);
     }
