@@ -46,9 +46,10 @@ impl Park for Flag {
     fn wait(&self, _limit: Duration) {}
 }
 
+#[expect(clippy::large_enum_variant, reason = "one value per simulated thread")]
 pub(super) enum Machine {
     Control(Control),
-    Updater(Box<StateUpdater>),
+    Updater(StateUpdater),
     Leader(GroupLeader),
     Global(GlobalRunner),
     Stream(StreamRunner),

@@ -270,7 +270,7 @@ impl Instance {
         let name = |part: &str| format!("{}.{part}", self.index);
         let mut actors = vec![
             Actor::new(name("control"), Machine::Control(services.control), for_control),
-            Actor::new(name("updater"), Machine::Updater(services.updater.into()), for_updater),
+            Actor::new(name("updater"), Machine::Updater(services.updater), for_updater),
         ];
         if let Some(leader) = services.leader {
             actors.push(Actor::new(name("leader"), Machine::Leader(leader), for_leader));
