@@ -97,10 +97,13 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
         let latest = BTreeMap::from_iter(cluster.read("out", I64Serde, nullable()).unwrap());
         latest.values().flatten().count() as i64
     };
+    let processed = || app.metrics().records_processed;
     // The thread flushes early until it has measured what a flush costs.
     for round in 0..5 {
         JOINED.store(0, SeqCst);
+        let before = processed();
         write("right", round, true);
+        until("the rows are cached", || processed() >= before + KEYS as u64).await;
         write("left", round, true);
         until("every row has a result", || JOINED.load(SeqCst) >= KEYS).await;
         write("right", round, false);
