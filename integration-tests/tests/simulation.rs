@@ -88,7 +88,22 @@ fn an_offset_without_a_topic_id_is_not_carried_over_to_a_recreated_topic() {
 /// The control thread stalls for 27 s while the stream thread keeps trying to commit.
 #[test]
 fn a_removed_member_waits_for_its_next_heartbeat_instead_of_stopping() {
-    lifecycle::run(lifecycle::FIRST_SEED + 1_049_757, false).unwrap().unwrap();
+    lifecycle::run(lifecycle::FIRST_SEED + 1_049_757, false)
+        .unwrap()
+        .unwrap();
+}
+
+#[test]
+fn a_task_whose_store_fails_while_it_is_built_is_opened_again() {
+    for seed in [40_018_622, CLASSIC_SEEDS + 50_028_497] {
+        assert!(run_without_failure(seed..seed + 1).compared > 0);
+    }
+}
+
+#[test]
+fn a_start_does_not_wait_for_the_open_transaction_of_another_instance() {
+    let seed = CLASSIC_SEEDS + 50_012_687;
+    assert!(run_without_failure(seed..seed + 1).compared > 0);
 }
 
 /// The histories of these simulations are right; with one thing made wrong they are not.

@@ -315,8 +315,14 @@ impl Deployment {
         let changelogs = subtopologies.flat_map(|s| s.state_changelog_topics.iter().map(|topic| topic.name.clone()));
         let changelogs: Vec<String> = changelogs.collect();
         let with_rows = operator.with_records(&changelogs)?;
-        if changelogs.is_empty() || !operator.committed(group)?.is_empty() {
+        if changelogs.is_empty() {
             return Ok(());
+        }
+        match operator.committed(group) {
+            Ok(offsets) if offsets.is_empty() => {}
+            Err(error) if error.code != UNSTABLE_OFFSET_COMMIT => return Err(error.into()),
+            // An open transaction also shows that the group is in use. Each task checks its own offsets when it opens.
+            _ => return Ok(()),
         }
         if with_rows.is_empty() {
             return self.begin(operator);

@@ -279,7 +279,10 @@ impl StreamThread {
             Ok(mut task) if wanted => {
                 let view = task.database.view();
                 self.starts.doubted.remove(&opened.task);
-                let mut task = self.build(opened.task, task, now)?;
+                // Operators read their stores while they are built. After an error that the thread survives, the task starts over.
+                let mut task = self
+                    .build(opened.task, task, now)
+                    .inspect_err(|_| self.revive(opened.task))?;
                 if let Some(view) = self.check_keys(&mut task, view) {
                     self.cx.views.show(opened.task, self.link.member, view);
                 }
