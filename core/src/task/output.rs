@@ -5,6 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     sync::Arc,
 };
 
@@ -52,7 +53,7 @@ pub struct Output {
     in_transaction: Cell<bool>,
     error: RefCell<Option<ClusterError>>,
     changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
-    acknowledged: RefCell<FxHashMap<(TaskId, StoreIndex), i64>>,
+    acknowledged: RefCell<FxHashMap<TaskId, BTreeMap<StoreIndex, i64>>>,
     sent: Cell<u64>,
     dead_letter_topic: Option<Arc<str>>,
     dead_letters: Cell<u64>,
@@ -373,8 +374,8 @@ impl Output {
             let changelogs = self.changelogs.borrow();
             let mut positions = self.acknowledged.borrow_mut();
             producer.take_acknowledged(&mut |topic, partition, offset| {
-                if let Some(store) = changelogs.get(&(topic, partition)) {
-                    let position = positions.entry(*store).or_insert(0);
+                if let Some((task, store)) = changelogs.get(&(topic, partition)) {
+                    let position = positions.entry(*task).or_default().entry(*store).or_insert(0);
                     *position = (*position).max(offset + 1);
                 }
             });
@@ -384,15 +385,8 @@ impl Output {
     /// Changelog positions (next to write) of one task since they were last taken.
     pub fn take_positions(&self, task: TaskId) -> Vec<(StoreIndex, i64)> {
         self.collect_acknowledged();
-        let mut positions = self.acknowledged.borrow_mut();
-        let mut own: Vec<_> = positions
-            .iter()
-            .filter(|((t, _), _)| *t == task)
-            .map(|((_, s), p)| (*s, *p))
-            .collect();
-        positions.retain(|(t, _), _| *t != task);
-        own.sort();
-        own
+        let positions = self.acknowledged.borrow_mut().remove(&task);
+        positions.into_iter().flatten().collect()
     }
 
     /// Forgets positions of writes that do not count (aborted, or of tasks that are gone).

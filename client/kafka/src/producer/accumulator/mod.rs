@@ -113,6 +113,8 @@ pub(super) struct RecordAccumulator {
     held_until: Option<Instant>,
     /// A request got no answer, and not everything is acknowledged since.
     lost: bool,
+    /// Some partition has an offset for `take_acknowledged`, which a commit calls for each task.
+    has_acknowledged: bool,
     round: u32,
     now: Instant,
     failure: Option<Failure>,
@@ -135,6 +137,7 @@ impl RecordAccumulator {
             identity: None,
             held_until: None,
             lost: false,
+            has_acknowledged: false,
             round: 0,
             now,
             failure: None,
@@ -402,6 +405,7 @@ impl RecordAccumulator {
             (Verdict::Done, Reply::Code(_, offset)) => {
                 if let Some(batch) = slot.written(flight, (offset >= 0).then_some(offset)) {
                     self.waiting_bytes -= batch.length();
+                    self.has_acknowledged = true;
                     self.recycle(batch);
                     self.lost &= !self.is_empty();
                 }
@@ -555,6 +559,9 @@ impl RecordAccumulator {
 
     /// Highest acknowledged offset of each partition since the last call.
     pub(super) fn take_acknowledged(&mut self, f: &mut dyn FnMut(u32, i32, i64)) {
+        if !std::mem::take(&mut self.has_acknowledged) {
+            return;
+        }
         for (topic, slots) in (0..).zip(&mut self.topics) {
             for (partition, slot) in (0..).zip(slots) {
                 if let Some(offset) = slot.acknowledged.take() {
