@@ -21,6 +21,13 @@ pub(crate) fn cargo() -> Command {
     cargo
         .current_dir(paths::root())
         .env("CARGO_TARGET_DIR", paths::target());
+    // `cargo run` set these for xtask. Build scripts watch them, so they would cause rebuilds after each direct `cargo` command.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
     cargo
 }
 
@@ -73,7 +80,12 @@ pub(crate) fn niced(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg("-n19").arg(command.get_program()).args(command.get_args());
     nice.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
-    nice.envs(variables(command));
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
     nice
 }
 
