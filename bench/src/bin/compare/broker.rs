@@ -11,12 +11,13 @@ use millstream::{
     cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, TopicPartition, Waker},
     prelude::*,
 };
-use millstream_test_broker::{JvmCluster, ServerConfig};
+use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 
 use crate::{
     digest::{Digest, Output},
     engine::Job,
     input::{Data, HOUR},
+    relay::Relay,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,9 +34,11 @@ pub(crate) struct Broker {
     admin: Box<dyn Admin>,
     cluster: KafkaCluster,
     server: JvmCluster,
-    partitions: i32,
+    relay: Relay,
+    /// Of topics that are created from now on.
+    pub(crate) partitions: i32,
     start_ms: u64,
-    shared: HashMap<(Data, u64, &'static str), Input>,
+    shared: HashMap<(Data, u64, &'static str, i32), Input>,
 }
 
 /// An application's group, and the partitions that it reads.
@@ -51,8 +54,10 @@ impl Waker for Unpark {
 
 impl Broker {
     pub(crate) fn start(partitions: u16) -> Result<Self, BoxError> {
+        let relayed = free_ports(1)?[0];
+        let relay = Relay::start(relayed)?;
         let config = ServerConfig::new(1)
-            .for_measuring()
+.second_listener(relayed, relay.port)            .for_measuring()
             // Lets Millstream pause before it has tasks.
             .property("group.streams.initial.rebalance.delay.ms", 200)
             .property("group.streams.assignment.interval.ms", 0)
@@ -68,6 +73,7 @@ impl Broker {
             admin: cluster.admin("compare")?,
             cluster,
             server,
+            relay,
             partitions: partitions.into(),
             // Recent enough for the retention of changelogs, and early enough that no input is in the future.
             start_ms: (UNIX_EPOCH.elapsed()?.as_secs() / 3_600 - 16) * HOUR,
@@ -75,8 +81,8 @@ impl Broker {
         })
     }
 
-    pub(crate) fn bootstrap(&self) -> String {
-        self.server.bootstrap()
+    pub(crate) fn bootstrap(&self, round_trip_ms: Option<u16>) -> String {
+        round_trip_ms.map_or_else(|| self.server.bootstrap(), |ms| self.relay.with_round_trip(ms))
     }
 
     pub(crate) fn create(&self, topic: &str) -> Result<(), BoxError> {
@@ -85,14 +91,15 @@ impl Broker {
 
     /// Returns a topic with this data, which is written on first use.
     pub(crate) fn shared(&mut self, data: Data, records: u64, compression: &'static str) -> Result<Input, BoxError> {
-        if let Some(input) = self.shared.get(&(data, records, compression)) {
+        let key = (data, records, compression, self.partitions);
+        if let Some(input) = self.shared.get(&key) {
             return Ok(input.clone());
         }
         // A topic that a failed write left behind is not used again.
         let topic = format!("input-{}", UNIX_EPOCH.elapsed()?.as_micros());
         self.create(&topic)?;
         let input = self.write(topic, data, records, compression)?;
-        self.shared.insert((data, records, compression), input.clone());
+        self.shared.insert(key, input.clone());
         Ok(input)
     }
 
@@ -103,7 +110,7 @@ impl Broker {
             ("linger.ms", "1000"),
         ];
         let cluster = KafkaCluster::connect(
-            &self.bootstrap(),
+            &self.bootstrap(None),
             &properties.map(|(k, v)| (k.to_owned(), v.to_owned())),
         )?;
         let (mut writer, mut bytes) = (cluster.writer::<i64, Vec<u8>>(&topic, I64Serde, BytesSerde)?, 0);

@@ -9,7 +9,7 @@
 use std::{
     fmt,
     io::{BufRead, BufReader, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
     time::Duration,
@@ -18,6 +18,8 @@ use std::{
 use clap::ValueEnum;
 use millstream_bench::BoxError;
 use serde::{Deserialize, Serialize};
+
+use crate::{instance, options::Options};
 
 /// The first start downloads libraries and compiles.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -77,15 +79,17 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn start(engine: Engine, launcher: &Path) -> Result<Self, BoxError> {
+    pub(crate) fn start(engine: Engine, options: &Options) -> Result<Self, BoxError> {
+        let launcher = &options.launcher;
         let (program, arguments): (PathBuf, &[&str]) = match engine {
-            Engine::Millstream => (std::env::current_exe()?, &[crate::instance::ARGUMENT]),
+            Engine::Millstream => (std::env::current_exe()?, &[instance::ARGUMENT]),
             Engine::KafkaStreams => (launcher.into(), &["streams"]),
             Engine::Flink => (launcher.into(), &["flink", "rocksdb"]),
             Engine::FlinkHeap => (launcher.into(), &["flink", "hashmap"]),
         };
         let mut child = Command::new(&program)
             .args(arguments)
+            .envs(options.memory_mib.map(|mib| (instance::MEMORY, format!("{mib}MiB"))))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -135,11 +139,10 @@ impl Process {
         }
     }
 
-    pub(crate) fn call(&mut self, command: &str, timeout: Duration) -> Result<(), BoxError> {
+    pub(crate) fn call(&mut self, command: &str, timeout: Duration) -> Result<String, BoxError> {
         self.send(command)?;
         self.answer(timeout)?
-            .ok_or_else(|| format!("no answer to `{command:.20}` in {timeout:?}"))?;
-        Ok(())
+            .ok_or_else(|| format!("no answer to `{command:.20}` in {timeout:?}").into())
     }
 }
 

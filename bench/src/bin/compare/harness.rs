@@ -13,7 +13,7 @@ use crate::{
     input::Data,
     options::Options,
     report::{Run, Sample},
-    usage::{Usage, resident_mib},
+    usage::{Usage, allocated_bytes, resident_mib},
     workloads::Workload,
 };
 
@@ -30,10 +30,12 @@ pub(crate) struct Harness<'a> {
 }
 
 impl<'a> Harness<'a> {
-    pub(crate) fn start(options: &'a Options) -> Result<Self, BoxError> {
+    pub(crate) fn start(options: &'a Options, workloads: &[&Workload]) -> Result<Self, BoxError> {
         let mut jvms = HashMap::new();
         for &engine in options.engines.iter().filter(|engine| **engine != Engine::Millstream) {
-            jvms.insert(engine, Process::start(engine, &options.launcher)?);
+            if workloads.iter().any(|workload| workload.runs_on(engine)) {
+                jvms.insert(engine, Process::start(engine, options)?);
+            }
         }
         Ok(Self {
             options,
@@ -69,17 +71,22 @@ impl<'a> Harness<'a> {
     }
 
     pub(crate) fn run(&mut self, workload: &Workload, engine: Engine, records: u64) -> Result<Run, BoxError> {
+        let mut options = self.options.clone();
+        if let Some(vary) = workload.vary {
+            vary(&mut options);
+        }
+        self.broker.partitions = options.partitions.into();
         let inputs = workload
             .shares(records)
             .map(|(data, share)| self.broker.shared(data, share, workload.compression));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let state = tempfile::tempdir()?;
-        let job = self.job(workload, engine, &inputs, state.path())?;
+        let job = self.job(&options, workload, engine, &inputs, state.path())?;
         let mut process = match self.jvms.remove(&engine) {
             Some(process) => process,
-            None => Process::start(engine, &self.options.launcher)?,
+            None => Process::start(engine, &options)?,
         };
-        let timeout = self.options.timeout(workload, records);
+        let timeout = options.timeout(workload, records);
         let samples = Measurement {
             broker: &mut self.broker,
             process: &mut process,
@@ -87,7 +94,7 @@ impl<'a> Harness<'a> {
             engine,
             timeout,
         }
-        .stages(workload, &inputs, self.options.partitions);
+        .stages(workload, &inputs, options.partitions);
         let is_cold = self.restarted.contains(&engine);
         let stopped = process.call("stop", timeout);
         if engine == Engine::Millstream {
@@ -98,8 +105,11 @@ impl<'a> Harness<'a> {
             drop(process);
             self.restarted.insert(engine);
         }
-        let run = samples.and_then(|samples| {
+        let run = samples.and_then(|mut samples| {
             stopped?;
+            if options.restore && engine == Engine::Millstream {
+                samples[0].note += &restore(&job, &options, timeout)?;
+            }
             let digest = self.broker.digest(&job, workload.output)?;
             Ok(Run {
                 samples,
@@ -114,9 +124,16 @@ impl<'a> Harness<'a> {
         run
     }
 
-    fn job(&mut self, workload: &Workload, engine: Engine, inputs: &[Input], state: &Path) -> Result<Job, BoxError> {
+    fn job(
+        &mut self,
+        options: &Options,
+        workload: &Workload,
+        engine: Engine,
+        inputs: &[Input],
+        state: &Path,
+    ) -> Result<Job, BoxError> {
         self.jobs += 1;
-        let (options, id) = (self.options, format!("job{}-{}", self.jobs, workload.name));
+        let id = format!("job{}-{}", self.jobs, workload.name);
         let (output, second) = (format!("{id}-out"), workload.second_stage.map(|_| format!("{id}-in")));
         for topic in second.iter().chain([&output]) {
             self.broker.create(topic)?;
@@ -127,7 +144,7 @@ impl<'a> Harness<'a> {
         Ok(Job {
             id,
             topology: workload.topology.to_owned(),
-            bootstrap: self.broker.bootstrap(),
+            bootstrap: self.broker.bootstrap(options.round_trip_ms),
             inputs: inputs.iter().map(|input| input.topic.clone()).chain(second).collect(),
             output,
             state_dir: state.to_owned(),
@@ -141,6 +158,16 @@ impl<'a> Harness<'a> {
     }
 }
 
+/// Starts a stopped job without its local state, and describes the time until all tasks run.
+fn restore(job: &Job, options: &Options, timeout: Duration) -> Result<String, BoxError> {
+    std::fs::remove_dir_all(&job.state_dir)?;
+    let (mut process, start) = (Process::start(Engine::Millstream, options)?, Instant::now());
+    let restored = process.call(&serde_json::to_string(job)?, timeout)?;
+    let (elapsed, cpu_s) = (start.elapsed(), Usage::of(process.id())?.cpu_s);
+    process.call("stop", timeout)?;
+    Ok(format!("; restored {restored} in {elapsed:.1?}, {cpu_s:.1} s of CPU"))
+}
+
 struct Measurement<'a> {
     broker: &'a mut Broker,
     process: &'a mut Process,
@@ -151,9 +178,14 @@ struct Measurement<'a> {
 
 impl Measurement<'_> {
     fn stages(&mut self, workload: &Workload, inputs: &[Input], partitions: u16) -> Result<Vec<Sample>, BoxError> {
+        let start = Instant::now();
         self.process.call(&serde_json::to_string(self.job)?, self.timeout)?;
+        let started = format!("; started in {:.1} s", start.elapsed().as_secs_f64());
         let records = inputs.iter().map(|input| input.records).sum();
         let mut samples = vec![self.stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?];
+        if self.engine == Engine::Millstream {
+            samples[0].note += &started;
+        }
         if let Some(((name, data), topic)) = workload.second_stage.zip(self.job.inputs.last()) {
             // The work that ticks cause is counted by the timers that they fire.
             let (written, counted) = match data {
@@ -210,6 +242,7 @@ impl Measurement<'_> {
             peak_mib,
             broker_mb: (self.broker.bytes_of(self.job)? as f64 - bytes_before as f64) / 1e6,
             disk_mb: (after.disk_bytes - before.disk_bytes) / 1e6,
+            state_mb: allocated_bytes(&self.job.state_dir) as f64 / 1e6,
             note,
         })
     }

@@ -10,6 +10,8 @@ use crate::{engine::Job, topologies};
 
 /// Starts this program as an engine.
 pub(crate) const ARGUMENT: &str = "instance";
+/// Replaces the budgets of the job.
+pub(crate) const MEMORY: &str = "COMPARE_MEMORY_BYTES";
 /// The parent process enforces its own, shorter limit.
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 const POLL: Duration = Duration::from_millis(20);
@@ -20,14 +22,18 @@ pub(crate) fn serve() -> Result<(), BoxError> {
 }
 
 fn config(job: &Job) -> millstream::Result<StreamsConfig> {
-    StreamsConfig::new(&job.id)
+    let mut config = StreamsConfig::new(&job.id);
+    if std::env::var_os(MEMORY).is_none() {
+        config = config
+            .state_memory_bytes(job.state_bytes)
+            .record_cache_bytes(job.cache_bytes);
+    }
+    config
         .bootstrap_servers(&job.bootstrap)
         .state_dir(&job.state_dir)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_interval(millis(job.commit_ms))
         .stream_threads(job.threads.into())
-        .state_memory_bytes(job.state_bytes)
-        .record_cache_bytes(job.cache_bytes)
         .repartition_purge_interval(days(1))
         .property("compression.type", &job.compression)
         .property("fetch.max.wait.ms", "50")
@@ -55,7 +61,7 @@ fn run() -> Result<(), BoxError> {
         std::thread::sleep(if job.threads == 1 { POLL } else { seconds(1) });
         runtime.block_on(app.until_running(TIMEOUT))?;
     }
-    println!("ok");
+    println!("ok {} records", app.metrics().records_restored);
     let (mut commits, mut processed) = (Commits::new(&app), 0);
     loop {
         commits.observe(&app)?;

@@ -7,6 +7,7 @@ mod harness;
 mod input;
 mod instance;
 mod options;
+mod relay;
 mod report;
 mod topologies;
 mod usage;
@@ -27,7 +28,7 @@ fn main() -> Result<(), BoxError> {
     }
     let (options, began) = (Options::parse(), Instant::now());
     let workloads = options.workloads()?;
-    let mut harness = Harness::start(&options)?;
+    let mut harness = Harness::start(&options, &workloads)?;
     harness.warm_up(&workloads);
     let mut report = Report::default();
     let mut durations = vec![Duration::ZERO; workloads.len()];

@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::Engine,
     input::{Data, PROFILE_BYTES},
-    workloads::{FEATURES, REAL, Workload},
+    workloads::{FEATURES, REAL, SCALING, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -15,10 +15,12 @@ enum Suite {
     Real,
     /// Async calls, rolling features, timers and TTL.
     Features,
+    /// Millstream alone, with more state, partitions, latency and threads.
+    Scaling,
 }
 
 /// Compares Millstream with Kafka Streams and Flink on a local broker. See bench/README.md for the method.
-#[derive(Parser)]
+#[derive(Clone, Parser)]
 pub(crate) struct Options {
     #[arg(value_enum)]
     suite: Suite,
@@ -49,13 +51,22 @@ pub(crate) struct Options {
     /// Memory for the record cache.
     #[arg(long, default_value_t = 32)]
     pub(crate) cache_mib: usize,
+    /// Millstream's `memory_bytes`, instead of the two budgets above.
+    #[arg(long)]
+    pub(crate) memory_mib: Option<usize>,
+    /// Connects the engines through a relay that adds this round-trip time.
+    #[arg(long)]
+    pub(crate) round_trip_ms: Option<u16>,
+    /// After a run of Millstream, also measures a start without local state.
+    #[arg(long)]
+    pub(crate) restore: bool,
     /// Runs of each workload.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     pub(crate) runs: u16,
     /// Minimum warm-up of each JVM.
     #[arg(long, default_value_t = 60)]
     pub(crate) warm_up_seconds: u64,
-    /// Skips repetitions that would end after this time. Default: 14 for `real`, 5 for `features`.
+    /// Skips repetitions that would end after this time. Default: 14 for `real`, otherwise 5.
     #[arg(long)]
     minutes: Option<u32>,
     /// Fails a measurement after this time. Default: a minute, and more for large inputs.
@@ -71,7 +82,11 @@ impl Options {
         if !(self.scale > 0.0 && self.scale <= 100.0) {
             return Err("--scale must be above 0 and at most 100".to_owned());
         }
-        let all = if self.suite == Suite::Real { REAL } else { FEATURES };
+        let all = match self.suite {
+            Suite::Real => REAL,
+            Suite::Features => FEATURES,
+            Suite::Scaling => SCALING,
+        };
         let names: Vec<_> = all.iter().map(|workload| workload.name).collect();
         if let Some(unknown) = self.rows.iter().find(|row| !names.contains(&row.as_str())) {
             return Err(format!("no workload `{unknown}`; choose from {}", names.join(", ")));
@@ -114,6 +129,12 @@ impl fmt::Display for Options {
              JVM warm-up of at least {} s.",
             self.partitions, self.threads, self.commit_ms, self.state_mib, self.cache_mib, self.warm_up_seconds
         )?;
+        if let Some(ms) = self.round_trip_ms {
+            write!(f, " {ms} ms of added round-trip time.")?;
+        }
+        if let Some(mib) = self.memory_mib {
+            write!(f, " Millstream divides {mib} MiB itself.")?;
+        }
         if cfg!(debug_assertions) {
             f.write_str(" **Millstream was not optimised.**")?;
         }

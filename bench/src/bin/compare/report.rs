@@ -15,6 +15,7 @@ pub(crate) struct Sample {
     pub(crate) peak_mib: f64,
     pub(crate) broker_mb: f64,
     pub(crate) disk_mb: f64,
+    pub(crate) state_mb: f64,
     pub(crate) note: String,
 }
 
@@ -63,7 +64,7 @@ impl Row {
 #[derive(Default)]
 pub(crate) struct Report {
     rows: Vec<Row>,
-    outputs: Vec<(&'static str, Engine, Digest, Option<u64>)>,
+    outputs: Vec<(&'static Workload, Engine, Digest, Option<u64>)>,
     failures: Vec<(&'static str, Engine, String)>,
 }
 
@@ -83,7 +84,7 @@ impl Report {
                 return vec![line];
             }
         };
-        self.outputs.push((workload.name, engine, run.digest, run.expected));
+        self.outputs.push((workload, engine, run.digest, run.expected));
         let (Ok(verdict) | Err(verdict)) = self.verdict(workload);
         let mut lines = Vec::new();
         for mut sample in run.samples {
@@ -128,14 +129,14 @@ impl Report {
 
     /// Compares the outputs of all runs on all engines.
     fn verdict(&self, workload: &Workload) -> Result<&'static str, &'static str> {
-        let outputs = || self.outputs.iter().filter(|(name, ..)| *name == workload.name);
-        let &(_, engine, digest, expected) = outputs().next().ok_or("**MISSING**")?;
+        let outputs = || self.outputs.iter().filter(|(of, ..)| of.does_the_work_of(workload));
+        let &(first, engine, digest, expected) = outputs().next().ok_or("**MISSING**")?;
         match expected {
             _ if outputs().any(|(_, _, other, _)| *other != digest) => Err("**UNEQUAL**"),
             _ if digest.results == 0 => Err("**EMPTY**"),
             Some(results) if results != digest.results => Err("**WRONG COUNT**"),
             Some(_) => Ok("count correct"),
-            None if outputs().any(|(_, other, ..)| *other != engine) => Ok("equal"),
+            None if outputs().any(|(of, on, ..)| (of.name, *on) != (first.name, engine)) => Ok("equal"),
             None => Ok("not compared"),
         }
     }
@@ -154,7 +155,7 @@ impl Report {
         );
         let details = table(
             "Workload | Engine | Records | Input MB | Runs | Seconds | Records/s | CPU µs (range) | JIT | Peak MiB | \
-             MB to broker | MB to disk | Output | Notes",
+             MB to broker | MB to disk | MB on disk | Output | Notes",
             self.rows.iter().map(|row| self.details(row)),
         );
         let failures: Vec<_> = self.failures.iter().map(|(.., line)| format!("- {line}")).collect();
@@ -182,9 +183,14 @@ impl Report {
     fn details(&self, row: &Row) -> String {
         let (Ok(verdict) | Err(verdict)) = self.verdict(row.workload);
         let costs = || row.samples.iter().map(Sample::cpu_us);
-        let baseline = row.workload.baseline.and_then(|name| self.millstream(name));
-        let relative =
-            baseline.map(|of| format!("{:.2} times the CPU of {}; ", row.ratio(of, Sample::cpu_us), of.name));
+        let same_stage = row
+            .workload
+            .baseline
+            .map(|name| row.name.replace(row.workload.name, name));
+        let relative = same_stage.and_then(|name| self.millstream(&name)).map(|of| {
+            let (cpu, rate) = (row.ratio(of, Sample::cpu_us), row.ratio(of, Sample::rate));
+            format!("{cpu:.2} times the CPU and {rate:.2} times the rate of {}; ", of.name)
+        });
         [
             row.name.to_owned(),
             row.engine.to_string(),
@@ -203,6 +209,7 @@ impl Report {
             format!("{:.0}", row.median(|s| s.peak_mib)),
             format!("{:.1}", row.median(|s| s.broker_mb)),
             format!("{:.0}", row.median(|s| s.disk_mb)),
+            format!("{:.0}", row.median(|s| s.state_mb)),
             verdict.to_owned(),
             relative.unwrap_or_default() + row.samples.last().map_or("", |s| s.note.as_str()),
         ]

@@ -1,5 +1,5 @@
-//! Reads what another process has used from `/proc`.
-use std::fs;
+//! Reads what another process has used.
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
 use millstream_bench::{BoxError, measure::process_cpu_s};
 
@@ -31,6 +31,14 @@ impl Usage {
 
 pub(crate) fn resident_mib(pid: u32) -> Result<f64, BoxError> {
     Ok(field(pid, "status", "VmRSS:")? / 1024.0)
+}
+
+/// Sums the allocated size of a directory. Compactions may delete files meanwhile.
+pub(crate) fn allocated_bytes(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .map(|entry| entry.metadata().map_or(0, |file| file.blocks() * 512) + allocated_bytes(&entry.path()))
+        .sum()
 }
 
 fn field(pid: u32, file: &str, name: &str) -> Result<f64, BoxError> {

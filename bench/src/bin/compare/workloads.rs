@@ -3,6 +3,7 @@ use crate::{
     digest::Output::{self, Stream, Table},
     engine::Engine,
     input::Data::{self, Auctions, Bids, Clicks, Lookups, Orders, Payments, Persons, Profiles, Ticks, Visits},
+    options::Options,
 };
 
 pub(crate) struct Workload {
@@ -17,10 +18,12 @@ pub(crate) struct Workload {
     pub(crate) output: Output,
     /// For a workload that only Millstream runs: the number of results for a number of records.
     pub(crate) alone: Option<fn(u64) -> u64>,
-    /// The workload whose CPU time per record this one's is compared with.
+    /// The workload whose CPU time and rate this one's are compared with.
     pub(crate) baseline: Option<&'static str>,
     /// Is not repeated, because it takes long or mostly waits.
     pub(crate) once: bool,
+    /// Overrides options. Only Millstream runs such a workload.
+    pub(crate) vary: Option<fn(&mut Options)>,
 }
 
 const fn workload(name: &'static str, inputs: &'static [Data], records: u64, output: Output) -> Workload {
@@ -35,8 +38,19 @@ const fn workload(name: &'static str, inputs: &'static [Data], records: u64, out
         alone: None,
         baseline: None,
         once: false,
+        vary: None,
     }
 }
+
+const FILTER: Workload = Workload {
+    compression: "zstd",
+    ..workload("filter", &[Bids], 1_000_000, Stream)
+};
+const WINDOWS: Workload = workload("windows", &[Bids], 300_000, Table);
+const TABLE: Workload = Workload {
+    second_stage: Some(("table-join", Lookups)),
+    ..workload("table", &[Profiles], 320_000, Stream)
+};
 
 pub(crate) const REAL: &[Workload] = &[
     workload("q1", &[Bids], 1_000_000, Stream),
@@ -46,15 +60,9 @@ pub(crate) const REAL: &[Workload] = &[
     workload("q8", &[Persons, Auctions], 300_000, Table),
     workload("q11", &[Bids], 150_000, Table),
     workload("q20", &[Bids, Auctions], 250_000, Stream),
-    Workload {
-        compression: "zstd",
-        ..workload("filter", &[Bids], 1_000_000, Stream)
-    },
-    workload("windows", &[Bids], 300_000, Table),
-    Workload {
-        second_stage: Some(("table-join", Lookups)),
-        ..workload("table", &[Profiles], 320_000, Stream)
-    },
+    FILTER,
+    WINDOWS,
+    TABLE,
     workload("foreign-key", &[Persons, Auctions], 80_000, Table),
     workload("sessions", &[Visits], 80_000, Table),
 ];
@@ -112,11 +120,55 @@ pub(crate) const FEATURES: &[Workload] = &[
     },
 ];
 
+const LONG_FILTER: Workload = Workload {
+    records: 3_000_000,
+    ..FILTER
+};
+const LONG_WINDOWS: Workload = Workload {
+    records: 2_000_000,
+    ..WINDOWS
+};
+const LARGE_TABLE: Workload = Workload {
+    records: 10 * TABLE.records,
+    second_stage: Some(("table-10x-join", Lookups)),
+    once: true,
+    ..TABLE
+};
+
+pub(crate) const SCALING: &[Workload] = &[
+    // The default budget, which the smaller table exceeds too.
+    TABLE.varied("table", None, |o| o.state_mib = 64),
+    LARGE_TABLE.varied("table-10x", Some("table"), |o| o.state_mib = 64),
+    LONG_FILTER.varied("filter-0ms", None, |o| o.round_trip_ms = Some(0)),
+    LONG_FILTER.varied("filter-20ms", Some("filter-0ms"), |o| o.round_trip_ms = Some(20)),
+    LONG_WINDOWS.varied("windows-0ms", None, |o| o.round_trip_ms = Some(0)),
+    LONG_WINDOWS.varied("windows-20ms", Some("windows-0ms"), |o| o.round_trip_ms = Some(20)),
+    LONG_WINDOWS.varied("windows", None, |_| {}),
+    LONG_WINDOWS.varied("two-threads", Some("windows"), |o| o.threads = 2),
+    LONG_WINDOWS.varied("600-partitions", Some("windows"), |o| {
+        (o.partitions, o.memory_mib) = (600, o.memory_mib.or(Some(768)))
+    }),
+];
+
 impl Workload {
+    const fn varied(self, name: &'static str, baseline: Option<&'static str>, vary: fn(&mut Options)) -> Self {
+        Self {
+            name,
+            baseline,
+            vary: Some(vary),
+            ..self
+        }
+    }
+
+    /// Whether both must have the same output.
+    pub(crate) fn does_the_work_of(&self, other: &Self) -> bool {
+        (self.topology, self.inputs, self.records) == (other.topology, other.inputs, other.records)
+    }
+
     pub(crate) fn runs_on(&self, engine: Engine) -> bool {
         match engine {
             Engine::Millstream => true,
-            Engine::KafkaStreams => self.alone.is_none(),
+            Engine::KafkaStreams => self.alone.is_none() && self.vary.is_none(),
             Engine::Flink | Engine::FlinkHeap => matches!(self.name, "q1" | "q5" | "q8" | "q11"),
         }
     }

@@ -59,6 +59,9 @@ enum Suite {
     /// Async calls, rolling features, timers and TTL, against their Kafka Streams equivalents.
     #[command(disable_help_flag = true)]
     Features(Forwarded),
+    /// Millstream alone, with more state, partitions, latency and threads.
+    #[command(disable_help_flag = true)]
+    Scaling(Forwarded),
 }
 
 #[derive(Args)]
@@ -111,6 +114,7 @@ pub(crate) fn run(options: &Options) -> Result {
     let (suite, forwarded) = match &options.suite {
         Some(Suite::Real(forwarded)) => ("real", forwarded),
         Some(Suite::Features(forwarded)) => ("features", forwarded),
+        Some(Suite::Scaling(forwarded)) => ("scaling", forwarded),
         None => return small_records(options),
     };
     crate::run::run(program("compare")?.arg(suite).args(&forwarded.arguments))
