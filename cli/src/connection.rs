@@ -52,9 +52,11 @@ impl Connection {
 /// Never names what was given: it may be a password.
 fn pair(text: &str) -> Result<(&str, &str)> {
     let wrong = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
-    let (key, value) = text.split_once('=').ok_or_else(|| wrong("is no key=value"))?;
+    let (key, value) = text
+        .split_once('=')
+        .ok_or_else(|| wrong("is not of the form key=value"))?;
     match key.trim() {
-        "" => Err(wrong("has no key in front of the `=`")),
+        "" => Err(wrong("has no key before the `=`")),
         key => Ok((key, value.trim())),
     }
 }

@@ -84,7 +84,8 @@ impl ErrorKind {
             }
             Self::BrokerUnavailable => "check bootstrap_servers, the network and the security settings",
             Self::UnsupportedBroker => {
-                "choose group_protocol(GroupProtocol::Classic), or use Apache Kafka 4.2 or newer with streams groups switched on"
+                "choose group_protocol(GroupProtocol::Classic), or use Apache Kafka 4.2 or newer with streams groups \
+                 enabled"
             }
             Self::StateLocked => "stop the other process or choose another state directory",
             Self::State => "check permissions and free space of the state directory",
@@ -93,12 +94,12 @@ impl ErrorKind {
                  directories"
             }
             Self::TopologyChanged => {
-                "stop all instances of the other version, give stores and repartition topics the names they had, or accept what is lost \
-                 with topology_changes(TopologyChanges::Always)"
+                "stop all instances of the other version; if state would be lost, restore the previous store and \
+                 repartition topic names, or accept the loss with topology_changes(TopologyChanges::Always)"
             }
             Self::OffsetsLost => {
                 "restore the group's offsets (kafka-consumer-groups --reset-offsets --from-file FILE --execute), or \
-                 start over: delete the application's changelog and repartition topics"
+                 reset it: delete the application's changelog and repartition topics"
             }
             Self::Processing => "correct the topology or the record, or install a handler that skips it",
             Self::Production => "check the topic, its limits and the ACLs",

@@ -80,7 +80,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("task.timeout.ms", "KafkaStreams::standstill(), which reports stalled tasks", ANYTHING),
     row("task.assignor.class rack.aware.assignment.strategy rack.aware.assignment.traffic_cost \
         rack.aware.assignment.non_overlap_cost",
-        "nothing: tasks are shared out by the group, which looks at state, load and client tags", ANYTHING),
+        "nothing: the group assigns tasks by state, load and client tags", ANYTHING),
     row("log.summary.interval.ms built.in.metrics.version", "KafkaStreams::metrics(), which always counts everything",
         ANYTHING),
     row("topology.description.push.enabled", "nothing: the group has the topology anyway", ANYTHING),

@@ -157,7 +157,7 @@ impl HttpService {
             .caused_by(error)
         })?;
         if let Ok(address) = listener.local_addr() {
-            tracing::info!(%address, "HTTP requests are answered");
+            tracing::info!(%address, "the HTTP service is listening");
         }
         let (router, room) = (self.router(), Arc::new(Semaphore::new(MOST_CONNECTIONS)));
         loop {
@@ -197,7 +197,7 @@ async fn attend(client: TcpStream, router: Router) {
         }
     };
     if let Ok(Err(error)) = ended {
-        tracing::debug!(%error, "a client has gone");
+        tracing::debug!(%error, "an HTTP client disconnected");
     }
 }
 

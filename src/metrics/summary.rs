@@ -46,7 +46,7 @@ impl Summary {
                 tasks = line.tasks,
                 restoring = line.restoring,
                 commits = line.commits,
-                "the last two minutes"
+                "summary of the last two minutes"
             );
         }
         self.before = report;

@@ -62,12 +62,12 @@ fn client() -> &'static Http {
 pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
     let silent = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
-    let request = request(call, key, question).map_err(|error| silent(format!("cannot be asked: {error}")))?;
+    let request = request(call, key, question).map_err(|error| silent(format!("cannot be queried: {error}")))?;
     let exchange = async {
         let answer = client().request(request).await.map_err(|error| {
             use std::error::Error as _;
             let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            silent(format!("does not answer ({error}{cause})"))
+            silent(format!("does not respond ({error}{cause})"))
         })?;
         let (head, body) = answer.into_parts();
         let body = Limited::new(body, MOST_BYTES).collect().await;

@@ -170,7 +170,7 @@ impl GlobalRunner {
                     Ok(Next::Again)
                 }
                 Err(e) if e.kind() == ErrorKind::Retry && now.elapsed < *since + b.config.startup_timeout => {
-                    tracing::debug!(error = %e, "opening the global stores again soon");
+                    tracing::debug!(error = %e, "could not open the global stores; retrying");
                     Ok(Next::WaitUntil(now.elapsed + BACKOFF))
                 }
                 Err(e) => Err(e),
@@ -208,7 +208,7 @@ impl GlobalRunner {
         let Stage::Filling(filler, clients, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
             return Ok(Next::Again);
         };
-        tracing::info!(records = filler.records(), "the global stores are filled");
+        tracing::info!(records = filler.records(), "the global stores are loaded");
         let reader = filler.reader()?;
         if let Some(view) = filler.view()? {
             self.maker.b.views.show_globals(view);

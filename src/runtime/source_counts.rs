@@ -55,9 +55,10 @@ impl SourceCounts {
             tracing::warn!(
                 topic = name(other),
                 joined_with = name(by_the_rule),
-                "a join misses records: the producer of this topic puts keys into other partitions than Java's clients and Millstream do. Set its \
-                 partitioner to `murmur2_random` (librdkafka and clients made of it), or call `repartition()` in front of the join. \
-                 Only `repartition()` helps if it encodes keys differently, for example with another schema ID"
+                "a join misses records: the producer of this topic puts keys into other partitions than Java's \
+                 clients and Millstream do. Set its partitioner to `murmur2_random` (librdkafka and clients based on \
+                 it), or call `repartition()` before the join. Only `repartition()` helps if it encodes keys \
+                 differently, for example with another schema ID"
             );
         }
     }

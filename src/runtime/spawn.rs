@@ -312,7 +312,7 @@ impl Crew {
         }
         self.assembly.b.state.thread_comes(count);
         if let Err(error) = self.hire(count) {
-            tracing::error!(%error, "there is no room for another stream thread");
+            tracing::error!(%error, "could not add a stream thread");
             self.assembly.b.state.thread(count, ThreadState::Dead);
             self.assembly.b.stop.want_threads(count);
             return count;
@@ -351,5 +351,5 @@ pub(crate) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + 
     })?;
     receiver
         .await
-        .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "starting has panicked")))
+        .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "start-up panicked")))
 }

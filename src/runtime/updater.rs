@@ -226,7 +226,7 @@ impl StateUpdater {
             }
         }
         if let Err(e) = self.parts.consumer.serve() {
-            tracing::debug!(error = %e, "restore consumer");
+            tracing::debug!(error = %e, "could not poll the restore consumer");
         }
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
@@ -266,7 +266,7 @@ impl StateUpdater {
             Stage::Opening { give_up_at, .. } => match self.open(request, now.wall_ms) {
                 Ok((restoring, prepared)) => (Ok(Some(Stage::Restoring(Box::new(restoring), prepared))), Next::Again),
                 Err(e) if is_worth_waiting(&e, now.elapsed, give_up_at) => {
-                    tracing::debug!(task = task_name(request.task), error = %e, "opening again soon");
+                    tracing::debug!(task = task_name(request.task), error = %e, "could not open the task; retrying");
                     let waited = (now.elapsed + PATIENCE).saturating_sub(give_up_at);
                     self.parts.metrics.board.read_failures.lookup_failed(&e, waited);
                     let retry_at = now.elapsed + BACKOFF;
@@ -324,7 +324,7 @@ impl StateUpdater {
         let mut database = task.finish(self.parts.consumer.as_mut());
         if let Err(e) = database.set_whole_at_ms(prepared.since_ms) {
             // The next write will fail, too, and be handled.
-            tracing::warn!(task = task_name(request.task), error = %e, "the age of the state cannot be written");
+            tracing::warn!(task = task_name(request.task), error = %e, "could not record the restoration time in the local state");
         }
         if let Some(marks) = prepared.copy {
             let misfit = restored > gained(&database, &marks);
@@ -432,7 +432,7 @@ impl StateUpdater {
             let Some((_, count)) = counts.iter().find(|(n, _)| n == name) else {
                 return Err(Error::new(
                     ErrorKind::Retry,
-                    format!("the topic {name} is not there yet"),
+                    format!("the topic {name} does not exist yet"),
                 ));
             };
             if request.task.partition < *count {

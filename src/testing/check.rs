@@ -247,7 +247,7 @@ impl Checker {
 }
 
 pub(super) fn text(error: impl std::fmt::Display) -> String {
-    format!("the checker cannot look: {error}")
+    format!("the checker cannot read the cluster: {error}")
 }
 
 pub(super) fn at(topic: &Arc<str>, partition: i32) -> TopicPartition {

@@ -164,7 +164,7 @@ impl fmt::Display for Failure {
 /// What a test shows that unwraps it: the sentence, and how to see more. What was observed may be thousands of records.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}; `Simulator::trace({})` tells each step", self.seed)
+        write!(f, "{self}; `Simulator::trace({})` shows each step", self.seed)
     }
 }
 

@@ -153,7 +153,7 @@ impl Checker {
                 let rivals = (self.isolation == Isolation::ReadUncommitted).then_some(Rivals { below, compacted });
                 if let Some(what) = copy::difference(&rows, &expected, rivals.as_ref()) {
                     let of = format!("the store {} of task {task}", store.spec.name);
-                    return Err(format!("{of} is not what its changelog says below {mark}: {what}"));
+                    return Err(format!("{of} differs from its changelog below offset {mark}: {what}"));
                 }
                 compared += rows.len() as u64;
                 let end = self.bounds(&place, self.isolation)?.1;

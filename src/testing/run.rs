@@ -241,7 +241,7 @@ impl<'a> Simulation<'a> {
                 _ => (now / MS, 0),
             };
             if in_this_ms.1 > MOST_STEPS_PER_MS {
-                return Err("something goes round in circles: steps are made, but no time passes".into());
+                return Err("livelock: steps are executed, but simulated time does not advance".into());
             }
             if now >= self.next_look_us {
                 self.next_look_us = now + LOOK_EVERY_US;
@@ -503,7 +503,7 @@ impl<'a> Simulation<'a> {
         // What retention takes away while it is being read is read again from the beginning.
         if misfits > 0 && !self.compacted {
             return Err(format!(
-                "{misfits} tasks read of their changelogs what the copies of their state had already"
+                "{misfits} tasks restored changelog records that their standby replicas already had"
             ));
         }
         Ok(())

@@ -346,7 +346,8 @@ impl Plan {
         }
         if self.standbys >= self.instances {
             return Err(format!(
-                "{} instances cannot keep {} copies beside the running one: each copy needs an instance of its own",
+                "{} instances cannot keep {} standby replicas in addition to the active task: each replica needs an \
+                 instance of its own",
                 self.instances, self.standbys
             ));
         }

@@ -37,8 +37,8 @@ pub enum StateError {
     },
     /// The topology has changed the kind of a store whose rows are on disk.
     #[error(
-        "{}: store {store} holds rows of a {found} store, and the topology now says {wanted}; give the changed store a \
-         new name, or reset the application",
+        "{}: store {store} holds rows of a {found} store, but the topology now declares {wanted}; give the changed \
+         store a new name, or reset the application",
         path.display()
     )]
     Incompatible {
@@ -63,7 +63,7 @@ pub enum StateError {
     #[error("database: {0}")]
     Database(String),
     /// An earlier write failed. The task must be closed and reopened.
-    #[error("an earlier write failed, the store accepts nothing more; close the task and open it again")]
+    #[error("an earlier write failed, so the store rejects further writes; close the task and open it again")]
     Poisoned,
     /// The task has been closed.
     #[error("the state of the task has been closed")]
@@ -92,7 +92,7 @@ pub enum StateError {
         store: String,
     },
     /// A changelog write failed.
-    #[error("the changelog refused a write: {0}")]
+    #[error("the changelog rejected a write: {0}")]
     Changelog(String),
     /// The changelog does not accept an update, usually because of its size. The store is unchanged and usable.
     #[error("the changelog of store {store} does not accept the update: {reason}")]

@@ -55,7 +55,7 @@ pub(crate) fn run(
         return Err(Failure::new(exit, message));
     }
     terminal.say(
-        || format!("{} starts over when it is started\n", wanted.application),
+        || format!("{} has been reset\n", wanted.application),
         || json!({"application": wanted.application, "reset": true}),
     )
 }

@@ -88,7 +88,7 @@ impl Plan {
         let state = state.filter(|(own, _)| own.exists()).map(|(own, dir)| (dir, own));
         let nothing = own.is_empty() && inputs.is_empty() && state.is_none();
         if nothing && found.members.is_none() {
-            let message = format!("there is nothing of an application {name}: check its id and --bootstrap");
+            let message = format!("found no group, topic or state of application {name}: check its ID and --bootstrap");
             return Err(Failure::new(Exit::Missing, message));
         }
         let (repartition, changelogs): (Vec<_>, Vec<_>) = own.into_iter().partition(|topic| !is_changelog(topic));
@@ -125,8 +125,7 @@ impl Plan {
             text += "topics that are left can be added with --internal-topic\n";
         }
         if self.state.is_none() {
-            text +=
-                "no local state is deleted here: do that on every machine that has some, with --state-dir or by hand\n";
+            text += "no local state is deleted: delete it on every machine, with --state-dir or manually\n";
         }
         for warning in &self.warnings {
             text += &format!("warning: {}\n", harmless(warning));

@@ -29,9 +29,10 @@ type Step = fn(&mut Operator, &Plan) -> Result;
 const STEPS: [(&str, Step); 8] = [
     ("delete the local state", delete_state),
     ("record the affected topics", make_note),
-    ("delete what an interrupted deployment has left", |operator, plan| {
-        delete_group(operator, &copy(&plan.application))
-    }),
+    (
+        "delete the offset backup of an interrupted deployment",
+        |operator, plan| delete_group(operator, &copy(&plan.application)),
+    ),
     ("delete the group with its committed offsets", |operator, plan| {
         delete_group(operator, &plan.application)
     }),
@@ -41,8 +42,8 @@ const STEPS: [(&str, Step); 8] = [
     ("delete the changelogs", |operator, plan| {
         delete_topics(operator, &plan.changelogs)
     }),
-    ("commit where to begin", commit),
-    ("delete the note", |operator, plan| {
+    ("commit the start offsets", commit),
+    ("delete the record of the affected topics", |operator, plan| {
         delete_group(operator, &note(&plan.application))
     }),
 ];
@@ -129,7 +130,10 @@ fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
             return Ok(());
         }
         if start.elapsed() > VANISHING {
-            let message = format!("after {VANISHING:?} there are still {}", left.join(", "));
+            let message = format!(
+                "deleted topics are still listed after {VANISHING:?}: {}",
+                left.join(", ")
+            );
             return Err(Failure::new(Exit::Unreachable, message));
         }
         match operator.admin.delete_topics(&left, VANISHING) {

@@ -40,7 +40,7 @@ fn advice(diff: &Diff) -> String {
     }
     for store in &diff.stores.lost {
         let store = harmless(store);
-        text += &format!("  {store}\n    has no place in the new version; if it is still there, give it this name\n");
+        text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
         if let Some(operator) = store.strip_suffix("-held-records") {
             text += &format!(
                 "    the records that the async operator {operator} holds would be dropped; stop the input and wait until \

@@ -192,7 +192,7 @@ pub trait Cluster: Send + Sync {
         Err(ClusterError::new(
             ErrorClass::Fatal,
             UNSUPPORTED_VERSION,
-            format!("this cluster has no classic groups, and {group_id} was to be one"),
+            format!("cannot join {group_id}: this cluster has no classic groups"),
         ))
     }
     /// Creates a client for topic administration.

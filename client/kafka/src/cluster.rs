@@ -100,19 +100,22 @@ fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
     names.find(|name| effect(reserved::bare_name(name)) == Some(Effect::NeedsLibrdkafka))
 }
 
-fn warn_if_ignored(client: Client, name: &str) {
+/// Returns why a property has no effect, if that deserves a warning.
+fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> {
     let bare = reserved::bare_name(name);
-    let why = match (effect(bare), client) {
-        (Some(Effect::JavaOnly), _) => "only the Java client uses it",
+    // These formats are detected from the content of the store.
+    let is_detected = matches!(bare, "ssl.keystore.type" | "ssl.truststore.type")
+        && matches!(value.trim().to_ascii_uppercase().as_str(), "PEM" | "JKS" | "PKCS12");
+    Some(match (effect(bare), client) {
+        (Some(Effect::JavaOnly), _) if !is_detected => "only the Java client uses it",
         (Some(Effect::Librdkafka), Client::Native) => "only Client::Rdkafka uses it",
         (Some(Effect::Native(prefixes, ..)), Client::Native)
             if bare != name && !prefixes.iter().any(|prefix| name.starts_with(prefix)) =>
         {
             "set it without the prefix"
         }
-        _ => return,
-    };
-    tracing::warn!("the client property {name} has no effect: {why}");
+        _ => return None,
+    })
 }
 
 /// The client that was chosen, with its settings: those of the other one need not make sense.
@@ -178,7 +181,11 @@ impl KafkaCluster {
         reserved::refuse(properties)?;
         let client = client.unwrap_or_else(|| Client::of(properties));
         check(client, properties)?;
-        properties.iter().for_each(|(name, _)| warn_if_ignored(client, name));
+        for (name, value) in properties {
+            if let Some(why) = why_ignored(client, name, value) {
+                tracing::warn!("the client property {name} has no effect: {why}");
+            }
+        }
         let properties = Properties::read(&[&defaults_of(bootstrap), properties].concat())?;
         let native = properties.without(|name| client == Client::Rdkafka && is_prefixed_credential(name));
         let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;
@@ -206,8 +213,8 @@ impl KafkaCluster {
 fn check(client: Client, properties: &[(String, String)]) -> Result<()> {
     match client {
         Client::Rdkafka if cfg!(not(feature = "rdkafka")) => {
-            let message = "this build has no librdkafka: switch on the feature `rdkafka` of the crate `millstream`, or use \
-                           Client::Native";
+            let message = "this build has no librdkafka: enable the feature `rdkafka` of the crate `millstream`, or use \
+                 Client::Native";
             Err(fatal(0, message.into()))
         }
         Client::Native => match only_for_librdkafka(properties) {
@@ -283,6 +290,17 @@ mod tests {
             Records::Native { .. } => Client::Native,
         };
         opened.map(client).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn only_a_store_type_that_is_not_detected_causes_a_warning() {
+        for name in ["ssl.keystore.type", "ssl.truststore.type"] {
+            let warns = |value| super::why_ignored(Client::Native, name, value).is_some();
+            assert_eq!(
+                ["PEM", "jks", "PKCS12", "PKCS11"].map(warns),
+                [false, false, false, true]
+            );
+        }
     }
 
     /// No connection is opened.

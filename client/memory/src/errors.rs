@@ -1,4 +1,4 @@
-//! Which of Kafka's errors does the cluster answer with, and what must the caller do about each?
+//! Names and classifies the Kafka errors that the cluster returns.
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 pub(crate) trait ToError: Sized {
@@ -31,11 +31,39 @@ impl ToError for ErrorCode {
             | STALE_MEMBER_EPOCH => ErrorClass::Migrated,
             _ => ErrorClass::Fatal,
         };
-        ClusterError::new(class, self, message)
+        let message: String = message.into();
+        ClusterError::new(class, self, message + suffix(self))
     }
 }
 
-/// A partition that does not exist, by the way it is written everywhere.
+/// Returns Kafka's name of the error in parentheses, or nothing for a client-side code.
+fn suffix(code: ErrorCode) -> &'static str {
+    macro_rules! named {
+        ($($name:ident)*) => {
+            match code {
+                $($name => concat!(" (", stringify!($name), ")"),)*
+                _ => "",
+            }
+        };
+    }
+    named! {
+        FENCED_INSTANCE_ID FENCED_MEMBER_EPOCH GROUP_ID_NOT_FOUND GROUP_MAX_SIZE_REACHED ILLEGAL_GENERATION
+        INCONSISTENT_GROUP_PROTOCOL INCONSISTENT_TOPIC_ID INVALID_CONFIG INVALID_GROUP_ID INVALID_PARTITIONS
+        INVALID_PRODUCER_EPOCH INVALID_PRODUCER_ID_MAPPING INVALID_RECORD INVALID_REQUEST INVALID_SESSION_TIMEOUT
+        INVALID_TOPIC_EXCEPTION INVALID_TRANSACTION_TIMEOUT INVALID_TXN_STATE MESSAGE_TOO_LARGE NON_EMPTY_GROUP
+        OFFSET_METADATA_TOO_LARGE OFFSET_OUT_OF_RANGE OUT_OF_ORDER_SEQUENCE_NUMBER PRODUCER_FENCED
+        REBALANCE_IN_PROGRESS STALE_MEMBER_EPOCH STREAMS_INVALID_TOPOLOGY TOPIC_ALREADY_EXISTS UNKNOWN_MEMBER_ID
+        UNKNOWN_SERVER_ERROR UNKNOWN_TOPIC_OR_PARTITION UNSTABLE_OFFSET_COMMIT
+    }
+}
+
+/// Returns the message without the name of the error, as a broker words it.
+pub(crate) fn detail(error: &ClusterError) -> String {
+    let message = error.message.as_str();
+    message.strip_suffix(suffix(error.code)).unwrap_or(message).to_owned()
+}
+
+/// The error for a partition that does not exist.
 pub(crate) fn unknown_partition(partition: &TopicPartition) -> ClusterError {
     UNKNOWN_TOPIC_OR_PARTITION.on(
         partition,

@@ -67,7 +67,7 @@ impl TopicConfig {
             return Err(INVALID_CONFIG.error(format!("Unknown topic config name: {name}")));
         }
         if raw.get("message.timestamp.type").is_some_and(|t| t != "CreateTime") {
-            return Err(INVALID_CONFIG.error("the memory cluster knows message.timestamp.type=CreateTime only"));
+            return Err(INVALID_CONFIG.error("the memory cluster supports message.timestamp.type=CreateTime only"));
         }
         let policies: Vec<&str> = raw
             .get("cleanup.policy")

@@ -53,7 +53,7 @@ impl NetworkError {
     pub(crate) fn error(self, class: ErrorClass) -> ClusterError {
         let (code, what) = match self {
             Self::NotSent => (-187, "no connection to the cluster"),
-            Self::Broken => (-195, "the connection broke before the answer came"),
+            Self::Broken => (-195, "the connection was lost before the response arrived"),
             Self::TimedOut => (-185, "no answer in time"),
         };
         ClusterError::new(class, code, what)

@@ -28,7 +28,7 @@ impl Changelog {
     fn plan(&self, database: &TaskDatabase) -> Result<StorePlan> {
         let stored = database.offset(self.store);
         StorePlan::checked(stored, self.bounds, self.limit, self.logged).map_err(|Lost { stored, end }| {
-            let known = stored.map_or("records of it are committed".to_owned(), |stored| {
+            let known = stored.map_or("the committed offsets show that it had records".to_owned(), |stored| {
                 let place = database.directory().map(|path| format!(" in {}", path.display()));
                 format!(
                     "the state{} is checkpointed at offset {stored}",
@@ -286,7 +286,7 @@ impl RestoringTask {
             }
             // Retention has overtaken us, or the topic was created again meanwhile: its ends are asked for again, and tell.
             Err(e) if e.class == ErrorClass::Corrupted => {
-                tracing::warn!(task = &*self.task, topic = &*store.partition.topic, error = %e, "restoring begins again");
+                tracing::warn!(task = &*self.task, topic = &*store.partition.topic, error = %e, "restarting state restoration");
                 // The log may grow past the checkpoint again, with other records.
                 let stored = self.database.offset(store.store);
                 if consumer
@@ -328,6 +328,11 @@ impl RestoringTask {
     /// Records applied so far.
     pub fn restored(&self) -> u64 {
         self.restored
+    }
+
+    /// Returns the partitions whose last stable offset has been reached, but is below the target of the restoration.
+    pub fn blocked(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.stores.iter().filter(|s| s.at_end && !s.done).map(|s| &s.partition)
     }
 
     /// How far each store has come.

@@ -229,7 +229,9 @@ impl Output {
             }
             self.wait()?;
         }
-        self.noting(Err(stopped("no answer to a record that was sent alone")))
+        self.noting(Err(stopped(
+            "no acknowledgement for a record that was sent individually",
+        )))
     }
 
     fn wait(&self) -> Result<()> {

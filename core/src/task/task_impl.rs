@@ -199,7 +199,7 @@ impl Task {
             (None, OffsetReset::ByDuration(_)) => Ok(input.since.map_or(StartOffset::Latest, StartOffset::At)),
             (None, OffsetReset::None) => Err(Error::new(
                 ErrorKind::Configuration,
-                "there is no usable committed offset, and the source's reset policy is to stop then",
+                "there is no usable committed offset, and the source's reset policy is OffsetReset::None",
             )
             .task(self.name.clone())
             .at(input.partition.topic.clone(), input.partition.partition)),

@@ -102,8 +102,9 @@ impl<K: 'static, A: 'static> Cut<K, A> {
             ..
         } = self.extent();
         own.or_else(|| {
-            (closes && least_ms == i64::MAX)
-                .then(|| format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than time"))
+            (closes && least_ms == i64::MAX).then(|| {
+                format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than the timestamp range")
+            })
         })
     }
     /// How long after the end of its window a result may change.

@@ -246,7 +246,7 @@ impl<K: 'static, V: 'static> Connected<K, V> {
             return Err(ForwardError::new(ProcessError::new(
                 ProcessErrorKind::Other,
                 &self.name,
-                "called while it runs",
+                "the processor was called recursively",
             )));
         };
         let result = cx.call(&self.name, || f(&mut processor)).map_err(ForwardError::new)?;

@@ -42,8 +42,8 @@ pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
         return SerdeError::new(text);
     }
     SerdeError::new(match error.classify() {
-        Category::Io => "JSON that cannot be written",
-        _ => "a value that JSON has no form for",
+        Category::Io => "could not write JSON",
+        _ => "JSON cannot represent the value",
     })
 }
 
@@ -64,7 +64,7 @@ pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error
             let misfit = misfit(&error.to_string())
                 .map(|what| format!(": {what}"))
                 .unwrap_or_default();
-            format!("JSON of another shape than the type{field}{misfit}, {place}")
+            format!("JSON does not match the type{field}{misfit}, {place}")
         }
     })
 }

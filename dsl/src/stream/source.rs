@@ -115,7 +115,7 @@ impl<K, V> Source<K, V> {
 
     #[cold]
     fn nothing_decoded(&self) -> Box<ProcessError> {
-        let message = "a serde gave nothing".to_owned();
+        let message = "the serde returned no value".to_owned();
         ProcessError::new(ProcessErrorKind::Deserialization, &self.name, message)
     }
 
@@ -158,7 +158,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
                     return Ok(partition_time);
                 }
                 let message = format!(
-                    "offset {} has the timestamp {}, no earlier one",
+                    "offset {} has the timestamp {}, and there is no earlier valid timestamp",
                     raw.offset, raw.timestamp
                 );
                 Err(ProcessError::new(

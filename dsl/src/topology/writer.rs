@@ -202,7 +202,7 @@ impl TopologyWriter {
         if self.global_stores.iter().any(|s| s.spec.name == *store) {
             self.violation(
                 processor,
-                format!("{store} is a global store: every processor reaches it without connecting"),
+                format!("{store} is a global store: every processor can access it without connecting"),
             );
             return;
         }

@@ -229,7 +229,8 @@ impl JoinWindows {
         } = self;
         if self.retention_ms() == i64::MAX {
             return Some(format!(
-                "windows of {before_ms} ms before and {after_ms} ms after with a grace of {grace_ms} ms are longer than time"
+                "windows of {before_ms} ms before and {after_ms} ms after with a grace of {grace_ms} ms are longer \
+                 than the timestamp range"
             ));
         }
         (self.size_ms() < 0).then(|| "the window of a join must not end before it starts".to_owned())

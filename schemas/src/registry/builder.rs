@@ -204,7 +204,7 @@ impl RegistryBuilder {
                     return Err(wrong(name, message));
                 }
                 other if builder.serializer.set(other, value)? => {}
-                _ if name.starts_with(PREFIX) => return Err(wrong(name, "this setting is not known here")),
+                _ if name.starts_with(PREFIX) => return Err(wrong(name, "this setting is not known")),
                 _ => {}
             }
         }
@@ -227,7 +227,7 @@ fn known_source(name: &str, value: &str) -> Result<()> {
     }
     Err(wrong(
         name,
-        "only URL, USER_INFO, STATIC_TOKEN and OAUTHBEARER are known here",
+        "only URL, USER_INFO, STATIC_TOKEN and OAUTHBEARER are supported",
     ))
 }
 

@@ -140,7 +140,7 @@ fn schema(answer: &Value) -> Result<Schema> {
     let kind = answer["schemaType"].as_str();
     let kind = SchemaKind::of(kind).ok_or_else(|| {
         let kind = kind.unwrap_or_default();
-        RegistryError::Schema(format!("a schema of the kind `{kind}` cannot be read here"))
+        RegistryError::Schema(format!("the schema type `{kind}` is not supported"))
     })?;
     let references = answer["references"].as_array().into_iter().flatten();
     let references = references.filter_map(|reference| {

@@ -81,7 +81,8 @@ settings! { |c, v|
         read_committed [] = "`false`", YES_OR_NO => c.read_committed = v.yes_or_no()?;
         /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
         max_task_idle ["max.task.idle.ms"] = "`0ms`",
-            "a duration like 100ms or 5 s, or -1 to wait never; under max.task.idle.ms also a plain number of milliseconds"
+            "a duration like 100ms or 5 s, or -1 to never wait; under max.task.idle.ms also a plain number of \
+             milliseconds"
             => c.max_task_idle = if v.text == "-1" { None } else { Some(v.duration()?) };
         /// [Record cache](concepts.md#record-cache) size; 0 disables it.
         record_cache_bytes ["statestore.cache.max.bytes", "cache.max.bytes.buffering"] = "`10MiB`", SIZE

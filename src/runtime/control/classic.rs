@@ -545,7 +545,7 @@ impl Member {
             }
             (None, code) => {
                 let detail = format!(
-                    "Creation failed, or the tasks could not be shared out: the log of the group's leader says why ({code})."
+                    "Creation failed, or the tasks could not be assigned: see the group leader's log ({code})."
                 );
                 plain(StatusCode::MissingInternalTopics, &detail)
             }

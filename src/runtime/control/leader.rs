@@ -350,7 +350,7 @@ impl GroupLeader {
         if let Err(refused) = &created
             && REFUSED_SETTINGS.contains(&refused.code)
         {
-            tracing::warn!(error = %refused, "the cluster does not take the settings of an internal topic: it is created without those that can be left out");
+            tracing::warn!(error = %refused, "the cluster rejected the settings of an internal topic; creating it without the optional ones");
             created = admin.create_topics(&missing.iter().map(essential).collect::<Vec<_>>(), REQUEST_LIMIT);
         }
         let names = || {

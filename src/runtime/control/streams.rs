@@ -214,7 +214,7 @@ fn something_else() -> ClusterError {
     ClusterError::new(
         ErrorClass::Fatal,
         UNKNOWN_SERVER_ERROR,
-        "a request to the group was answered with something else",
+        "the group coordinator's response does not match the request",
     )
 }
 

@@ -54,7 +54,7 @@ impl Complaints {
         let mut shutdown = false;
         let mut trouble = None;
         for s in status {
-            tracing::info!(member, code = ?s.code, "the group says: {}", s.detail);
+            tracing::info!(member, code = ?s.code, "group status: {}", s.detail);
             let kind = match s.code {
                 StatusCode::ShutdownApplication => {
                     shutdown = true;
@@ -156,8 +156,8 @@ fn grown_input(detail: &str) -> Option<Error> {
     let (expected, found) = (digits(expected).ok()?, digits(rest).ok()?);
     let way_out = if topic.ends_with(CHANGELOG) {
         format!(
-            "To keep the state, put `.repartition_with(Repartitioned::named(\"...\").partitions({found}))` in front of the operator \
-             that has it, stop all instances, and start this version"
+            "To keep the state, put `.repartition_with(Repartitioned::named(\"...\").partitions({found}))` before \
+             the stateful operator, stop all instances, and start this version"
         )
     } else {
         format!(
@@ -166,8 +166,8 @@ fn grown_input(detail: &str) -> Option<Error> {
         )
     };
     let message = format!(
-        "the topic {topic} has {found} partitions, and the input of the application asks for {expected}: what is behind it is \
-         spread over {found}. {way_out}"
+        "the topic {topic} has {found} partitions, and the input of the application asks for {expected}: the \
+         downstream state is spread over {found} partitions. {way_out}"
     );
     Some(Error::new(ErrorKind::PartitionsAdded, message))
 }

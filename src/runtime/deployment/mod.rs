@@ -156,7 +156,7 @@ impl Deployment {
                 Err(error.into())
             }
             Err(error) => {
-                let message = format!("the cluster refuses settings of the group {group}: {}", error.message);
+                let message = format!("the cluster rejected settings of the group {group}: {}", error.message);
                 Err(Trouble::Final(
                     Error::new(ErrorKind::Configuration, message).caused_by(error),
                 ))
@@ -252,7 +252,7 @@ impl Deployment {
             let left = operator.unprocessed(topic, &committed)?;
             if left > 0 {
                 lost.push(format!(
-                    "{left} records in {topic} would be left out: let the previous version process them"
+                    "{left} records in {topic} would be skipped: let the previous version process them"
                 ));
             }
         }
@@ -272,7 +272,7 @@ impl Deployment {
         for (topic, settings) in &changes.settings {
             // Topics keep the settings they were created with, whatever the group says.
             if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_LIMIT) {
-                tracing::warn!(topic, ?settings, %error, "settings of an internal topic could not be changed: do it by hand");
+                tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
             }
         }
         let offsets = operator.committed(group)?;
@@ -308,7 +308,11 @@ impl Deployment {
             }
         }
         operator.groups.delete(&self.copy_name(), REQUEST_LIMIT)?;
-        tracing::info!(group, partitions = copy.len(), "the committed offsets were taken over");
+        tracing::info!(
+            group,
+            partitions = copy.len(),
+            "restored the committed offsets in the recreated group"
+        );
         Ok(())
     }
 

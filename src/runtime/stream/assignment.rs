@@ -122,7 +122,7 @@ impl StreamThread {
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in &lists.active {
-            tracing::info!(thread = self.cx.index, task = task_name(*id), "task given back");
+            tracing::info!(thread = self.cx.index, task = task_name(*id), "task revoked");
             self.close_task(*id, true);
         }
         self.share_memory();

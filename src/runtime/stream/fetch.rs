@@ -69,7 +69,7 @@ pub(super) fn fetch(
                 let place = (partition.topic.clone(), partition.partition);
                 return Err(Error::from(e).task(task.name().clone()).at(place.0, place.1));
             }
-            Err(e) => tracing::debug!(topic = &*partition.topic, error = %e, "fetching again soon"),
+            Err(e) => tracing::debug!(topic = &*partition.topic, error = %e, "could not fetch; retrying"),
         }
     }
     Ok(())

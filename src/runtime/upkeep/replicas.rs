@@ -26,14 +26,14 @@ impl Replicas {
         let alone = match admin.single_replicas(&changelogs, REQUEST_LIMIT) {
             Ok(alone) => alone,
             Err(error) => {
-                tracing::debug!(%error, "the replicas of changelogs are not known");
+                tracing::debug!(%error, "could not look up the replication factor of changelogs");
                 return;
             }
         };
         if !alone.is_empty() {
             tracing::warn!(
-                "changelogs with one replica: {}. The loss of one broker takes state with it: set replication_factor before the \
-                 first start, or give the topics more replicas with kafka-reassign-partitions",
+                "changelogs with one replica: {}. Losing one broker would lose state: set replication_factor before \
+                 the first start, or give the topics more replicas with kafka-reassign-partitions",
                 alone.join(", ")
             );
         }

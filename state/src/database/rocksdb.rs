@@ -247,7 +247,7 @@ impl RocksDatabase {
         let name = self
             .families
             .get(family)
-            .ok_or_else(|| StateError::Database(format!("no family {family}")))?;
+            .ok_or_else(|| StateError::Database(format!("no column family {family}")))?;
         self.handle(name)
     }
 
@@ -258,7 +258,7 @@ impl RocksDatabase {
             .get_pinned_cf(self.handle(MARKS)?, name)
             .map_err(|e| self.error(&e))?;
         bytes.map_or(Ok(Mark::default()), |bytes| {
-            decode_mark(&bytes).ok_or_else(|| self.damaged("a mark is malformed"))
+            decode_mark(&bytes).ok_or_else(|| self.damaged("a checkpoint is malformed"))
         })
     }
 

@@ -69,7 +69,7 @@ impl SessionStore {
     }
 
     /// Returns whether the rows are in memory only.
-    #[deprecated(note = "the store was made from a `StoreSpec`, whose `backend` says it")]
+    #[deprecated(note = "read `backend` of the store's `StoreSpec` instead")]
     pub fn is_in_memory(&self) -> bool {
         self.core.spec.backend == StoreBackend::InMemory
     }

@@ -89,7 +89,7 @@ impl GlobalState {
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
             Err(damage) if damage.is_damage() => {
-                tracing::warn!(error = %damage, "the global stores are filled again from their topics");
+                tracing::warn!(error = %damage, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
                 engine.open_task(NAME, &specs)?
             }

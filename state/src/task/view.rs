@@ -205,7 +205,7 @@ impl Borrowed {
 }
 
 fn only_read<T>() -> Result<T> {
-    Err(StateError::Database("committed rows are only read here".into()))
+    Err(StateError::Database("a view of committed rows is read-only".into()))
 }
 
 impl Database for Borrowed {

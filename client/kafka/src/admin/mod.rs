@@ -93,7 +93,10 @@ impl WireAdmin {
         // The grace is for the answer that explains why there is none.
         match receiver.recv_timeout(limit + Duration::from_millis(200)) {
             Ok(answer) => answer,
-            Err(_) => Err(retry(TIMED_OUT, format!("the cluster did not answer within {limit:?}"))),
+            Err(_) => Err(retry(
+                TIMED_OUT,
+                format!("the cluster did not respond within {limit:?}"),
+            )),
         }
     }
 }
@@ -387,7 +390,7 @@ impl Admin for WireAdmin {
                 {
                     Some(missing) => Err(retry(
                         UNKNOWN_TOPIC_OR_PARTITION,
-                        format!("topic {missing} cannot be seen yet"),
+                        format!("topic {missing} is not in the metadata yet"),
                     )),
                     None => Ok(()),
                 }

@@ -297,8 +297,7 @@ impl Records {
         let append_time = header.append_time();
         let buffer = open.buffer.get(..open.end).unwrap_or_default();
         while open.left > 0 && self.slots.len() < max {
-            let (place, next) =
-                record(buffer, open.at).ok_or_else(|| damage("one of its records has no legal form"))?;
+            let (place, next) = record(buffer, open.at).ok_or_else(|| damage("one of its records is malformed"))?;
             if !(0..=header.last_offset_delta()).contains(&place.offset_delta) {
                 return Err(damage("one of its records has an offset outside of it"));
             }

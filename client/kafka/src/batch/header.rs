@@ -63,7 +63,7 @@ impl Header {
         if bytes.len() < whole {
             return Ok(None);
         }
-        let header = Self::fields(bytes, base_offset, whole).ok_or_else(|| damage("its header is cut", false))?;
+        let header = Self::fields(bytes, base_offset, whole).ok_or_else(|| damage("its header is truncated", false))?;
         if header.last_offset_delta < 0 || header.records < 0 || base_offset < 0 || header.next_offset() < 0 {
             return Err(damage("its header contradicts itself", false));
         }

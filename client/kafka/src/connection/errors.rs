@@ -10,5 +10,5 @@ pub(crate) fn fatal(code: i32, message: String) -> ClusterError {
 }
 
 pub(crate) fn malformed(what: &str) -> ClusterError {
-    retry(MALFORMED, format!("an answer of the broker could not be read: {what}"))
+    retry(MALFORMED, format!("could not decode a broker response: {what}"))
 }

@@ -302,7 +302,7 @@ impl Connection {
         }
         let length = usize::try_from(i32::from_be_bytes(length)).ok();
         let length = length.filter(|&length| length <= MAX_FRAME_BYTES).ok_or_else(|| {
-            let message = format!("{address} sent an answer of impossible length: is this Kafka?");
+            let message = format!("{address} sent a response of impossible length: is this Kafka?");
             retry(LOST, message)
         })?;
         // Grows with what arrives, whatever was announced.

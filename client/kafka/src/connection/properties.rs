@@ -164,7 +164,7 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
             .into()),
         "buffer.memory" => match value.trim().parse::<u64>() {
             Ok(bytes) => as_it_is("queue.buffering.max.kbytes", &bytes.div_ceil(1024).to_string()),
-            Err(_) => Err("is no number of bytes".into()),
+            Err(_) => Err("is not a number of bytes".into()),
         },
         // How Java is told not to look at names.
         "ssl.endpoint.identification.algorithm" if value.trim().is_empty() => as_it_is(name, "none"),

@@ -171,7 +171,9 @@ fn mechanism(properties: &Properties, host: &str, tokens: Option<SaslTokens>) ->
     let (user, password) = (user.to_owned(), password.to_owned());
     Ok(match hash {
         Some(hash) => Mechanism::Scram { hash, user, password },
-        None if user.contains('\0') || password.contains('\0') => return wrong("SASL PLAIN takes no null characters"),
+        None if user.contains('\0') || password.contains('\0') => {
+            return wrong("SASL PLAIN credentials must not contain null characters");
+        }
         None => Mechanism::Plain { user, password },
     })
 }

@@ -149,7 +149,7 @@ pub const PROPERTIES: &[ClientProperty] = &[
     row("isolation.level", "", Reserved("follows from the processing guarantee")),
     row("enable.partition.eof", "", Reserved("restoring ends at the end of a partition")),
     row("transactional.id", "", Reserved("is derived from the application, process and thread")),
-    row("transaction.timeout.ms", "", Reserved("is a setting of the library, which has to know it")),
+    row("transaction.timeout.ms", "", Reserved("is set with transaction_timeout")),
     row("enable.idempotence", "", Reserved("records would be lost or duplicated without it")),
     row("acks request.required.acks", "", Reserved("records could be lost with anything but all")),
     row("delivery.report.only.error", "", Reserved("changelog positions come from delivery reports")),

@@ -68,7 +68,7 @@ impl Transport {
             );
             return Err(fatal(TLS, message));
         }
-        let message = format!("the broker at {host}:{port} broke off the TLS handshake: {broken}");
+        let message = format!("the broker at {host}:{port} aborted the TLS handshake: {broken}");
         Err(retry(NOT_SENT, message))
     }
 

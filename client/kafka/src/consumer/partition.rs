@@ -420,7 +420,7 @@ impl Assigned {
             self.attempts = 0;
             return Err(error);
         }
-        tracing::warn!(%error, "asking for it again");
+        tracing::warn!(%error, "fetching a corrupt batch again");
         Ok(Fetched::Nothing)
     }
 }

@@ -66,7 +66,7 @@ impl ClassicMember for WireMember {
     fn send(&mut self, request: ClassicRequest) {
         self.number += 1;
         if self.requests.send((self.number, request)).is_err() {
-            let error = fatal(0, "the thread that talks to the group's coordinator has ended".into());
+            let error = fatal(0, "the Kafka client thread has stopped".into());
             deliver(&self.answers, self.number, Err(error));
         }
     }

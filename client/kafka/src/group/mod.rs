@@ -77,7 +77,7 @@ impl GroupClient for WireGroup {
         let id = RequestId(self.next_id);
         self.next_id += 1;
         if self.requests.send((id, request)).is_err() {
-            let error = fatal(0, "the thread that talks to the group's coordinator has ended".into());
+            let error = fatal(0, "the Kafka client thread has stopped".into());
             self.answers
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)

@@ -108,7 +108,7 @@ impl Incoming {
     fn begin(&mut self) -> std::io::Result<()> {
         let length = usize::try_from(i32::from_be_bytes(self.head)).unwrap_or(usize::MAX);
         if length > MAX_FRAME_BYTES {
-            let why = "an answer of impossible length: is this Kafka, and without TLS?";
+            let why = "a response of impossible length: is this Kafka, and without TLS?";
             return Err(Error::new(ErrorKind::InvalidData, why));
         }
         self.length = length;

@@ -74,7 +74,7 @@ fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
             "the group has members of another kind: stop them, or give this application another ID. Members that have \
              stopped without leaving expire after their session timeout"
         }
-        (Call::Membership, INVALID_GROUP_ID) => "give this application an id that is not empty",
+        (Call::Membership, INVALID_GROUP_ID) => "set a non-empty application ID",
         (Call::Membership, INVALID_SESSION_TIMEOUT) => {
             "the session timeout must be between group.min.session.timeout.ms and group.max.session.timeout.ms of the \
              brokers"

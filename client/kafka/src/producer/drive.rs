@@ -100,8 +100,8 @@ impl NativeProducer {
             if let Some(transaction) = &mut self.transaction
                 && transaction.is_given_up(records)
             {
-                let message =
-                    "records of the transaction got no answer and may still be written: the next producer ends it";
+                let message = "records of the transaction were not acknowledged and may still be written; the next producer \
+                     ends the transaction";
                 self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
             }
         } else if !self.identifying && now >= self.identify_at && self.accumulator.identity().is_none() {

@@ -152,7 +152,7 @@ impl RdConsumer {
         if times >= TRIES {
             return Err(error);
         }
-        tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "it is read again");
+        tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "fetching a corrupt batch again");
         self.restart(partition, offset)?;
         if let Some(assigned) = self.partitions.get_mut(partition) {
             assigned.damaged = Some((offset, times));
@@ -286,7 +286,7 @@ impl Consumer for RdConsumer {
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
         let bounds = self.handle.bounds(&partition.topic, partition.partition, BOUNDS_MS);
-        let failed = |error| cluster_error(Call::Setup, error, "asking for the ends", Some(partition.clone()));
+        let failed = |error| cluster_error(Call::Setup, error, "fetching end offsets", Some(partition.clone()));
         bounds.map(Some).map_err(failed)
     }
 

@@ -99,7 +99,7 @@ impl RdProducer {
             Some(error) if error.class != millstream_cluster::ErrorClass::Retry => Err(error),
             Some(error) => {
                 // It has said so itself.
-                tracing::debug!(%error, "librdkafka tries again");
+                tracing::debug!(%error, "librdkafka is retrying");
                 Ok(())
             }
             None => Ok(()),
@@ -313,7 +313,7 @@ impl Producer for RdProducer {
         if unanswered > 0 {
             tracing::info!(
                 unanswered,
-                "requests of a transaction got no answer and may still take effect"
+                "requests of a transaction got no response and may still take effect"
             );
         }
         unanswered == 0

@@ -17,7 +17,7 @@ impl Properties {
         let set = properties.iter().map(|(name, value)| (bare_name(name), value.as_str()));
         let refused = refusals(set);
         if !refused.is_empty() {
-            return Err(wrong(format!("the Kafka client refuses {}", refused.join(", "))));
+            return Err(wrong(format!("the Kafka client rejects {}", refused.join(", "))));
         }
         Ok(Self(properties.to_vec()))
     }
@@ -51,8 +51,8 @@ fn unspoken(properties: &[(String, String)]) -> Option<&'static str> {
     }
     let needs_tls = is_set(&["security.protocol"], "SSL") || is_set(&mechanisms, "SCRAM");
     (needs_tls && !cfg!(feature = "tls")).then_some(
-        "TLS and SCRAM are not part of this build's librdkafka: use Client::Native, or switch on the feature `tls` of the crate \
-         `millstream`",
+        "TLS and SCRAM are not part of this build's librdkafka: use Client::Native, or enable the feature `tls` of \
+         the crate `millstream`",
     )
 }
 

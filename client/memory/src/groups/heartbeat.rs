@@ -280,7 +280,8 @@ impl StreamsGroup {
         self.creation_failures.clear();
         for topic in missing {
             if let Err(error) = topics.create(topic, topic.partitions) {
-                self.creation_failures.insert(topic.name.clone(), error.message);
+                self.creation_failures
+                    .insert(topic.name.clone(), crate::errors::detail(&error));
             }
         }
     }

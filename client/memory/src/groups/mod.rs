@@ -248,7 +248,7 @@ impl Groups {
         }
         self.check_commit(identity, offsets).map_err(|error| {
             if error.code == STALE_MEMBER_EPOCH {
-                ILLEGAL_GENERATION.error(error.message)
+                ILLEGAL_GENERATION.error(crate::errors::detail(&error))
             } else {
                 error
             }
@@ -288,7 +288,7 @@ pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
     match offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
         Some(offset) => {
             let TopicPartition { topic, partition } = &offset.partition;
-            let message = format!("committing an offset: OFFSET_METADATA_TOO_LARGE (12) for {topic}-{partition}");
+            let message = format!("the offset metadata for {topic}-{partition} is too large");
             Err(OFFSET_METADATA_TOO_LARGE.on(&offset.partition, message))
         }
         None => Ok(()),

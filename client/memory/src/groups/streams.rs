@@ -160,7 +160,7 @@ impl StreamsGroup {
 
 fn stale(identity: &GroupIdentity, current: i32) -> millstream_cluster::ClusterError {
     STALE_MEMBER_EPOCH.error(format!(
-        "Member {} of group {} speaks for epoch {}, the current one is {current}.",
+        "Member {} of group {} sent epoch {}, but the current epoch is {current}.",
         identity.member_id, identity.group_id, identity.member_epoch
     ))
 }

@@ -201,7 +201,10 @@ async fn bearer(
     }
     // What it has against the token. It waits for a word before it says so in a way that every client understands.
     exchange(connection, mechanism, "\u{1}", TOKEN, &token.value).await?;
-    Err(unexpected(connection.address(), "an objection that it took back"))
+    Err(unexpected(
+        connection.address(),
+        "an error challenge followed by success",
+    ))
 }
 
 /// What proves who we are is not there. It may come: until then every connection tries again, so it is said here what they wait for.

@@ -83,7 +83,7 @@ impl<'a> Scram<'a> {
         let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
         if fields.contains_key("m") {
-            return Err("an extension of SCRAM that is not known here".into());
+            return Err("an unsupported SCRAM extension".into());
         }
         let get = |name| fields.get(name).copied().ok_or("a challenge with a part missing");
         let (nonce, salt, iterations) = (get("r")?, get("s")?, get("i")?);

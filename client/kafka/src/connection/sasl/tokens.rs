@@ -68,7 +68,7 @@ impl Tokens {
             .await
             .map_err(|_| format!("no answer within {LONGEST_WAIT:?}"))?;
         state.asked = None;
-        let token = answer.map_err(|_| "the function that provides it has panicked")??;
+        let token = answer.map_err(|_| "the token provider panicked")??;
         let life = token.expires.duration_since(SystemTime::now()).unwrap_or_default();
         if life.is_zero() {
             return Err("the token that was provided has expired already".into());

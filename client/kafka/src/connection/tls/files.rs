@@ -115,7 +115,7 @@ pub(super) fn identity(properties: &Properties) -> Result<Option<Identity>, Stri
         (None, None) => return Ok(None),
         _ => {
             let both = "ssl.certificate.location (or .pem) and ssl.key.location (or .pem)";
-            return Err(format!("a certificate of this client needs both {both}"));
+            return Err(format!("a client certificate needs both {both}"));
         }
     };
     let [password, key_password] =

@@ -27,7 +27,7 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
         };
         let body = parts.next().unwrap_or_default().replace("\\n", "").replace("\\r", "");
         if parts.next().and_then(|end| end.strip_prefix("END ")) != Some(label) {
-            return Err(format!("a {label} without its end"));
+            return Err(format!("a {label} without an END line"));
         }
         if body.contains("Proc-Type:") {
             return Err(format!(

@@ -14,7 +14,7 @@ impl ClassicGroup {
         self.member_mut(&sync.identity)?;
         self.check_generation(sync.identity.generation)?;
         if sync.protocol != self.protocol {
-            let text = format!("The group speaks {:?}, not {:?}.", self.protocol, sync.protocol);
+            let text = format!("The group uses protocol {:?}, not {:?}.", self.protocol, sync.protocol);
             return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let state = self.state;
