@@ -20,7 +20,7 @@ services:
       timeout: 10s
       retries: 20
 
-  # Makes the input, and stays for questions: http://localhost:8080
+  # Generates the input and serves the web UI: http://localhost:8080
   first: &instance
     build:
       context: ..

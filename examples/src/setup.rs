@@ -31,20 +31,20 @@ pub enum Groups {
 /// Arguments of every example.
 #[derive(Args, Clone, Debug)]
 pub struct CommonArguments {
-    /// Run on Kafka at HOST:PORT instead of the cluster inside this process.
+    /// Run on Kafka at HOST:PORT instead of the in-process cluster.
     #[arg(long, value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
-    /// With --bootstrap: a file with what connections need, such as TLS and a password: properties as Java writes them, or TOML.
+    /// With --bootstrap: a Java properties or TOML file with connection settings, such as TLS and SASL.
     #[arg(long, value_name = "FILE", requires = "bootstrap")]
     pub properties: Option<PathBuf>,
-    /// How instances share the work: `streams` needs Kafka 4.2 or newer, `classic` runs on every cluster.
+    /// The group protocol: `streams` needs Kafka 4.2 or newer; `classic` also works on older brokers.
     #[arg(long, value_enum, default_value_t)]
     pub group_protocol: Groups,
-    /// Make input. Always on without --bootstrap; with it, without this, the example works on what is in the topics
-    /// until it is stopped.
+    /// Generate input (always on without --bootstrap). Otherwise the example processes the existing topics until it is
+    /// stopped.
     #[arg(long)]
     pub generate: bool,
-    /// Every record takes effect exactly once, also when an instance is killed.
+    /// Use exactly-once processing.
     #[arg(long)]
     pub exactly_once: bool,
     /// Stream threads.
@@ -66,11 +66,11 @@ pub struct CommonArguments {
     #[cfg(feature = "http")]
     #[arg(long, value_name = "FILE", requires = "http")]
     pub http_token_file: Option<PathBuf>,
-    /// Answer at this port of this machine: a page to look at, metrics, and what is known of a key. Goes on until it is stopped.
+    /// Serve the web UI, metrics and interactive queries on this local port, and run until stopped.
     #[cfg(feature = "http")]
     #[arg(long, value_name = "PORT")]
     pub http: Option<u16>,
-    /// With --http: the name of this machine for other instances, which then can ask for its keys. Answers all machines that reach the port.
+    /// With --http: the host name to which other instances route queries. The port then accepts remote connections.
     #[cfg(feature = "http")]
     #[arg(long, value_name = "NAME", requires = "http")]
     pub host: Option<String>,

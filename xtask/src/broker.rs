@@ -14,19 +14,19 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start brokers that go on until `stop`.
+    /// Start brokers in the background.
     Start {
-        /// 1 or 3.
+        /// The number of brokers: 1 or 3.
         #[arg(long, default_value_t = 1)]
         brokers: usize,
         /// Port of the first broker; the others follow.
         #[arg(long, default_value_t = 9092)]
         port: u16,
-        /// Of Apache Kafka, from 2.8 on; by default the one that is tested against.
+        /// The Apache Kafka version, 2.8 or newer [default: the version that the tests use].
         #[arg(long)]
         version: Option<String>,
     },
-    /// Stop them and remove their data.
+    /// Stop the brokers and delete their data.
     Stop,
 }
 

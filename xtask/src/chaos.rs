@@ -9,37 +9,37 @@ use crate::run::{self, Result, built, cargo_for_faults};
 /// What `chaos` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How long it may take, roughly: counts are scaled, and every row runs at least once.
+    /// The approximate duration. Fault counts are scaled to fit, and every scenario runs.
     #[arg(long, default_value_t = 180)]
     minutes: u64,
-    /// Only these rows, as in `R01,R22`.
+    /// Run only these scenarios, for example `R01,R22`.
     #[arg(long)]
     rows: Option<String>,
-    /// So many injections of each row instead.
+    /// Inject this many faults per scenario, regardless of the duration.
     #[arg(long)]
     count: Option<u64>,
-    /// In classic groups instead of streams groups.
+    /// Use classic groups instead of streams groups.
     #[arg(long)]
     classic: bool,
-    /// With librdkafka instead of the own client for records.
+    /// Use librdkafka instead of the native client.
     #[arg(long)]
     librdkafka: bool,
-    /// Decides every random choice of the run.
+    /// The seed of all random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Write outcomes here, one JSON line for each row.
+    /// Write the outcomes to this file, one JSON line per scenario.
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Write the table here, in Markdown, after each row.
+    /// Write the Markdown table to this file after each scenario.
     #[arg(long)]
     table: Option<PathBuf>,
     /// Write the table between the markers of this file [default for a full run: integration-tests/chaos-results.md].
     #[arg(long)]
     write: Option<PathBuf>,
-    /// Only say which rows there are and what they would take.
+    /// List the scenarios with their estimated durations, and exit.
     #[arg(long)]
     list: bool,
-    /// Plant known mistakes instead, one after the other: each must turn its row red, which without it is green.
+    /// Run mutation tests: each scenario must pass without its injected bug and fail with it.
     #[arg(long)]
     teeth: bool,
 }

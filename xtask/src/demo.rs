@@ -8,14 +8,13 @@ use crate::{lean, rocksdb};
 /// What `demo` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Which example.
+    /// The example to run.
     #[arg(long, value_enum, default_value_t = App::Fraud)]
     app: App,
     /// Where the example keeps its state.
     #[arg(long, value_enum, default_value_t = Store::Memory)]
     store: Store,
-    /// Passed on to the example; `cargo xtask demo -- --help` lists what it takes. `--state-dir` chooses
-    /// `--store rocksdb` by itself.
+    /// Passed on to the example; see `cargo xtask demo -- --help`. `--state-dir` implies `--store rocksdb`.
     #[arg(last = true)]
     arguments: Vec<String>,
 }
@@ -44,7 +43,7 @@ impl App {
 enum Store {
     /// In memory; compiles in about a minute, with nothing but Rust.
     Memory,
-    /// On disk; the first build compiles librdkafka, and RocksDB where none is ready: about 15 minutes on two cores.
+    /// On disk. The first build compiles librdkafka, and RocksDB unless it is prebuilt: about 15 minutes on two cores.
     Rocksdb,
 }
 

@@ -1,4 +1,4 @@
-//! Every chore of the repository is a command here: `cargo xtask --help`.
+//! The development commands of the repository: `cargo xtask --help`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 mod api;
@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "The chores of Millstream")]
+#[command(name = "cargo xtask", about = "Development commands for Millstream")]
 struct Arguments {
     #[command(subcommand)]
     chore: Chore,
@@ -34,26 +34,25 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Run the fraud-detection example on the cluster inside the process.
+    /// Run an example, by default fraud detection on the in-process cluster.
     Demo(demo::Options),
     /// Run lints, unit tests, conformance, simulation and tests against real Kafka; `--all` adds the slow checks.
     Test(test::Options),
-    /// Micro-benchmarks; `bench operators` and `bench instructions` give the figures of each kind of operator, `bench peer` runs
-    /// side by side with Kafka Streams.
+    /// Run benchmarks; `bench peer` compares with Kafka Streams.
     Bench(bench::Options),
-    /// Check the sentences of the architecture against the sources.
+    /// Check the architecture rules.
     Tidy,
     /// Run applications on a simulated cluster under faults, seed by seed.
     Simulate(simulate::Options),
-    /// Break real brokers, processes, networks and disks under an application, and check what is promised.
+    /// Inject broker, process, network and disk faults into a real cluster, and check the guarantees.
     Chaos(chaos::Options),
-    /// Plant known mistakes and show that each is found.
+    /// Run mutation tests: the simulator must detect each injected bug.
     Teeth(simulate::TeethOptions),
     /// Start or stop Apache Kafka on loopback.
     Broker(broker::Options),
-    /// Random topologies against the interpreter of the semantics.
+    /// Compare random topologies with a reference interpreter.
     Topologies(topologies::Options),
-    /// Compare recorded behaviour of Kafka Streams with ours.
+    /// Compare with the recorded behaviour of Kafka Streams.
     Conformance(conformance::Options),
 }
 

@@ -8,13 +8,13 @@ use crate::run::{self, Result, built, cargo_for_faults};
 /// What `simulate` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How many seeds.
+    /// The number of seeds.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// In classic groups instead of streams groups. Their seeds are others.
+    /// Use classic groups, which have a separate range of seeds.
     #[arg(long)]
     classic: bool,
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
@@ -32,10 +32,10 @@ pub(crate) struct Options {
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
-    /// Go on after a seed has failed.
+    /// Continue after a seed has failed.
     #[arg(long)]
     keep_going: bool,
-    /// Print every step of the first seed instead. With RUST_LOG=millstream=debug the application's own log, too.
+    /// Print every step of the first seed. RUST_LOG=millstream=debug adds the application's log.
     #[arg(long)]
     trace: bool,
     /// With --trace: write the history of the seed to this file. Without: check the history in this file, and nothing else.
@@ -46,7 +46,7 @@ pub(crate) struct Options {
 /// What `teeth` takes.
 #[derive(Args)]
 pub(crate) struct TeethOptions {
-    /// Within how many seeds each mistake must be found.
+    /// The number of seeds within which each injected bug must be detected.
     #[arg(long, default_value_t = 3_000)]
     seeds: u64,
     /// The first seed.

@@ -6,7 +6,7 @@ use crate::run::{self, Result, cargo_for_tests};
 /// What `topologies` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How many topologies.
+    /// The number of topologies.
     #[arg(long, default_value_t = 5_000)]
     count: u32,
 }

@@ -30,13 +30,13 @@ pub struct Arguments {
     /// Cluster, guarantee, threads.
     #[command(flatten)]
     pub common: CommonArguments,
-    /// Honest payments to make; fraud comes on top.
+    /// The number of legitimate payments to generate; fraudulent ones are added.
     #[arg(long, default_value_t = 20_000)]
     pub payments: u64,
-    /// Cards to make them with.
+    /// The number of cards.
     #[arg(long, default_value_t = 4_000)]
     pub cards: u64,
-    /// Other seeds give other input.
+    /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Start two more instances, and kill one of them every ten seconds. Needs --bootstrap, and state on disk.

@@ -23,13 +23,13 @@ pub struct Arguments {
     /// Cluster, guarantee, threads.
     #[command(flatten)]
     pub common: CommonArguments,
-    /// Payments to make.
+    /// The number of payments to generate.
     #[arg(long, default_value_t = 200_000)]
     pub payments: u64,
-    /// Cards to make them with.
+    /// The number of cards.
     #[arg(long, default_value_t = 10_000)]
     pub cards: u64,
-    /// Other seeds give other input.
+    /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }

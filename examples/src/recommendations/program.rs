@@ -22,13 +22,13 @@ pub struct Arguments {
     /// Cluster, guarantee, threads.
     #[command(flatten)]
     pub common: CommonArguments,
-    /// Visits to make, of five or six clicks each.
+    /// The number of visits to generate, with five or six clicks each.
     #[arg(long, default_value_t = 6_000)]
     pub visits: u64,
-    /// People who make them.
+    /// The number of users.
     #[arg(long, default_value_t = 2_000)]
     pub people: u64,
-    /// Other seeds give other input.
+    /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }

@@ -13,25 +13,25 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start brokers that go on after this command.
+    /// Start brokers in the background.
     Start {
-        /// From 1 to 3.
+        /// The number of brokers, from 1 to 3.
         #[arg(long, default_value_t = 1)]
         brokers: usize,
         /// Port of the first broker; the others follow.
         #[arg(long, default_value_t = 9092)]
         port: u16,
-        /// Of Apache Kafka, from 2.8 on.
+        /// The Apache Kafka version, 2.8 or newer.
         #[arg(long, default_value_t)]
         version: Version,
-        /// More heap and full compilation, for measuring.
+        /// Use a larger heap and full JIT compilation, for benchmarks.
         #[arg(long)]
         measuring: bool,
         /// A broker setting, NAME=VALUE; may be repeated.
         #[arg(long = "property", value_name = "NAME=VALUE")]
         properties: Vec<String>,
     },
-    /// Stop them and remove their data.
+    /// Stop the brokers and delete their data.
     Stop,
 }
 

@@ -15,37 +15,37 @@ use millstream_integration_tests::kafka::KAFKA_VERSION;
 
 #[derive(Parser)]
 struct Arguments {
-    /// How long it may take, roughly; counts are scaled, every row runs at least once.
+    /// The approximate duration. Fault counts are scaled to fit, and every scenario runs.
     #[arg(long, default_value_t = 180)]
     minutes: u64,
-    /// Only these rows, as in `R01,R22`.
+    /// Run only these scenarios, for example `R01,R22`.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
-    /// So many injections of each row instead.
+    /// Inject this many faults per scenario, regardless of the duration.
     #[arg(long)]
     count: Option<u64>,
-    /// In classic groups instead of streams groups.
+    /// Use classic groups instead of streams groups.
     #[arg(long)]
     classic: bool,
-    /// With librdkafka instead of the own client for records.
+    /// Use librdkafka instead of the native client.
     #[arg(long)]
     librdkafka: bool,
-    /// Decides every random choice.
+    /// The seed of all random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where outcomes go, one JSON line for each row.
+    /// Write the outcomes to this file, one JSON line per scenario.
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Where the table goes, after each row.
+    /// Write the Markdown table to this file after each scenario.
     #[arg(long)]
     table: Option<PathBuf>,
-    /// A file with marks; at the end the table stands between them.
+    /// Write the final table between the markers of this file.
     #[arg(long)]
     write: Option<PathBuf>,
-    /// Say which rows there are and end.
+    /// List the scenarios and exit.
     #[arg(long)]
     list: bool,
-    /// Plant mistakes instead, each in front of the row that is about it: the row must fail.
+    /// Run mutation tests: each injected bug must make its scenario fail.
     #[cfg(feature = "mutants")]
     #[arg(long)]
     teeth: bool,

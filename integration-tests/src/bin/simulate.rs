@@ -19,13 +19,13 @@ const LARGE: u64 = 1_000;
 
 #[derive(Clone, Parser)]
 struct Arguments {
-    /// How many seeds.
+    /// The number of seeds.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
-    /// The first one.
+    /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Add the number where seeds of classic groups begin to the first one.
+    /// Use classic groups, which have a separate range of seeds.
     #[arg(long)]
     classic: bool,
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
@@ -43,7 +43,7 @@ struct Arguments {
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
-    /// Go on after a seed has failed.
+    /// Continue after a seed has failed.
     #[arg(long)]
     keep_going: bool,
     /// Print every step of the first seed instead.
@@ -52,7 +52,7 @@ struct Arguments {
     /// With --trace: write the history of the seed to this file. Without: check the history in this file, and nothing else.
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Plant known mistakes instead, one after the other: each must be found within the seeds.
+    /// Run mutation tests: each injected bug must be detected within the seeds.
     #[cfg_attr(not(feature = "mutants"), arg(requires = "operators"))]
     #[arg(long)]
     teeth: bool,

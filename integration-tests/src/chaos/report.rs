@@ -136,7 +136,7 @@ impl Outcome {
 /// The table of a run in Markdown.
 pub fn table(outcomes: &[Outcome]) -> String {
     let mut text = String::from(
-        "| Row | Fault | Injected (full) | Results compared | Violations | Recovery p50 / max | Seen |\n\
+        "| Scenario | Fault | Injected (full) | Results compared | Violations | Recovery p50 / max | Observed |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
     );
     for o in outcomes {

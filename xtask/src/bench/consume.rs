@@ -9,10 +9,10 @@ use crate::run::{Result, built, output, program};
 /// What `bench consume` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Records of the topic.
+    /// The number of records in the topic.
     #[arg(long, default_value_t = 4_000_000)]
     records: u64,
-    /// How often each client reads it. The best counts: what disturbs a run only makes it slower.
+    /// Runs per client. The fastest is reported, because noise only slows a run.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
     /// Port of the broker that is started for the run.

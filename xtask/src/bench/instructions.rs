@@ -15,7 +15,7 @@ use crate::run::{Result, quietly};
 pub(crate) struct Options {
     /// Regular expressions of benchmarks (default: those in the table of `docs/performance.md`).
     filter: Vec<String>,
-    /// How long each runs under valgrind: compare only figures of about as many records.
+    /// The duration of each benchmark under valgrind. Compare only results with similar record counts.
     #[arg(long, default_value_t = 3)]
     seconds: u32,
 }

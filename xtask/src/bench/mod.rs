@@ -33,9 +33,9 @@ enum What {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// The same workloads on Kafka Streams and on Millstream: same broker, same data, one after the other.
+    /// The same workloads on Kafka Streams and on Millstream, run in turn with the same broker and data.
     Peer(peer::Options),
-    /// The same topic read by Millstream's own client and by librdkafka.
+    /// The native consumer compared with librdkafka.
     Consume(consume::Options),
     /// The time until reads and tasks resume after an instance is killed or frozen.
     #[command(disable_help_flag = true)]
@@ -44,13 +44,13 @@ enum What {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Reads of the state of a running application, and what they cost it.
+    /// Interactive queries and their effect on processing.
     Queries {
         /// Passed on to the benchmark; `-- --help` lists what it takes.
         #[arg(last = true)]
         arguments: Vec<String>,
     },
-    /// Each kind of operator several times: best and median, as the tables of `docs/performance.md`.
+    /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
     Instructions(instructions::Options),

@@ -11,16 +11,16 @@ use crate::run::Result;
 /// What `bench operators` takes.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How often each benchmark runs.
+    /// Runs per benchmark.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Only benchmarks that match this regular expression; their names are like `count/memory/10`.
     #[arg(long, default_value = "")]
     filter: String,
-    /// Numbers of keys; operators without state are there always.
+    /// The key counts to run. Stateless operators always run.
     #[arg(long, value_delimiter = ',', default_values_t = [10, 10_000, 1_000_000])]
     keys: Vec<u64>,
-    /// Another binary of the benchmark, run in turns with that of this tree: a copy, as each build replaces the last one.
+    /// Another benchmark binary to alternate with. Pass a copy, because each build replaces the last one.
     #[arg(long, value_name = "NAME=BINARY", value_parser = Binary::parse)]
     compare: Vec<Binary>,
 }

@@ -13,7 +13,7 @@ use crate::proxy::{Action, Rule, Side, api};
 pub(super) const ROWS: &[Row] = &[
     Row {
         id: "R01",
-        fault: "`kill -9` of an instance under load, restarted at once on its state",
+        fault: "`kill -9` of an instance under load, and an immediate restart with its state",
         full_count: 300,
         seconds_each: 6.0,
         seconds_around: 15.0,
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R03",
-        fault: "chain of instances: add, add, kill, add, kill, kill, add, orderly stop",
+        fault: "a sequence of membership changes: add, add, kill, add, kill, kill, add, graceful shutdown",
         full_count: 20,
         seconds_each: 30.0,
         seconds_around: 15.0,
@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R04",
-        fault: "zombie: SIGSTOP for longer than session and transaction last, then SIGCONT",
+        fault: "zombie: SIGSTOP for longer than the session and transaction timeouts, then SIGCONT",
         full_count: 30,
         seconds_each: 16.0,
         seconds_around: 15.0,
@@ -37,7 +37,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R05",
-        fault: "orderly stop (SIGTERM) under load, which commits what was processed, all of it; the next start restores nothing",
+        fault: "graceful shutdown (SIGTERM) under load: all processed records are committed, and the restart restores \
+                nothing",
         full_count: 30,
         seconds_each: 9.0,
         seconds_around: 15.0,
@@ -45,7 +46,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R09",
-        fault: "rebalance storm: an instance joins and leaves every few seconds; threads and descriptors return to where they were",
+        fault: "rebalance storm: an instance joins and leaves every few seconds; no threads or file descriptors leak",
         full_count: 100,
         seconds_each: 8.0,
         seconds_around: 15.0,
@@ -204,8 +205,7 @@ fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
             let sentence = format!("{processed} records processed at an orderly stop, {stands_for} committed");
             s.outcome.violation(sentence);
         }
-        s.outcome
-            .sometimes("the last commit was that of the stop", before != end);
+        s.outcome.sometimes("committed during shutdown", before != end);
         begin = end;
         scene.start(0, &[])?;
         let (_, restored) = scene.wait_until_running(0)?;
@@ -268,7 +268,7 @@ fn storm(s: &mut Scenario<'_>) -> Attempt {
     );
     s.outcome.notes.push(note.clone());
     if after.0 > before.0 + 8 || after.1 > before.1 + 40 {
-        s.outcome.violation(format!("resources are not given back: {note}"));
+        s.outcome.violation(format!("resources leak: {note}"));
     }
     s.close(scene)
 }

@@ -8,7 +8,8 @@ use crate::chaos::scene::Scene;
 pub(super) const ROWS: &[Row] = &[
     Row {
         id: "R11",
-        fault: "the leader of source, repartition, changelog or output goes (`kill -9` and clean by turns) and comes back after some seconds",
+        fault: "the leader of a source, repartition, changelog or output partition stops for some seconds (`kill -9` \
+                or clean shutdown)",
         full_count: 60,
         seconds_each: 22.0,
         seconds_around: 15.0,
@@ -16,7 +17,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R13",
-        fault: "the transaction coordinator goes (`kill -9` and clean by turns)",
+        fault: "the transaction coordinator stops (`kill -9` or clean shutdown)",
         full_count: 30,
         seconds_each: 22.0,
         seconds_around: 15.0,
@@ -24,7 +25,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R12",
-        fault: "the group coordinator goes (`kill -9` and clean by turns)",
+        fault: "the group coordinator stops (`kill -9` or clean shutdown)",
         full_count: 20,
         seconds_each: 22.0,
         seconds_around: 15.0,
@@ -32,7 +33,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R14",
-        fault: "the broker of a role is frozen (SIGSTOP) for 5, 20 or 40 s",
+        fault: "a leader or coordinator is frozen (SIGSTOP) for 5, 20 or 40 s",
         full_count: 63,
         seconds_each: 30.0,
         seconds_around: 15.0,
@@ -40,7 +41,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R15",
-        fault: "rolling restart, clean (waiting for replicas) and hard (not waiting) by turns",
+        fault: "rolling broker restart, clean (waiting for replicas) or hard (not waiting)",
         full_count: 20,
         seconds_each: 50.0,
         seconds_around: 15.0,
@@ -48,7 +49,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R16",
-        fault: "all brokers are killed, 20 s later all start",
+        fault: "all brokers are killed and restarted 20 s later",
         full_count: 10,
         seconds_each: 55.0,
         seconds_around: 15.0,

@@ -13,7 +13,8 @@ use crate::proxy::{Action, Rule, Side, Wall, api};
 
 pub(super) const ROWS: &[Row] = &[Row {
     id: "R35",
-    fault: "a changelog with aborted transactions, with a control record at its end, compacted, cut off by retention, unreadable at the asked offset (OFFSET_OUT_OF_RANGE), or deleted is restored from",
+    fault: "restoration from a changelog that has aborted transactions, ends in a control record, is compacted, is \
+            truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
     full_count: 60,
     seconds_each: 16.0,
     seconds_around: 15.0,
@@ -57,7 +58,7 @@ fn lose_state(scene: &mut Scene) -> Attempt {
 }
 
 fn aborted_inside(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
-    s.outcome.variant("aborted inside");
+    s.outcome.variant("aborted transactions");
     abort_once(s, scene, 0)?;
     scene.wait_until_running(0)?;
     lose_state(scene)?;
@@ -84,10 +85,9 @@ fn control_record_last(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     if !becomes(LIMIT, || every_end_is_a_marker(s, &topic))? {
         return Err(format!("{topic} does not end with control records within {LIMIT:?}").into());
     }
-    s.outcome.sometimes("a control record was the last", true);
+    s.outcome.sometimes("the log ended in a control record", true);
     let rolled_back = last_of_each(s, &topic, View::Everything)? != last_of_each(s, &topic, View::Committed)?;
-    s.outcome
-        .sometimes("what was written last was rolled back", rolled_back);
+    s.outcome.sometimes("the last transaction was aborted", rolled_back);
     restart(scene, 0)?;
     restart(scene, 1)
 }
@@ -138,7 +138,7 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     let read = slowly.matched();
     drop(held_back);
     s.outcome.sometimes(
-        "compaction ran while it was restored from",
+        "compaction ran during restoration",
         slowly.wait_matched(read + 2, STILL_AT_WORK),
     );
     drop(slowly);
@@ -184,7 +184,7 @@ fn restore_client(scene: &Scene) -> String {
 
 /// Retention takes what the state on disk would go on from. Every key has been written since.
 fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
-    s.outcome.variant("cut off by retention");
+    s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
     scene.kill(0)?;
     let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();

@@ -7,7 +7,7 @@ use crate::proxy::{Action, Rule, Side, api};
 
 pub(super) const ROWS: &[Row] = &[Row {
     id: "R27",
-    fault: "the answer is rewritten to an error code: every code of the list for every API that may give it",
+    fault: "a response is rewritten to an error: each listed code, for each API that can return it",
     full_count: 58,
     seconds_each: 6.0,
     seconds_around: 15.0,

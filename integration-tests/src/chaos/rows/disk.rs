@@ -14,7 +14,7 @@ use crate::proxy::{Action, Rule, Side, api};
 pub(super) const ROWS: &[Row] = &[
     Row {
         id: "R28",
-        fault: "the state directory is deleted between two runs; of one task, or whole",
+        fault: "the state directory of one task or of the instance is deleted between two runs",
         full_count: 20,
         seconds_each: 6.0,
         seconds_around: 15.0,
@@ -30,7 +30,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R30",
-        fault: "a file of the state is damaged: cut, a bit flipped, deleted; SST, log, MANIFEST, CURRENT, identity",
+        fault: "a state file (SST, log, MANIFEST, CURRENT, identity) is truncated, deleted or has a bit flipped",
         full_count: 75,
         seconds_each: 7.0,
         seconds_around: 15.0,
@@ -38,7 +38,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R31",
-        fault: "the log of the database is torn at a random byte (there is no checkpoint file: marks are rows)",
+        fault: "the write-ahead log, which also holds the checkpoints, is torn at a random byte",
         full_count: 30,
         seconds_each: 6.0,
         seconds_around: 15.0,
@@ -54,7 +54,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R34",
-        fault: "restoring is interrupted: orderly and with `kill -9` at random moments, or it dies after the first, second or third batch",
+        fault: "restoration is interrupted by a graceful shutdown, by `kill -9`, or by a crash after one of the first \
+                three batches",
         full_count: 60,
         seconds_each: 8.0,
         seconds_around: 15.0,
@@ -127,7 +128,7 @@ fn damaged(s: &mut Scenario<'_>) -> Attempt {
     })?;
     s.outcome
         .notes
-        .push(format!("refused with an error: {refused}, else recovered"));
+        .push(format!("failed with an error: {refused}, otherwise recovered"));
     s.close(scene)
 }
 

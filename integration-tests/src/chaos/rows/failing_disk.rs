@@ -13,7 +13,7 @@ use super::restart;
 
 pub(super) const ROWS: &[Row] = &[Row {
     id: "R32",
-    fault: "the disk fails: fsync with EIO (strace) from the n-th on; or it is full (ENOSPC, a small tmpfs)",
+    fault: "the disk fails: fsync starts to return EIO (strace), or the disk is full (ENOSPC, a small tmpfs)",
     full_count: 100,
     seconds_each: 14.0,
     seconds_around: 15.0,
@@ -42,7 +42,7 @@ fn failing_disk(s: &mut Scenario<'_>) -> Attempt {
     })?;
     s.outcome
         .notes
-        .push(format!("ended with an error: {ended}, else went on"));
+        .push(format!("ended with an error: {ended}, otherwise continued"));
     Ok(())
 }
 
@@ -105,7 +105,7 @@ fn full(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
         disk.stay_full(FAILING)?;
     }
     let noticed = scene.process(0)?.has_ended() || complaints(&log) > before;
-    s.outcome.sometimes("a write met a full disk", noticed);
+    s.outcome.sometimes("a write failed on a full disk", noticed);
     let ended = aftermath(s, scene)?;
     // What a full disk leaves behind must be good enough for the next start.
     disk.make_room()?;

@@ -16,7 +16,8 @@ use super::restart;
 
 pub(super) const ROWS: &[Row] = &[Row {
     id: "R07",
-    fault: "one instance after the other finds state that another version has written: a later format, an earlier one, one without a format, a kind that is unknown",
+    fault: "each instance in turn finds state from another version: a newer, older or missing format, or an unknown \
+            store type",
     full_count: 20,
     seconds_each: 16.0,
     seconds_around: 15.0,

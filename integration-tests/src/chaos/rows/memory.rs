@@ -11,7 +11,8 @@ use crate::app::AppProcess;
 
 pub(super) const ROWS: &[Row] = &[Row {
     id: "R08",
-    fault: "memory is limited (control group; RLIMIT_DATA where none can be made): to the budget of the stores and 256 MiB, which must do; or to less than it takes, of which it dies",
+    fault: "memory is limited (cgroup, or else RLIMIT_DATA) to the store budget plus 256 MiB, which must suffice, or \
+            to less than the process needs",
     full_count: 20,
     seconds_each: 12.0,
     seconds_around: 15.0,
@@ -52,13 +53,13 @@ fn limited(s: &mut Scenario<'_>) -> Attempt {
             s.outcome.variant("too little");
             scene.start_under(0, &limiter.runner(limiter.too_little())?)?;
             let died = scene.process(0)?.wait_until_ended(DEATH_LIMIT);
-            s.outcome.sometimes("died for want of memory", died);
+            s.outcome.sometimes("ran out of memory", died);
         }
         end(scene)?;
         restart(scene, 0)
     })?;
     let note = format!(
-        "most within the limit of {} MiB: {} MiB",
+        "peak under the limit of {} MiB: {} MiB",
         (BUDGET as u64 + BESIDES) >> 20,
         peak >> 20
     );
@@ -98,7 +99,7 @@ impl Limiter {
 
     fn name(&self) -> &'static str {
         match self {
-            Self::Group(_) => "by a control group",
+            Self::Group(_) => "limited by a cgroup",
             Self::Allocations => "by RLIMIT_DATA",
         }
     }

@@ -9,7 +9,8 @@ use crate::proxy::{Action, Line, Rule, Side, Wall, api};
 pub(super) const ROWS: &[Row] = &[
     Row {
         id: "R21",
-        fault: "the end of a transaction is lost, half of the times a commit, half an abort: its answer with the connection, once or for so long that the outcome is unknown; or the commit itself, until the coordinator rolls it back",
+        fault: "the EndTxn response to a commit or abort is lost, once or until the outcome is unknown; or the commit \
+                request is lost until the coordinator aborts the transaction",
         full_count: 100,
         seconds_each: 8.0,
         seconds_around: 15.0,
@@ -17,7 +18,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R22",
-        fault: "a commit arrives late, in the middle of the next transaction, then `kill -9`; half of the times it was repeated on a new connection with success, half its transaction was aborted",
+        fault: "a delayed commit arrives during the next transaction, then `kill -9`; the commit was either retried \
+                successfully on a new connection or aborted",
         full_count: 100,
         seconds_each: 12.0,
         seconds_around: 15.0,
@@ -25,7 +27,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R20",
-        fault: "the answer to a transactional request is lost (InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, Produce), with and without its connection",
+        fault: "the response to a transactional request is lost (InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, \
+                TxnOffsetCommit, Produce), with or without a disconnect",
         full_count: 100,
         seconds_each: 10.0,
         seconds_around: 15.0,
@@ -41,7 +44,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R24",
-        fault: "slow network for 20 s: each frame of every instance takes 0 to 400 ms, and more at 64 KiB/s; or only the answers to commits do, 3 s, while records go on arriving",
+        fault: "slow network for 20 s: all frames are delayed by up to 400 ms and limited to 64 KiB/s, or only commit \
+                responses are delayed by 3 s",
         full_count: 60,
         seconds_each: 30.0,
         seconds_around: 15.0,
@@ -73,18 +77,18 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
         let end = |side| Rule::new(api::END_TXN, side, Action::Cut).commits(true).client(&client);
         match round % 8 {
             0 | 2 | 4 => {
-                s.outcome.variant("answer to a commit lost");
+                s.outcome.variant("commit response lost");
                 await_match(&s.world.proxy.arm(end(Side::Answer)), "no commit was seen")
             }
             6 => {
-                s.outcome.variant("all answers to commits lost for 8 s");
+                s.outcome.variant("all commit responses lost for 8 s");
                 let armed = s.world.proxy.arm(end(Side::Answer).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_THE_TRANSACTION);
                 Ok(())
             }
             1 | 5 => {
-                s.outcome.variant("commit lost until it was rolled back");
+                s.outcome.variant("commit request lost until the abort");
                 let armed = s.world.proxy.arm(end(Side::Request).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_THE_ANSWER);
@@ -92,7 +96,7 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
             }
             _ => {
                 // An abort is a new epoch: the coordinator ends what the old one has open.
-                s.outcome.variant("answer to an abort lost");
+                s.outcome.variant("abort response lost");
                 let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Cut).client(&client);
                 let abort = s.world.proxy.arm(rule);
                 abort_once(s, scene, round as usize % 2)?;
@@ -119,7 +123,7 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
         };
         let held = s.world.proxy.arm(commit(Action::Hold));
         if round % 2 == 0 {
-            s.outcome.variant("repeated with success");
+            s.outcome.variant("retried successfully");
             await_match(&held, "no commit was seen")?;
             let repeated = Rule::new(api::END_TXN, Side::Answer, Action::Delay(Duration::ZERO)).client(&client);
             await_match(&s.world.proxy.arm(repeated), "the client did not repeat its commit")?;
@@ -148,7 +152,7 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
             answer.get(8..10)
         };
         let refused = code != Some(&[0, 0]);
-        s.outcome.sometimes("late commit refused by the coordinator", refused);
+        s.outcome.sometimes("late commit rejected by the coordinator", refused);
         scene.kill(0)?;
         scene.start(0, &[])?;
         scene.wait_until_running(0)?;
@@ -241,7 +245,7 @@ fn slow(s: &mut Scenario<'_>) -> Attempt {
                 Rule::every(Side::Answer, Action::Slow(SLOW)),
             ]
         } else {
-            s.outcome.variant("answers to commits");
+            s.outcome.variant("commit responses");
             let commit = Rule::new(api::END_TXN, Side::Answer, Action::Delay(SLOW_COMMIT));
             vec![commit.commits(true).times(u64::MAX)]
         };

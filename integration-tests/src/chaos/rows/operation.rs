@@ -10,7 +10,7 @@ use crate::proxy::{Action, Rule, Side, api};
 pub(super) const ROWS: &[Row] = &[
     Row {
         id: "R41",
-        fault: "functions take 2, 20 or 200 ms for a record; then `kill -9` or an orderly stop",
+        fault: "functions take 2, 20 or 200 ms per record; then `kill -9` or a graceful shutdown",
         full_count: 30,
         seconds_each: 9.0,
         seconds_around: 15.0,
@@ -18,7 +18,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R42",
-        fault: "the input gets more partitions: all instances end, and go on when they are started again",
+        fault: "partitions are added to the input: all instances stop, and resume after a restart",
         full_count: 5,
         seconds_each: 12.0,
         seconds_around: 15.0,
@@ -34,7 +34,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R44",
-        fault: "a right is taken away for a while: READ on the group, WRITE on topics, WRITE on the transactional id",
+        fault: "an ACL is revoked temporarily: READ on the group, WRITE on topics, WRITE on the transactional ID",
         full_count: 12,
         seconds_each: 14.0,
         seconds_around: 15.0,

@@ -27,7 +27,8 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         id: "R38",
-        fault: "hostile records: null and undecodable keys and values, empty, 900 kB, just below and above what the broker takes, no time, times before 1970 and of a far future, 10,000 headers; policies fail, skip, dead letter",
+        fault: "hostile records: null, undecodable, empty, 900 kB, around the broker's size limit, with missing, \
+                negative or far-future timestamps, or with 10,000 headers; policies fail, skip, dead letter",
         full_count: 32,
         seconds_each: 10.0,
         seconds_around: 15.0,

@@ -18,15 +18,15 @@ pub(crate) enum Workload {
     Count5m,
     /// A count per key and ten seconds.
     WindowedCount,
-    /// Each record with the row of its key.
+    /// A stream-table join.
     StreamTableJoin,
-    /// Pairs of two streams within five seconds.
+    /// A stream-stream join with a five-second window.
     StreamStreamJoin,
-    /// A count starts without its state and reads it back.
+    /// Restoration of a count from its changelog.
     Restore,
     /// A count is killed in the middle and started again.
     Restart,
-    /// From the moment a record is due to that at which its result is read.
+    /// End-to-end latency, from a record's scheduled send time until its result is read.
     Latency,
 }
 
