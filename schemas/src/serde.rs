@@ -423,7 +423,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         if target.in_header {
             let id = target.universal.ok_or_else(|| {
                 SerdeError::unavailable(
-                    "the schema registry returns no schema GUID for the header: remove `id_in_header`",
+                    "the schema registry returns no schema GUID for a header: remove `id_in_header`",
                 )
             })?;
             let mut bytes = Vec::with_capacity(20);

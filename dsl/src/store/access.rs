@@ -245,7 +245,7 @@ impl StoreAccess {
         raw: Option<Rc<S>>,
         kind: &str,
     ) -> Result<Typed<K, V, S>, String> {
-        let raw = raw.ok_or_else(|| format!("it is not a {kind} store"))?;
+        let raw = raw.ok_or_else(|| format!("it is no {kind} store"))?;
         let serdes = self.serdes.as_ref().and_then(|s| s.downcast_ref::<StoreSerdes<K, V>>());
         let Some(serdes) = serdes else {
             return Err(format!("its types are not {}", std::any::type_name::<(K, V)>()));
