@@ -121,10 +121,12 @@ async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
     let mut processed = 0;
-    for _ in 0..8 {
+    for run in 0..8 {
         lines.send_many(200);
+        // On a busy machine a commit follows each round, so one run has to stop before its first commit.
+        let (interval_ms, awaited) = if run == 0 { (5_000, 900) } else { (30, 0) };
         let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .commit_interval(Duration::from_millis(30))
+            .commit_interval(Duration::from_millis(interval_ms))
             .start_on(cluster.clone(), word_count())
             .await
             .unwrap();
@@ -135,6 +137,11 @@ async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
         }
         lines.send_many(300);
         tokio::time::sleep(Duration::from_millis(2)).await;
+        let start = Instant::now();
+        while app.metrics().records_processed < awaited {
+            assert!(start.elapsed() < PATIENCE, "{:?}", app.metrics());
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
         processed += app.metrics().records_processed;
         // No time for anything: the threads stop where they are, with their transactions open.
         app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
