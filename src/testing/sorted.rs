@@ -57,7 +57,7 @@ pub(super) fn compare(plan: &Plan, records: &Records) -> Check<u64> {
         let caches = |s: &Subtopology| {
             s.sinks.iter().any(|sink| sink.name() == topic) && s.stores.iter().any(|store| store.spec.caching)
         };
-        let is_cached = plan.config.record_cache_bytes > 0 && plan.topology.subtopologies().iter().any(caches);
+        let is_cached = plan.config.record_cache_limit() > 0 && plan.topology.subtopologies().iter().any(caches);
         if let Some(difference) = difference(&found, &expected)
             && !(is_cached && last_values(&found) == last_values(&expected))
         {

@@ -29,8 +29,6 @@ pub use spec::{
     Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind,
     StoreSpec, row_cache_bytes,
 };
-#[doc(hidden)]
-pub use stores::rekey::{MergeValues, Rekeying, StoredKey};
 pub use stores::{
     core::CachedUpdate,
     key_value::{KeyValueStore, Row, Rows},
@@ -39,6 +37,11 @@ pub use stores::{
     suppress::{BufferTotals, Evicted, SuppressBuffer},
     versioned::{VersionedRow, VersionedStore},
     window::{RowOrder, WindowRow, WindowRows, WindowStore},
+};
+#[doc(hidden)]
+pub use stores::{
+    core::Refresh,
+    rekey::{MergeValues, Rekeying, StoredKey},
 };
 pub use task::{
     committed::TaskDatabase,

@@ -11,6 +11,7 @@ use crate::StateError;
 const LOCKED: [&str; 2] = ["While lock file", "lock hold by current process"];
 const DENIED: [&str; 2] = ["Permission denied", "Read-only file system"];
 const FULL: &str = "No space left on device";
+const NO_DESCRIPTORS: &str = "Too many open files";
 const MISSING: &str = "No such file or directory";
 
 /// `message` is the text of RocksDB, `is_io` its class.
@@ -35,6 +36,12 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
         // A missing file is an I/O error for RocksDB, but damage for us.
         damaged
     } else {
+        if text.contains(NO_DESCRIPTORS) {
+            let advice = "each task with persistent stores needs about 10 file descriptors; raise the hard limit (ulimit -Hn), \
+                          or add instances";
+            let source = io::Error::other(format!("{message}; {advice}"));
+            return StateError::Io { path, source };
+        }
         let full = text.contains(FULL);
         let source = system(if full {
             io::ErrorKind::StorageFull

@@ -9,6 +9,7 @@ pub(crate) mod layout;
 pub(crate) mod memory;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod rocksdb;
+pub(crate) mod staged;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -63,6 +64,13 @@ pub(crate) type MakeReader = Arc<dyn Fn() -> Box<dyn Database + Sync> + Send + S
 pub(crate) trait Database: Send {
     /// Copies a value into `out` (cleared first); false: no such row.
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool>;
+    /// Reads rows in one batch, where that is cheaper, and passes `found` the index of a key with its value. Keys may be left
+    /// out, also after an error: [`get`](Self::get) reports that.
+    fn get_many(&self, _family: usize, _keys: &[&[u8]], _found: &mut dyn FnMut(usize, Option<&[u8]>)) {}
+    /// Whether [`get_many`](Self::get_many) reads anything.
+    fn reads_batches(&self) -> bool {
+        false
+    }
     /// At most `max_rows` rows of a range, in order or in reverse.
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>>;
     /// The first rows of a range that begin with a group and are as long as it and so many bytes more; there may be others

@@ -4,7 +4,9 @@
 //! restarted instance finds everything that was committed and restores nothing but the transaction in flight. Without a
 //! log, a crash would lose what the memtables held: with 16 MiB and rows of 80 bytes the last 200 000 updates.
 //! Marks are in the same batch as the rows, so after a power cut, too, data and offsets agree.
+mod budget;
 mod heads;
+mod open_files;
 #[cfg(test)]
 mod tests;
 mod write_memory;
@@ -15,102 +17,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, ErrorKind,
-    IngestExternalFileOptions, IteratorMode, Options, ReadOptions, SstFileWriter, WriteBatch,
+    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, IngestExternalFileOptions, IteratorMode, Options, ReadOptions,
+    SstFileWriter, WriteBatch,
 };
 
-use self::write_memory::{Account, Added, WriteMemory};
+pub(crate) use self::budget::Budget;
+use self::write_memory::{Account, Added};
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_sound, write_rows};
 use crate::database::layout::{Change, Layout};
-use crate::format::{is_append_only, suffix_bytes};
-use crate::{Result, StateError, StoreSpec, row_cache_bytes};
+use crate::{Result, StateError, StoreSpec};
 
 const MARKS: &str = "millstream-marks";
 /// Begins the keys of layouts in the family of the marks; names of stores hold no zero byte.
 const LAYOUT: &[u8] = b"\0layout ";
 /// Begins the keys of notes, in the same place.
 const NOTE: &[u8] = b"\0note ";
-const MEMTABLE_BYTES: usize = 16 << 20;
-/// Memory is taken in pieces of this size: a memtable that holds a few rows takes one.
-const ARENA_BYTES: usize = 64 << 10;
-/// A filter has a tenth of the size of its memtable.
-const FILTER_PART: usize = 10;
-/// One hint for all rows of a memtable. The crate has no function for this option.
-const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
-const MAX_WAL_BYTES: u64 = 64 << 20;
-const BLOCK_BYTES: usize = 4096;
 const MARK_BYTES: usize = 17;
-/// Tables that are merged at once where rows leave soon: most have gone before they would have been merged twice, and few are looked for.
-const FILES_OF_PASSING_ROWS: i32 = 8;
-/// Few of them come so far that compressing them saves anything.
-const COMPRESSION_OF_PASSING_ROWS: [DBCompressionType; 3] =
-    [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Lz4];
 /// So many rows are worth a file of their own; fewer go the way of all others.
 const FILE_BYTES: usize = 1 << 20;
 /// More at once is no faster.
 const MOST_LOADED_BYTES: usize = 128 << 20;
-
-/// What all databases of the process share.
-pub(crate) struct Budget {
-    cache: Cache,
-    write_memory: Arc<WriteMemory>,
-    memtable_bytes: usize,
-}
-
-impl Budget {
-    /// Of what the row caches leave, half is for write buffers, half for blocks, filters and indexes.
-    pub(crate) fn new(memory_bytes: usize) -> Self {
-        let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
-        let write_bytes = memory_bytes / 2;
-        // A HyperClockCache does not split into shards that are smaller than a filter block.
-        let cache = Cache::new_hyper_clock_cache(memory_bytes - write_bytes, 0);
-        let memtable_bytes = MEMTABLE_BYTES.min((write_bytes / 4).max(1 << 20));
-        Self {
-            cache,
-            write_memory: WriteMemory::new(write_bytes, memtable_bytes),
-            memtable_bytes,
-        }
-    }
-
-    fn database_options(&self) -> Options {
-        let mut options = Options::default();
-        options.create_if_missing(true);
-        options.create_missing_column_families(true);
-        options.set_max_total_wal_size(MAX_WAL_BYTES);
-        options.set_max_background_jobs(2);
-        options.set_keep_log_file_num(2);
-        options.set_max_open_files(512);
-        options
-    }
-
-    /// `heads`: filters know what rows begin with, for reads of groups. `filter`: the memtable has one, too.
-    fn family_options(&self, heads: bool, filter: bool) -> Options {
-        let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&self.cache);
-        blocks.set_block_size(BLOCK_BYTES);
-        blocks.set_bloom_filter(10.0, false);
-        // Filters and indexes count against the budget like everything else.
-        blocks.set_cache_index_and_filter_blocks(true);
-        blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // Rows of a commit come in order: a memtable finds the place of each near that of the one before.
-        let options = Options::default().get_options_from_string(HINTS);
-        let mut options = options.unwrap_or_default();
-        options.set_block_based_table_factory(&blocks);
-        // We flush before it is full: RocksDB would not say when it does.
-        options.set_write_buffer_size(2 * self.memtable_bytes);
-        options.set_arena_block_size(ARENA_BYTES);
-        options.set_max_write_buffer_number(3);
-        if filter {
-            options.set_memtable_prefix_bloom_ratio(0.5 / FILTER_PART as f64);
-            options.set_memtable_whole_key_filtering(true);
-        }
-        if heads {
-            options.set_prefix_extractor(heads::extractor());
-        }
-        options
-    }
-}
 
 pub(crate) struct RocksDatabase {
     /// Shared with those who only read.
@@ -140,23 +66,11 @@ impl RocksDatabase {
         names.extend(existing.iter().map(String::as_str));
         names.extend([MARKS, "default"]);
         let written = families.iter().map(String::as_str).chain([MARKS]).map(str::to_owned);
-        let filter_bytes = specs.len() * budget.memtable_bytes / FILTER_PART;
-        let account = budget.write_memory.account(written.collect(), filter_bytes);
-        let family_options: Vec<Options> = specs
-            .iter()
-            .map(|spec| {
-                let mut options = budget.family_options(suffix_bytes(&spec.kind) > 0, account.has_filters());
-                if is_append_only(&spec.kind) {
-                    options.set_level_zero_file_num_compaction_trigger(FILES_OF_PASSING_ROWS);
-                    options.set_compression_per_level(&COMPRESSION_OF_PASSING_ROWS);
-                }
-                options
-            })
-            .collect();
+        let (account, family_options) = budget.of_stores(written.collect(), specs);
         let descriptors = names.iter().map(|name| {
             let family = families.iter().position(|family| family == name);
             let options = family.and_then(|family| family_options.get(family)).cloned();
-            ColumnFamilyDescriptor::new(*name, options.unwrap_or_else(|| budget.family_options(false, false)))
+            ColumnFamilyDescriptor::new(*name, options.unwrap_or_else(|| budget.family_options(false)))
         });
         let database =
             DB::open_cf_descriptors(&options, path, descriptors).map_err(|error| open_error(path, &error))?;
@@ -416,6 +330,24 @@ impl Database for RocksDatabase {
             out.extend_from_slice(value);
         }
         Ok(value.is_some())
+    }
+
+    fn get_many(&self, family: usize, keys: &[&[u8]], found: &mut dyn FnMut(usize, Option<&[u8]>)) {
+        let Ok(family) = self.family(family) else { return };
+        for (index, value) in self
+            .database
+            .batched_multi_get_cf(family, keys, false)
+            .iter()
+            .enumerate()
+        {
+            if let Ok(value) = value {
+                found(index, value.as_deref());
+            }
+        }
+    }
+
+    fn reads_batches(&self) -> bool {
+        true
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {

@@ -92,6 +92,19 @@ impl StateEngine {
         Self { inner: Arc::new(inner) }
     }
 
+    /// States how many databases will be open, so that those opened from now on share the limits of the process.
+    #[doc(hidden)]
+    #[cfg_attr(
+        not(feature = "rocksdb"),
+        expect(unused_variables, reason = "only RocksDB has such limits")
+    )]
+    pub fn expect_databases(&self, count: usize) {
+        #[cfg(feature = "rocksdb")]
+        if let Some(budget) = &self.inner.budget {
+            budget.expect_databases(count);
+        }
+    }
+
     /// UUID of the instance, kept in the state directory. Kafka Streams: `kafka-streams-process-metadata`.
     pub fn process_id(&self) -> &str {
         &self.inner.process_id

@@ -51,6 +51,11 @@ pub(crate) trait Beneath {
     fn take(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool>;
 }
 
+/// Gets the key, the last record and the value of a row that is about to leave the record cache. Returns whether it has replaced
+/// the value.
+#[doc(hidden)]
+pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) -> Result<bool>;
+
 /// Takes updates that leave the record cache.
 pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
@@ -116,6 +121,8 @@ pub(crate) struct Core {
     pub(crate) log_sequence: Cell<i32>,
     /// Both, at the last commit.
     committed_sequences: Cell<(i32, i32)>,
+    /// The same for a commit that may still be in flight.
+    staged_sequences: Cell<(i32, i32)>,
     cached: bool,
     cache_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
@@ -162,6 +169,7 @@ impl Core {
             row_sequence: Cell::new(sequence),
             log_sequence: Cell::new(sequence),
             committed_sequences: Cell::new((sequence, sequence)),
+            staged_sequences: Cell::new((sequence, sequence)),
             table: RefCell::new(table),
             of_one_use,
             cached,
@@ -297,6 +305,10 @@ impl Core {
         self.cached && self.table.borrow().waiting_bytes() > self.cache_bytes.get()
     }
 
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.cache_bytes.get()
+    }
+
     pub(crate) fn share_memory(&self, cache_bytes: usize, clean_budget_bytes: usize) {
         self.cache_bytes.set(cache_bytes);
         rows!(self, |rows| HeldRows::set_clean_budget(rows, clean_budget_bytes));
@@ -353,6 +365,20 @@ impl Core {
             self.table.borrow_mut().expect(hashes);
         }
         is_table
+    }
+
+    /// After [`expect`](Self::expect), for rows that will be read: reads those that are not in memory. `keys` lends the row keys.
+    #[inline]
+    pub(crate) fn prefetch(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
+        if self.watch.is_none() && self.table.borrow().expects_reads() {
+            // The read of the row reports an error.
+            let _ = self.read(|database, table| {
+                if database.reads_batches() {
+                    table.prefetch(database, keys);
+                }
+                Ok(())
+            });
+        }
     }
 
     #[inline]
@@ -574,7 +600,12 @@ impl Core {
     /// of rows that had expired.
     ///
     /// Nothing is borrowed while `f` runs: operators behind it may read and write this very store.
-    pub(crate) fn flush(&self, mut f: Option<FlushTo<'_>>, beneath: &dyn Beneath) -> Result<u64> {
+    pub(crate) fn flush(
+        &self,
+        mut f: Option<FlushTo<'_>>,
+        mut refresh: Option<Refresh<'_>>,
+        beneath: &dyn Beneath,
+    ) -> Result<u64> {
         let mut expired = 0;
         let order = self.table.borrow().waiting_order();
         let (mut row_key, mut value) = (Vec::new(), Vec::new());
@@ -583,6 +614,20 @@ impl Core {
                 continue;
             };
             let timestamp = self.table.borrow_mut().row_of(&update, &mut row_key, &mut value);
+            if let (Some(refresh), Some(timestamp)) = (&mut refresh, timestamp)
+                && refresh(beneath.logged(&row_key), &update.context, &mut value)?
+            {
+                let (key, context) = (beneath.logged(&row_key), &update.context);
+                if self.needs_admission(key, Some(&value), context) {
+                    let logged_at = if self.spec.kind.is_timestamped() {
+                        timestamp
+                    } else {
+                        context.timestamp
+                    };
+                    self.admit(key, Some(&value), logged_at, &context.headers)?;
+                }
+                self.table.borrow_mut().rewrite(&update, &value, timestamp);
+            }
             let new = timestamp.map(|timestamp| (value.as_slice(), timestamp));
             let old = update.old().filter(|_| beneath.shows(&row_key));
             if f.is_some() && new.is_none() && old.is_none() {
@@ -637,8 +682,8 @@ impl Core {
         !self.cached || self.table.borrow_mut().enter_cache(row_key)
     }
 
-    /// Writes what a commit has to make final.
-    pub(crate) fn write(&self, batch: &mut dyn BatchWriter, offset: Option<i64>) {
+    /// Writes the rows that a commit has to make final.
+    pub(crate) fn write(&self, batch: &mut dyn BatchWriter) {
         let family = self.index.0 as usize;
         let expired = self.expired_below.borrow();
         let expired = expired.as_deref().filter(|_| self.expiry_pending.get());
@@ -646,15 +691,9 @@ impl Core {
             batch.delete_below(family, end);
         }
         rows!(self, |rows| HeldRows::write(rows, batch, expired));
-        batch.mark(
-            family,
-            Mark {
-                offset,
-                observed: self.observed.get(),
-            },
-        );
     }
 
+    /// The rows were written, to the database or to a staged batch.
     pub(crate) fn committed(&self) {
         let expired = self.expired_below.borrow();
         let newly_expired = expired.as_deref().filter(|_| self.expiry_pending.take());
@@ -667,9 +706,15 @@ impl Core {
             self.logged_ahead.set(false);
             self.cached_segments.clear();
         }
-        self.database.recency(self.index, Recency::committed);
-        self.committed_sequences
+        self.database.recency(self.index, Recency::stage);
+        self.staged_sequences
             .set((self.row_sequence.get(), self.log_sequence.get()));
+    }
+
+    /// The rows of the last [`committed`](Self::committed) are final.
+    pub(crate) fn confirmed(&self) {
+        self.database.recency(self.index, Recency::confirm);
+        self.committed_sequences.set(self.staged_sequences.get());
     }
 
     pub(crate) fn discard(&self) {
@@ -684,7 +729,9 @@ impl Core {
         self.database.recency(self.index, Recency::discard);
         let mark = self.database.mark(self.index).unwrap_or_default();
         self.observed.set(mark.observed);
+        self.committed_observed.set(mark.observed);
         let (row, log) = self.committed_sequences.get();
+        self.staged_sequences.set((row, log));
         self.row_sequence.set(row);
         self.log_sequence.set(log);
     }

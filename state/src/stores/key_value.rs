@@ -5,7 +5,7 @@ use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
     format::keys::hash_of,
     rows::table::Found,
-    stores::core::{Beneath, CachedUpdate, Core},
+    stores::core::{Beneath, CachedUpdate, Core, Refresh},
 };
 
 /// An untyped key-value store, in unsigned byte order. Stores without timestamps report -1.
@@ -44,6 +44,20 @@ impl KeyValueStore {
     /// Other keys remain accessible.
     pub fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
         self.core.expect(keys.map(hash_of))
+    }
+    /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
+    #[doc(hidden)]
+    pub fn expect_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
+        let is_used = self.expect(keys.clone());
+        if is_used {
+            self.core.prefetch(|lend| keys.for_each(lend));
+        }
+        is_used
+    }
+    /// States that [`CachedUpdate::old`] is needed only for deletions, which saves a read before each write.
+    #[doc(hidden)]
+    pub fn skip_old_values(&self) {
+        self.core.table.borrow_mut().keeps_old_values = false;
     }
     /// Replaces `value` with the row's value and returns its timestamp, or `None` if there is no row.
     pub fn get(&self, key: &[u8], value: &mut Vec<u8>) -> Result<Option<i64>> {
@@ -172,7 +186,17 @@ impl KeyValueStore {
     /// # Errors
     /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
-        self.core.flush(Some(f), self).map(|_| ())
+        self.flush_refreshed(None, f)
+    }
+
+    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+    #[doc(hidden)]
+    pub fn flush_refreshed(
+        &self,
+        refresh: Option<Refresh<'_>>,
+        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
+    ) -> Result<()> {
+        self.core.flush(Some(f), refresh, self).map(|_| ())
     }
 
     /// Logs every cached update without forwarding, including rows created and deleted since the last flush.
@@ -180,7 +204,7 @@ impl KeyValueStore {
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<()> {
-        self.core.flush(None, self).map(|_| ())
+        self.core.flush(None, None, self).map(|_| ())
     }
 }
 

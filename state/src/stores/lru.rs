@@ -16,6 +16,8 @@ pub(crate) struct Recency {
     by_turn: BTreeMap<u64, Arc<[u8]>>,
     /// The turns at the last commit of all keys that were used or forgotten since.
     before: FxHashMap<Arc<[u8]>, Option<u64>>,
+    /// The same for a commit that is in flight.
+    staged: FxHashMap<Arc<[u8]>, Option<u64>>,
 }
 
 impl Recency {
@@ -54,8 +56,19 @@ impl Recency {
         self.before.clear();
     }
 
+    pub(crate) fn stage(&mut self) {
+        self.staged = std::mem::take(&mut self.before);
+    }
+
+    pub(crate) fn confirm(&mut self) {
+        self.staged.clear();
+    }
+
     pub(crate) fn discard(&mut self) {
-        for (key, turn) in std::mem::take(&mut self.before) {
+        for (key, turn) in std::mem::take(&mut self.before)
+            .into_iter()
+            .chain(std::mem::take(&mut self.staged))
+        {
             if let Entry::Occupied(now) = self.turn_of.entry(Arc::clone(&key)) {
                 self.by_turn.remove(&now.remove());
             }

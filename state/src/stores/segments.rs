@@ -6,11 +6,14 @@ use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
-use crate::stores::core::{Beneath, Core, FlushTo};
+use crate::stores::core::{Beneath, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
 /// Takes both times of a row, value and timestamp; false: no more of them.
 pub(crate) type LendTimes<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
+
+/// A cached row can be any number of segments ahead. A scan skips the empty ones in between.
+const MAX_LENT_SEGMENTS: i64 = 4;
 
 impl Segments {
     /// Whether a read sees a row of this time: it has not expired, or is still in the record cache.
@@ -35,8 +38,8 @@ impl Segments {
     }
 
     /// Empties the record cache of a store. Time goes on in it only now.
-    pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>) -> Result<u64> {
-        core.flush(f, &InSegments { segments: self, core })
+    pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>, refresh: Option<Refresh<'_>>) -> Result<u64> {
+        core.flush(f, refresh, &InSegments { segments: self, core })
     }
 
     /// Lends the rows of a key at these times to `f` as long as it returns true: both times, value, timestamp. False: they
@@ -50,16 +53,26 @@ impl Segments {
         f: LendTimes<'_>,
     ) -> Result<bool> {
         // Who takes them has no place for headers.
-        if core.is_cached() || core.spec.keeps_headers() {
+        if core.spec.keeps_headers() {
             return Ok(false);
         }
         let observed = core.observed();
-        let (from, to) = (from.max(self.readable_from(observed)).max(0), to.min(observed));
+        let readable = self.readable_from(observed);
+        // The record cache shows expired rows, and rows beyond the time of the store.
+        let latest = match core.is_cached() {
+            true if from < readable => return Ok(false),
+            true => self.last_time(core.cached_segments.newest().max(self.id(observed.max(0)))),
+            false => observed,
+        };
+        let (from, to) = (from.max(readable).max(0), to.min(latest));
         if from > to {
             return Ok(true);
         }
         let times = (Suffix::from_time(from), Suffix::to_time(to));
         let (first, last) = (self.id(from), self.id(to));
+        if core.is_cached() && last - first > MAX_LENT_SEGMENTS {
+            return Ok(false);
+        }
         let mut more = true;
         for segment in 0..=last - first {
             let segment = if reverse { last - segment } else { first + segment };
@@ -157,6 +170,10 @@ impl CachedSegments {
         if self.last.replace(Some(id)) != Some(id) {
             self.ids.borrow_mut().insert(id);
         }
+    }
+
+    fn newest(&self) -> i64 {
+        self.ids.borrow().last().copied().unwrap_or(0)
     }
 
     pub(crate) fn clear(&self) {

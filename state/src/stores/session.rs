@@ -5,7 +5,7 @@ use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
-use crate::stores::core::{CachedUpdate, Core};
+use crate::stores::core::{CachedUpdate, Core, Refresh};
 use crate::stores::window::{Keys, SegmentScans, split_row_key};
 use crate::{Headers, LoggedHeaders, Result, StoreBackend, StoreIndex, UpdateContext};
 
@@ -295,7 +295,17 @@ impl SessionStore {
     /// # Errors
     /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
-        self.segments.flush(&self.core, Some(f)).map(|_| ())
+        self.flush_refreshed(None, f)
+    }
+
+    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+    #[doc(hidden)]
+    pub fn flush_refreshed(
+        &self,
+        refresh: Option<Refresh<'_>>,
+        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
+    ) -> Result<()> {
+        self.segments.flush(&self.core, Some(f), refresh).map(|_| ())
     }
 
     /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
@@ -304,7 +314,7 @@ impl SessionStore {
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<u64> {
-        self.segments.flush(&self.core, None)
+        self.segments.flush(&self.core, None, None)
     }
 }
 

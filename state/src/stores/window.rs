@@ -9,7 +9,7 @@ use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
-use crate::stores::core::{CachedUpdate, Core};
+use crate::stores::core::{CachedUpdate, Core, Refresh};
 use crate::stores::key_value::Scan;
 use crate::{Headers, Result, StoreBackend, StoreIndex, StoreKind, UpdateContext};
 
@@ -115,6 +115,18 @@ impl WindowStore {
     pub fn expect<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)>) -> bool {
         let hash = |(key, start)| self.with_row_key(key, start, 0, |row_key| hash_of(row_key));
         self.core.expect(windows.map(hash))
+    }
+
+    /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
+    #[doc(hidden)]
+    pub fn expect_reads<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)> + Clone) -> bool {
+        let is_used = self.expect(windows.clone());
+        if is_used {
+            self.core.prefetch(|lend| {
+                windows.for_each(|(key, start)| self.with_row_key(key, start, 0, |row_key| lend(row_key)));
+            });
+        }
+        is_used
     }
 
     /// Replaces `value` with the row's value and returns its timestamp, or `None` if there is no row.
@@ -405,7 +417,17 @@ impl WindowStore {
     /// # Errors
     /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
-        self.segments.flush(&self.core, Some(f)).map(|_| ())
+        self.flush_refreshed(None, f)
+    }
+
+    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+    #[doc(hidden)]
+    pub fn flush_refreshed(
+        &self,
+        refresh: Option<Refresh<'_>>,
+        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
+    ) -> Result<()> {
+        self.segments.flush(&self.core, Some(f), refresh).map(|_| ())
     }
 
     /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
@@ -414,7 +436,7 @@ impl WindowStore {
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn log_cache(&self) -> Result<u64> {
-        self.segments.flush(&self.core, None)
+        self.segments.flush(&self.core, None, None)
     }
 }
 

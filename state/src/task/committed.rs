@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::database::memory::SharedMemory;
+use crate::database::staged::Staged;
 use crate::database::{BatchWriter, Database, MakeReader, Mark, write_row};
 use crate::format::is_append_only;
 use crate::instance::engine::{StateEngine, TaskLock};
@@ -28,8 +29,8 @@ pub struct TaskDatabase {
     /// First: nobody may read any more when the databases are closed.
     pub(crate) showing: Option<Showing>,
     specs: Vec<StoreSpec>,
-    persistent: Box<dyn Database>,
-    memory: Box<dyn Database>,
+    persistent: Staged,
+    memory: Staged,
     /// Per store; only LRU stores use theirs.
     recency: Vec<Recency>,
     /// Per store: what [`restore_later`](Self::restore_later) has kept back.
@@ -81,12 +82,12 @@ impl TaskDatabase {
     ) -> Self {
         Self {
             showing: None,
-            memory,
+            memory: Staged::new(memory),
             recency: specs.iter().map(|_| Recency::default()).collect(),
             loads: specs.iter().map(|_| None).collect(),
             uncounted: specs.iter().map(|_| AtomicU64::new(0)).collect(),
             specs: specs.to_vec(),
-            persistent,
+            persistent: Staged::new(persistent),
             poisoned: false,
             directory: None,
             last_written_ms: None,
@@ -111,11 +112,11 @@ impl TaskDatabase {
     }
 
     pub(crate) fn persistent(&self) -> &dyn Database {
-        &*self.persistent
+        &*self.persistent.base
     }
 
     pub(crate) fn persistent_mut(&mut self) -> &mut dyn Database {
-        &mut *self.persistent
+        &mut *self.persistent.base
     }
 
     /// The stores it was opened with.
@@ -129,17 +130,17 @@ impl TaskDatabase {
 
     pub(crate) fn of(&self, store: StoreIndex) -> &dyn Database {
         if self.is_in_memory(store) {
-            &*self.memory
+            self.memory.readable()
         } else {
-            &*self.persistent
+            self.persistent.readable()
         }
     }
 
     fn of_mut(&mut self, store: StoreIndex) -> &mut dyn Database {
         if self.is_in_memory(store) {
-            &mut *self.memory
+            &mut *self.memory.base
         } else {
-            &mut *self.persistent
+            &mut *self.persistent.base
         }
     }
 
@@ -153,9 +154,9 @@ impl TaskDatabase {
     fn indexing(&mut self, pair: (usize, usize)) -> Indexing<'_> {
         let spec = &self.specs[pair.0];
         let database = if spec.is_on_disk() {
-            &mut *self.persistent
+            &mut *self.persistent.base
         } else {
-            &mut *self.memory
+            &mut *self.memory.base
         };
         Indexing::new(database, spec, pair)
     }
@@ -279,7 +280,7 @@ impl TaskDatabase {
             offset: Some(next_offset),
             observed,
         };
-        if load.bytes() >= self.persistent.load_bytes() {
+        if load.bytes() >= self.persistent.base.load_bytes() {
             self.write_load(store, false)?;
         }
         Ok(())
@@ -311,6 +312,7 @@ impl TaskDatabase {
         }
         let before = self.persistent.mark(family).observed;
         self.persistent
+            .base
             .load(family, &mut newest.iter(), load.bytes(), load.mark)?;
         let spec = self.specs.get(family);
         let Some(end) = spec.and_then(|spec| newly_expired(spec, before, load.mark.observed)) else {
@@ -412,7 +414,7 @@ impl TaskDatabase {
 
     /// How others can read the rows on disk and those in memory.
     pub(crate) fn share(&self) -> Option<[MakeReader; 2]> {
-        Some([self.persistent.share()?, self.memory.share()?])
+        Some([self.persistent.base.share()?, self.memory.base.share()?])
     }
 
     pub(crate) fn readers(&self) -> Option<Readers> {
@@ -430,6 +432,23 @@ impl TaskDatabase {
         self.memory.apply(&mut |batch| fill(true, batch))?;
         self.poisoned = false;
         Ok(())
+    }
+
+    /// Like [`apply`](Self::apply), but only the task reads the writes until the next `apply` makes them final.
+    pub(crate) fn stage(&mut self, fill: &dyn Fn(bool, &mut dyn BatchWriter)) -> Result<()> {
+        self.settle()?;
+        self.persistent.stage(|batch| fill(false, batch));
+        self.memory.stage(|batch| fill(true, batch));
+        Ok(())
+    }
+
+    pub(crate) fn discard_staged(&mut self) {
+        self.persistent.discard();
+        self.memory.discard();
+    }
+
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.persistent.bytes() + self.memory.bytes()
     }
 
     pub(crate) fn lives_in_memory(&self, store: StoreIndex) -> bool {

@@ -3,7 +3,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::database::MakeReader;
+use crate::database::{MakeReader, Mark};
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
@@ -53,6 +53,11 @@ impl Handle {
             _ => Self::KeyValue(Rc::new(KeyValueStore::new(core))),
         }
     }
+}
+
+struct Checkpoint {
+    in_memory: bool,
+    mark: Mark,
 }
 
 struct Inner {
@@ -266,33 +271,92 @@ impl TaskState {
     /// # Errors
     /// Fails on a database error, after which all writes are rejected.
     pub fn commit(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
-        let cores = &self.inner.cores;
-        // What lives where, and the marks, are read before the database is borrowed for writing.
-        let in_memory: Vec<bool> = self
-            .inner
-            .database
-            .with_mut(|database| Ok(cores.iter().map(|core| database.lives_in_memory(core.index)).collect()))?;
-        let marks: Vec<Option<i64>> = cores
-            .iter()
-            .map(|core| {
-                let known = offsets
-                    .iter()
-                    .find(|(index, _)| *index == core.index)
-                    .map(|(_, offset)| *offset);
-                known.or_else(|| self.inner.database.mark(core.index).and_then(|mark| mark.offset))
+        self.write(offsets, true)?;
+        self.inner.cores.iter().for_each(|core| core.committed());
+        self.inner.cores.iter().for_each(|core| core.confirmed());
+        Ok(())
+    }
+
+    /// Sets the overlay aside for a commit that is in flight, so that later writes do not become part of it. The stores still
+    /// read it; queries do not. Either [`commit_staged`](Self::commit_staged) or [`discard`](Self::discard) must follow.
+    ///
+    /// # Errors
+    /// Fails on a database error.
+    #[doc(hidden)]
+    pub fn stage(&self) -> Result<()> {
+        let Inner {
+            cores, notes, database, ..
+        } = &*self.inner;
+        let checkpoints = self.checkpoints(&[])?;
+        database.with_mut(|database| {
+            database.stage(&|memory, batch| {
+                let stores = cores.iter().zip(&checkpoints);
+                for (core, checkpoint) in stores.filter(|(_, checkpoint)| checkpoint.in_memory == memory) {
+                    core.write(batch);
+                    let observed = core.observed();
+                    batch.mark(
+                        core.index.0 as usize,
+                        Mark {
+                            observed,
+                            ..checkpoint.mark
+                        },
+                    );
+                }
+                if !memory {
+                    notes.write(batch);
+                }
             })
-            .collect();
-        for (core, offset) in cores.iter().zip(&marks) {
+        })?;
+        notes.clear();
+        cores.iter().for_each(|core| core.committed());
+        Ok(())
+    }
+
+    /// Like [`commit`](Self::commit), for what was staged, if anything. The overlay stays uncommitted.
+    ///
+    /// # Errors
+    /// Same as `commit`.
+    #[doc(hidden)]
+    pub fn commit_staged(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
+        self.write(offsets, false)?;
+        self.inner.cores.iter().for_each(|core| core.confirmed());
+        Ok(())
+    }
+
+    /// Returns the last checkpoint of each store, advanced to these offsets. Read before the database is borrowed for writing.
+    fn checkpoints(&self, offsets: &[(StoreIndex, i64)]) -> Result<Vec<Checkpoint>> {
+        self.inner.database.with_mut(|database| {
+            let checkpoint = |core: &Rc<Core>| {
+                let mut mark = database.of(core.index).mark(core.index.0 as usize);
+                let known = offsets.iter().find(|(index, _)| *index == core.index);
+                mark.offset = known.map(|(_, offset)| *offset).or(mark.offset);
+                let in_memory = database.lives_in_memory(core.index);
+                Checkpoint { in_memory, mark }
+            };
+            Ok(self.inner.cores.iter().map(checkpoint).collect())
+        })
+    }
+
+    /// Writes one batch with what is staged, the checkpoints and the notes.
+    fn write(&self, offsets: &[(StoreIndex, i64)], with_overlay: bool) -> Result<()> {
+        let cores = &self.inner.cores;
+        let mut checkpoints = self.checkpoints(offsets)?;
+        for (core, checkpoint) in cores.iter().zip(&mut checkpoints).filter(|_| with_overlay) {
+            checkpoint.mark.observed = core.observed();
+        }
+        for (store, core) in cores.iter().enumerate() {
             if let Some(index) = core.by_time.get() {
-                index.core.set_observed(index_mark(*offset).observed)?;
+                checkpoints[index.core.index.0 as usize].mark = index_mark(checkpoints[store].mark.offset);
             }
         }
         self.inner.database.with_mut(|database| {
             database.apply(&mut |memory, batch| {
-                for ((core, lives_in_memory), offset) in cores.iter().zip(&in_memory).zip(&marks) {
-                    if *lives_in_memory == memory {
-                        core.write(batch, *offset);
+                let stores = cores.iter().zip(&checkpoints);
+                for (core, checkpoint) in stores.filter(|(_, checkpoint)| checkpoint.in_memory == memory) {
+                    if with_overlay {
+                        core.write(batch);
                     }
+                    batch.mark(core.index.0 as usize, checkpoint.mark);
                 }
                 if !memory {
                     self.inner.notes.write(batch);
@@ -301,7 +365,6 @@ impl TaskState {
             })
         })?;
         self.inner.notes.clear();
-        cores.iter().for_each(|core| core.committed());
         Ok(())
     }
 
@@ -317,13 +380,24 @@ impl TaskState {
 
     /// Discards all uncommitted writes.
     pub fn discard(&self) {
+        if let Some(database) = self.inner.database.inner.borrow_mut().as_mut() {
+            database.discard_staged();
+        }
         self.inner.cores.iter().for_each(|core| core.discard());
         self.inner.notes.clear();
     }
 
     /// Returns the size of the uncommitted writes, including overhead.
     pub fn uncommitted_bytes(&self) -> usize {
-        self.inner.cores.iter().map(|core| core.uncommitted_bytes()).sum()
+        let overlay: usize = self.inner.cores.iter().map(|core| core.uncommitted_bytes()).sum();
+        overlay
+            + self
+                .inner
+                .database
+                .inner
+                .borrow()
+                .as_ref()
+                .map_or(0, TaskDatabase::staged_bytes)
     }
 
     /// Returns whether a record cache is over its budget: flush the caches soon.
@@ -336,6 +410,15 @@ impl TaskState {
     pub fn cached_updates(&self, store: StoreIndex) -> usize {
         let core = self.inner.cores.get(store.0 as usize);
         core.map_or(0, |core| core.table.borrow().waiting_updates())
+    }
+
+    /// Returns the budget of a store's record cache.
+    #[doc(hidden)]
+    pub fn cache_bytes(&self, store: StoreIndex) -> usize {
+        self.inner
+            .cores
+            .get(store.0 as usize)
+            .map_or(0, |core| core.cache_bytes())
     }
 
     /// Limits the next flush of a store's record cache to its least recently updated rows.

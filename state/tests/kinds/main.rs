@@ -36,6 +36,8 @@ enum Step {
     },
     Flush,
     Commit,
+    /// Begins a commit that later steps overlap, or completes it.
+    Overlap,
     Discard,
     Reopen,
     /// A store made of the changelog answers alike.
@@ -49,6 +51,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (0..12_u8, -10..200_i16, any::<bool>()).prop_map(|(key, back, reverse)| Step::Read { key, back, reverse }),
         1 => Just(Step::Flush),
         2 => Just(Step::Commit),
+        2 => Just(Step::Overlap),
         1 => Just(Step::Discard),
         1 => Just(Step::Reopen),
         1 => Just(Step::Restore),
@@ -88,6 +91,8 @@ struct Pair<K: Kind> {
     state: Option<TaskState>,
     live: K::Model,
     committed: K::Model,
+    /// The model and the length of the changelog when the commit in flight began.
+    staged: Option<(K::Model, usize)>,
     now: i64,
 }
 
@@ -103,6 +108,7 @@ impl<K: Kind> Pair<K> {
             state: None,
             live: K::Model::default(),
             committed: K::Model::default(),
+            staged: None,
             now: 0,
         };
         pair.state = Some(pair.live_on(database));
@@ -128,6 +134,12 @@ impl<K: Kind> Pair<K> {
             }
             Step::Flush => self.kind.flush(&state, &mut self.live),
             Step::Commit => self.commit(&state),
+            Step::Overlap if self.staged.is_some() => self.commit_staged(&state),
+            Step::Overlap => {
+                self.kind.flush(&state, &mut self.live);
+                state.stage().unwrap();
+                self.staged = Some((self.live.clone(), self.changelog.records.borrow().len()));
+            }
             Step::Discard => {
                 state.discard();
                 self.lose();
@@ -150,7 +162,16 @@ impl<K: Kind> Pair<K> {
         }
     }
 
+    fn commit_staged(&mut self, state: &TaskState) {
+        if let Some((model, records)) = self.staged.take() {
+            let offset = (records > 0).then_some((STORE, records as i64));
+            state.commit_staged(offset.as_slice()).unwrap();
+            (self.committed, self.committed_records) = (model, records);
+        }
+    }
+
     fn commit(&mut self, state: &TaskState) {
+        self.commit_staged(state);
         self.kind.flush(state, &mut self.live);
         let records = self.changelog.records.borrow().len();
         let offset = (records > 0).then_some((STORE, records as i64));
@@ -162,6 +183,7 @@ impl<K: Kind> Pair<K> {
 
     /// What was not committed is gone, from the changelog as well.
     fn lose(&mut self) {
+        self.staged = None;
         self.live = self.committed.clone();
         self.kind.forget(&mut self.live);
         self.changelog.records.borrow_mut().truncate(self.committed_records);

@@ -1,5 +1,6 @@
 //! State that outlives its process: directories, crashes and formats.
 
+mod batched_reads;
 mod copied_disk;
 mod crash;
 mod crash_inside;

@@ -106,7 +106,7 @@ impl Both {
             let (families, marks) = (database.families.clone(), database.marks.clone());
             drop(database);
             let names = DB::list_cf(&Options::default(), self.dir.path()).unwrap();
-            let options = || self.budget.family_options(false, false);
+            let options = || self.budget.family_options(false);
             let names = names
                 .into_iter()
                 .map(|name| ColumnFamilyDescriptor::new(name, options()));

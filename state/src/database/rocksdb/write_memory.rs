@@ -98,6 +98,13 @@ impl WriteMemory {
         account
     }
 
+    pub(super) fn databases(&self) -> usize {
+        lock(&self.databases)
+            .iter()
+            .filter(|known| known.strong_count() > 0)
+            .count()
+    }
+
     /// Brings the memory back below its limit. Who comes while another thread is at it does not wait.
     fn relieve(&self) {
         let Ok(databases) = self.databases.try_lock() else {

@@ -7,6 +7,7 @@ mod by_time;
 mod groups;
 mod lingering;
 mod overlay;
+mod prefetch;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -18,8 +19,9 @@ pub(crate) use self::groups::{LendRow, Times};
 use self::lingering::Lingering;
 pub(crate) use self::overlay::commit_bytes;
 use self::overlay::{Change, Overlay, Slot, row_bytes};
+use self::prefetch::Prefetched;
 pub(crate) use self::waiting::Waiting;
-use self::waiting::{UPDATE_BYTES, WaitingList};
+use self::waiting::{Old, UPDATE_BYTES, WaitingList};
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
@@ -61,6 +63,9 @@ pub(crate) struct Table {
     lingering: Lingering,
     groups: Groups,
     by_time: ByTime,
+    prefetched: Prefetched,
+    /// False: a cached update needs the previous value only if it is a deletion.
+    pub(crate) keeps_old_values: bool,
     dirty_bytes: usize,
     bytes: usize,
     clean_budget_bytes: usize,
@@ -79,6 +84,8 @@ impl Table {
             lingering: Lingering::default(),
             groups: Groups::new(suffix_bytes),
             by_time: ByTime::default(),
+            prefetched: Prefetched::default(),
+            keeps_old_values: true,
             dirty_bytes: 0,
             bytes: 0,
             clean_budget_bytes,
@@ -178,10 +185,11 @@ impl Table {
     }
 
     fn read(&self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        if !database.get(self.family, key, out)? {
-            return Ok(None);
-        }
-        Ok(Some(self.split_timestamp(out)))
+        let found = match self.prefetched.get(key, out) {
+            Some(found) => found,
+            None => database.get(self.family, key, out)?,
+        };
+        Ok(found.then(|| self.split_timestamp(out)))
     }
 
     /// Takes the timestamp off a row as the database has it.
@@ -278,14 +286,30 @@ impl Table {
         context: &dyn UpdateContext,
     ) -> Result<()> {
         self.lingering.remove(key);
-        let position = match self.overlay.look_up(key) {
-            Ok(position) => position,
+        let read = |table: &Self| {
+            let mut out = Vec::new();
+            Ok::<_, crate::StateError>(table.read(database, key, &mut out)?.map(|time| (out, time)))
+        };
+        let (position, is_unread) = match self.overlay.look_up(key) {
+            Ok(position) => (position, false),
+            Err(hash) if self.groups.seen(key).is_lacking => (self.insert_clean((key, hash), None, true), false),
+            Err(hash) if value.is_some() && !self.keeps_old_values => {
+                (self.insert_clean((key, hash), None, false), true)
+            }
             Err(hash) => {
-                let mut out = Vec::new();
-                let found = self.read(database, key, &mut out)?;
-                self.insert_clean((key, hash), found.map(|time| (out.as_slice(), time)), found.is_none())
+                let found = read(self)?;
+                let row = found.as_ref().map(|(value, time)| (value.as_slice(), *time));
+                (self.insert_clean((key, hash), row, found.is_none()), false)
             }
         };
+        // A row that is created and deleted between two flushes leaves no tombstone, so now the previous value matters.
+        if value.is_none()
+            && let Some(waits_at) = self.overlay.slot(position).and_then(|(_, slot)| slot.waits_at())
+            && self.waiting.is_unread(waits_at)
+        {
+            let found = read(self)?.map(|(value, time)| (Value::from(value.as_slice()), time));
+            self.waiting.set_old(waits_at, found);
+        }
         let Some((_, slot)) = self.overlay.slot_mut(position) else {
             return Ok(());
         };
@@ -297,6 +321,7 @@ impl Table {
             let old = slot.value.clone().map(|value| (value, slot.timestamp));
             let old_bytes = old.as_ref().map_or(0, |(value, _)| value.len());
             self.waiting.grow(2 * key.len() + old_bytes + new + UPDATE_BYTES, 0);
+            let old = if is_unread { Old::Unread } else { Old::Known(old) };
             slot.wait_at(Some(self.waiting.add(position, old, context)));
         }
         slot.cached = true;
@@ -330,6 +355,11 @@ impl Table {
         slot.used = true;
         slot.timestamp = timestamp;
         slot.set(value);
+    }
+
+    /// Replaces the value of an update that leaves the record cache.
+    pub(crate) fn rewrite(&mut self, update: &Waiting, value: &[u8], timestamp: i64) {
+        self.write_row(update.row, Some(value), timestamp);
     }
 
     /// Positions of the updates that wait, in the order of the last update of each row.
@@ -388,7 +418,7 @@ impl Table {
     pub(crate) fn delete_beneath_cache(&mut self, key: &[u8], budget_bytes: usize) {
         let slot = self.slot(key);
         if let Some(waits_at) = slot.and_then(Slot::waits_at) {
-            self.waiting.forget_old(waits_at);
+            self.waiting.set_old(waits_at, None);
             return;
         }
         let held = slot.filter(|slot| slot.cached);
@@ -506,6 +536,7 @@ impl Table {
             match slot.value() {
                 Some(value) if self.timestamped => batch.put(self.family, key, &slot.timestamp.to_be_bytes(), value),
                 Some(value) => batch.put(self.family, key, &[], value),
+                None if slot.unstored => {}
                 None => batch.delete(self.family, key),
             }
         }
@@ -530,6 +561,7 @@ impl Table {
             }
         }
         self.overlay.listed_none();
+        self.prefetched.clear();
         self.dirty_bytes = 0;
         self.ordered = None;
         let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
@@ -578,6 +610,7 @@ impl Table {
     /// Nothing was written since the last commit, and nothing is known about it.
     pub(crate) fn forget(&mut self) {
         self.overlay.clear();
+        self.prefetched.clear();
         self.waiting.clear();
         self.lingering.clear();
         self.groups.clear();

@@ -223,6 +223,11 @@ impl Overlay {
             .filter_map(move |position| row(position)?.slot.as_ref())
     }
 
+    /// Returns for each expected key whether it certainly has no row here.
+    pub(super) fn missing(&self) -> impl Iterator<Item = bool> {
+        self.expected.positions.iter().map(|position| *position == NO_ROW)
+    }
+
     /// The same for whoever knows where the row was before rows went the last time.
     pub(super) fn look_near(&self, guess: u32, key: &[u8]) -> Result<usize, u64> {
         let guess = guess as usize;

@@ -13,14 +13,21 @@ pub(crate) struct Waiting {
     pub(crate) context: RecordContext,
 }
 
-type Old = Option<(Value, i64)>;
+pub(super) enum Old {
+    Known(Option<(Value, i64)>),
+    /// The row was written without a read.
+    Unread,
+}
 
 /// What an update counts for in the record cache beside its bytes, which decides when the cache is full.
 pub(super) const UPDATE_BYTES: usize = 128;
 
 impl Waiting {
     pub(crate) fn old(&self) -> Option<(&[u8], i64)> {
-        self.old.as_ref().map(|(value, timestamp)| (&**value, *timestamp))
+        match &self.old {
+            Old::Known(Some((value, timestamp))) => Some((value, *timestamp)),
+            Old::Known(None) | Old::Unread => None,
+        }
     }
 }
 
@@ -125,10 +132,13 @@ impl WaitingList {
         self.newest.get(position as usize).map(|newest| newest.turn)
     }
 
-    /// There was no value before the update.
-    pub(super) fn forget_old(&mut self, position: u32) {
+    pub(super) fn is_unread(&self, position: u32) -> bool {
+        matches!(self.old.get(position as usize), Some(Old::Unread))
+    }
+
+    pub(super) fn set_old(&mut self, position: u32, value: Option<(Value, i64)>) {
         if let Some(old) = self.old.get_mut(position as usize) {
-            *old = None;
+            *old = Old::Known(value);
         }
     }
 
@@ -163,7 +173,7 @@ impl WaitingList {
         };
         let update = Waiting {
             row: newest.row as usize,
-            old: self.old.get_mut(position as usize)?.take(),
+            old: std::mem::replace(self.old.get_mut(position as usize)?, Old::Unread),
             context,
         };
         self.waiting -= 1;
@@ -221,7 +231,7 @@ mod tests {
             .iter()
             .enumerate()
         {
-            assert_eq!(list.add(row, None, context), row as u32);
+            assert_eq!(list.add(row, Old::Known(None), context), row as u32);
         }
         list.renew(0, 0, &context("a", 1, 4));
         list.renew(1, 1, &whole);

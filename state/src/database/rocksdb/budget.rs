@@ -1,0 +1,159 @@
+//! The resources that all databases of a process share, and the options that keep each within its part.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use rocksdb::{BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options, UniversalCompactOptions};
+
+use super::write_memory::{Account, WriteMemory};
+use super::{heads, open_files};
+use crate::format::{is_append_only, suffix_bytes};
+use crate::{StoreKind, StoreSpec, row_cache_bytes};
+
+const MIB: usize = 1 << 20;
+const MEMTABLE_BYTES: usize = 16 * MIB;
+/// Memory is taken in pieces of this size: a memtable that holds a few rows takes one.
+const ARENA_BYTES: usize = 64 << 10;
+/// A filter has a tenth of the size of its memtable.
+const FILTER_PART: usize = 10;
+/// One hint for all rows of a memtable.
+const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
+/// Otherwise each database reserves tens of megabytes on disk for its log and its manifest.
+const NO_PREALLOCATION: &str = "allow_fallocate=false";
+/// The disk space for all write-ahead logs, and its bounds for one database.
+const WAL_BYTES: usize = 1024 * MIB;
+const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
+const BLOCK_BYTES: usize = 4096;
+/// Tables that are merged at once where rows leave soon: most have gone before they would have been merged twice, and few are looked for.
+const FILES_OF_PASSING_ROWS: i32 = 8;
+/// Few of them come so far that compressing them saves anything.
+const COMPRESSION_OF_PASSING_ROWS: [DBCompressionType; 3] =
+    [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Lz4];
+
+/// What all databases of the process share.
+pub(crate) struct Budget {
+    cache: Cache,
+    write_memory: Arc<WriteMemory>,
+    write_bytes: usize,
+    open_files: usize,
+    expected_databases: AtomicUsize,
+}
+
+impl Budget {
+    /// Of what the row caches leave, half is for write buffers, half for blocks, filters and indexes.
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
+        let write_bytes = memory_bytes / 2;
+        Self {
+            // A HyperClockCache does not split into shards that are smaller than a filter block.
+            cache: Cache::new_hyper_clock_cache(memory_bytes - write_bytes, 0),
+            write_memory: WriteMemory::new(write_bytes, memtable_limit(write_bytes)),
+            write_bytes,
+            open_files: open_files::raise_limit(),
+            expected_databases: AtomicUsize::new(1),
+        }
+    }
+
+    pub(crate) fn expect_databases(&self, count: usize) {
+        self.expected_databases.store(count, Relaxed);
+    }
+
+    /// Including the one that is being opened.
+    fn databases(&self) -> usize {
+        self.expected_databases
+            .load(Relaxed)
+            .max(self.write_memory.databases() + 1)
+    }
+
+    pub(super) fn database_options(&self) -> Options {
+        let (mut options, databases) = (options_from(NO_PREALLOCATION), self.databases());
+        options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        let (least, most) = WAL_BYTES_PER_DATABASE;
+        options.set_max_total_wal_size((WAL_BYTES / databases).clamp(least, most) as u64);
+        options.set_max_background_jobs(2);
+        options.set_keep_log_file_num(2);
+        options.set_max_open_files(open_files::share(self.open_files, databases));
+        options
+    }
+
+    /// Opens the account of a database with these families, and returns the options of its stores.
+    pub(super) fn of_stores(&self, families: Vec<String>, specs: &[StoreSpec]) -> (Arc<Account>, Vec<Options>) {
+        // Sized for the memtable that a store gets if all are busy. A fuller one only has more false positives.
+        let usual_bytes =
+            memtable_limit(self.write_bytes).min(self.write_bytes / (self.databases() * specs.len()).max(1));
+        let filter_bytes = usual_bytes / FILTER_PART;
+        let account = self.write_memory.account(families, specs.len() * filter_bytes);
+        let of_store = |spec: &StoreSpec| {
+            let mut options = self.family_options(suffix_bytes(&spec.kind) > 0);
+            if account.has_filters() {
+                options.set_memtable_prefix_bloom_ratio(filter_bytes as f64 / self.write_buffer_bytes() as f64);
+                options.set_memtable_whole_key_filtering(true);
+            }
+            if is_append_only(&spec.kind) {
+                options.set_level_zero_file_num_compaction_trigger(FILES_OF_PASSING_ROWS);
+                options.set_compression_per_level(&COMPRESSION_OF_PASSING_ROWS);
+            } else if has_lasting_rows(&spec.kind) {
+                use_universal_compaction(&mut options);
+            }
+            options
+        };
+        let options = specs.iter().map(of_store).collect();
+        (account, options)
+    }
+
+    /// Memtables are flushed before they are full, because RocksDB would not say when it flushes one.
+    fn write_buffer_bytes(&self) -> usize {
+        2 * memtable_limit(self.write_bytes)
+    }
+
+    /// `heads`: filters know what rows begin with, for reads of groups.
+    pub(super) fn family_options(&self, heads: bool) -> Options {
+        let mut blocks = BlockBasedOptions::default();
+        blocks.set_block_cache(&self.cache);
+        blocks.set_block_size(BLOCK_BYTES);
+        blocks.set_bloom_filter(10.0, false);
+        // Filters and indexes count against the budget like everything else.
+        blocks.set_cache_index_and_filter_blocks(true);
+        blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
+        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // Rows of a commit come in order: a memtable finds the place of each near that of the one before.
+        let mut options = options_from(HINTS);
+        options.set_block_based_table_factory(&blocks);
+        options.set_write_buffer_size(self.write_buffer_bytes());
+        options.set_arena_block_size(ARENA_BYTES);
+        options.set_max_write_buffer_number(3);
+        if heads {
+            options.set_prefix_extractor(heads::extractor());
+        }
+        options
+    }
+}
+
+fn memtable_limit(write_bytes: usize) -> usize {
+    MEMTABLE_BYTES.min((write_bytes / 4).max(MIB))
+}
+
+/// For options that the crate has no function for.
+fn options_from(text: &str) -> Options {
+    Options::default().get_options_from_string(text).unwrap_or_default()
+}
+
+/// The other stores are queues. Their reads step over tombstones, which leveled compaction drops sooner.
+fn has_lasting_rows(kind: &StoreKind) -> bool {
+    matches!(
+        kind,
+        StoreKind::KeyValue { .. } | StoreKind::Window { .. } | StoreKind::Session { .. } | StoreKind::Versioned { .. }
+    )
+}
+
+/// Flushes are small because all stores share the write buffers, and leveled compaction would rewrite a whole level for a few of
+/// them. This merges files of similar size, and everything once the newer files are twice as large as the oldest.
+fn use_universal_compaction(options: &mut Options) {
+    let mut universal = UniversalCompactOptions::default();
+    universal.set_size_ratio(50);
+    universal.set_min_merge_width(6);
+    universal.set_max_size_amplification_percent(200);
+    options.set_compaction_style(DBCompactionStyle::Universal);
+    options.set_universal_compaction_options(&universal);
+    options.set_level_zero_file_num_compaction_trigger(10);
+}

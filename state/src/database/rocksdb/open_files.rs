@@ -1,0 +1,35 @@
+//! The limit of open files, which the databases of a process share.
+
+/// Left for connections and the application's own files.
+const RESERVED: usize = 256;
+/// A database's logs, lock, manifest and directories.
+const FIXED: usize = 8;
+/// RocksDB accepts no less, and more are rarely in use.
+const PER_DATABASE: (usize, usize) = (20, 512);
+
+/// Raises the soft limit to the hard one, as the JVM does, and returns it. The usual soft limit suffices for only 100 tasks.
+#[cfg(unix)]
+pub(super) fn raise_limit() -> usize {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let limit = getrlimit(Resource::Nofile);
+    let soft = limit.current.unwrap_or(u64::MAX);
+    let raise = |to: &u64| {
+        let current = Some(*to);
+        *to > soft && setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
+    };
+    // macOS reports no hard limit, but rejects high soft ones.
+    let wanted = [1 << 20, 10_240].map(|wanted| limit.maximum.unwrap_or(u64::MAX).min(wanted));
+    usize::try_from(wanted.into_iter().find(raise).unwrap_or(soft)).unwrap_or(usize::MAX)
+}
+
+#[cfg(not(unix))]
+pub(super) fn raise_limit() -> usize {
+    usize::MAX
+}
+
+/// Returns how many files each of so many databases may keep open.
+pub(super) fn share(limit: usize, databases: usize) -> i32 {
+    let share = (limit.saturating_sub(RESERVED) / databases).saturating_sub(FIXED);
+    i32::try_from(share.clamp(PER_DATABASE.0, PER_DATABASE.1)).unwrap_or(i32::MAX)
+}
