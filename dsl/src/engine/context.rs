@@ -65,6 +65,11 @@ pub struct TaskContext {
     pub(super) shared: super::shared::SharedObjects,
     pub(super) timer: CallTimer,
     pub(crate) time: super::time::TaskTime,
+    pub(crate) encoded: super::encoded::Encoded,
+    /// The size of the last input record.
+    record_bytes: Cell<usize>,
+    pub(super) keeps_decoded: Cell<bool>,
+    handlers_fail: bool,
 }
 
 /// The record that is processed: what stores keep of it is copied only when they do.
@@ -118,6 +123,7 @@ impl TaskContext {
             collector: environment.collector,
             state: environment.state,
             keeps_source: handlers.dead_letter_topic.is_some() || handlers.keep_source_bytes,
+            handlers_fail: handlers.processing.always_fails() && handlers.production.always_fails(),
             handlers,
             topic: RefCell::new(no_topic.clone()),
             partition: Cell::new(-1),
@@ -145,6 +151,9 @@ impl TaskContext {
             shared: super::shared::SharedObjects::default(),
             timer: CallTimer::default(),
             time: super::time::TaskTime::default(),
+            encoded: super::encoded::Encoded::default(),
+            record_bytes: Cell::new(0),
+            keeps_decoded: Cell::new(false),
         }
     }
 
@@ -215,6 +224,30 @@ impl TaskContext {
     }
     pub(crate) fn let_headers_change(&self) {
         self.headers_may_change.set(true);
+    }
+    /// Whether every error of an operator stops the task. A handler may skip the record, and a processor or a wrapper may
+    /// ignore the error.
+    pub(crate) fn failures_stop(&self) -> bool {
+        self.handlers_fail && !self.headers_may_change() && self.wrapped.borrow().is_empty()
+    }
+    pub(crate) fn keeps_decoded(&self) -> bool {
+        self.keeps_decoded.get()
+    }
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.record_bytes.get()
+    }
+    /// Reports the error of a cached update as one of its last record. The task stops.
+    #[cold]
+    pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
+        let node = error.node.clone();
+        let handled = self.with_context(record, || {
+            self.note_input(&mut error);
+            self.operator_failed(error, record.timestamp, &record.headers)
+        });
+        let skipped = || ProcessError::new(ProcessErrorKind::Store, &node, "a cached update cannot be skipped");
+        let mut error = handled.err().unwrap_or_else(skipped);
+        error.asked = Asked::Yes;
+        error
     }
     /// Requests an early commit.
     pub fn request_commit(&self) {
@@ -304,6 +337,7 @@ impl TaskContext {
         }
         self.partition.set(self.task_partition.get());
         self.offset.set(raw.offset);
+        self.record_bytes.set(raw.value.map_or(0, <[u8]>::len));
         if self.keeps_source {
             self.keep_source(raw);
         }

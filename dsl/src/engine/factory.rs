@@ -163,6 +163,8 @@ pub struct NodeScope<'a> {
     pub(crate) context: &'a Rc<TaskContext>,
     pub(crate) children: Vec<(Arc<str>, &'a AnyPort)>,
     pub(crate) stores: &'a [Arc<str>],
+    /// No other node is connected to these stores.
+    pub(crate) owns_stores: bool,
     pub(crate) sink: Option<SinkIndex>,
     /// Name on the cluster of the topic of a sink with a fixed one.
     pub(crate) sink_topic: Option<Arc<str>>,

@@ -139,6 +139,12 @@ impl TaskGraph {
         let has_letters = self.context.handlers().dead_letter_topic.is_some();
         self.context.effects.enabled.set(has_letters);
     }
+    /// Lets aggregations keep cached aggregates decoded. The stores must then be read only after `flush_caches`, and the graph
+    /// must be closed when their writes are discarded.
+    #[doc(hidden)]
+    pub fn keep_aggregates_decoded(&self) {
+        self.context.keeps_decoded.set(true);
+    }
     /// Sets the partition of subsequent records, for global stores, which read several.
     pub fn set_partition(&self, partition: i32) {
         self.context.set_task_partition(partition);

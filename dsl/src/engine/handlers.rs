@@ -95,6 +95,11 @@ pub trait ProcessingHandler: Send + Sync {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn on_processing_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
+    /// Whether the response is known to be `Fail`.
+    #[doc(hidden)]
+    fn always_fails(&self) -> bool {
+        false
+    }
 }
 /// Handles records that cannot be produced. Kafka Streams: `ProductionExceptionHandler`. If it returns
 /// [`Response::Fail`], the [`ProcessingHandler`] is also called, except for store updates that are too large for the
@@ -136,6 +141,11 @@ pub trait ProductionHandler: Send + Sync {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn on_production_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
+    /// Whether the response is known to be `Fail`.
+    #[doc(hidden)]
+    fn always_fails(&self) -> bool {
+        false
+    }
 }
 
 /// Logs the error and stops the task. This is the default for all handlers.
@@ -146,12 +156,15 @@ pub struct LogAndFail;
 pub struct LogAndContinue;
 
 macro_rules! log_handlers {
-    ($($t:ident :: $method:ident),*) => {$(
+    ($($t:ident :: $method:ident $(+ $always:ident)?),*) => {$(
         impl $t for LogAndFail {
             fn $method(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
                 tracing::error!(task = context.task_id, topic = context.topic, partition = context.partition, offset = context.offset, %error, "record failed");
                 Response::Fail
             }
+            $(fn $always(&self) -> bool {
+                true
+            })?
         }
         impl $t for LogAndContinue {
             fn $method(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
@@ -163,8 +176,8 @@ macro_rules! log_handlers {
 }
 log_handlers!(
     DeserializationHandler::on_deserialization_error,
-    ProcessingHandler::on_processing_error,
-    ProductionHandler::on_production_error
+    ProcessingHandler::on_processing_error + always_fails,
+    ProductionHandler::on_production_error + always_fails
 );
 
 /// Error handlers of an application. `Default` = fail, as in Kafka Streams.

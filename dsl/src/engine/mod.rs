@@ -10,6 +10,7 @@ mod dead_letter;
 pub(crate) mod deadlines;
 mod dropped;
 mod effects;
+mod encoded;
 mod environment;
 mod error;
 pub(crate) mod factory;

@@ -16,6 +16,15 @@ pub(crate) enum Folded<'a, A> {
     Nothing,
 }
 impl<A> Folded<'_, A> {
+    pub(crate) fn owned(&self) -> Option<&A> {
+        self.as_ref().filter(|_| matches!(self, Self::Owned(_)))
+    }
+    pub(crate) fn into_owned(self) -> Option<A> {
+        match self {
+            Self::Owned(value) => Some(value),
+            Self::Borrowed(_) | Self::Nothing => None,
+        }
+    }
     pub(crate) fn as_ref(&self) -> Option<&A> {
         match self {
             Self::Owned(value) => Some(value),

@@ -2,7 +2,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{BoxError, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext},
+    engine::{BoxError, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming},
     serde::SharedSerde,
     table::getter::ValueGetter,
 };
@@ -20,6 +20,10 @@ pub(super) enum Found<VT> {
 /// Where the row for a record comes from.
 pub(super) trait Lookup<K, V, VT> {
     fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>>;
+    /// See [`Receiver::expect`].
+    fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
+        false
+    }
 }
 
 /// Rows by the record's own key.
@@ -36,6 +40,9 @@ impl<K, V, VT> Lookup<K, V, VT> for SameKey<K, VT> {
             .table
             .get_as_of(cx, record.key, record.key_bytes, record.timestamp)?;
         Ok(Found::Row(row.map(|(value, _)| value)))
+    }
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.table.expect(next)
     }
 }
 
@@ -80,6 +87,10 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> Receiver<K, V> for RowJoin<K, V, VT, VR,
         }
         self.answer(cx, &record)
             .or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.lookup.expect(next)
     }
 }
 

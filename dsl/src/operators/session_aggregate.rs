@@ -63,6 +63,9 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
     timing(&plan.store, span_ms, emission).of(factory(move |scope| {
         let late = scope.take_late();
         let (store, output) = plan.open_session(scope, emission.send_old)?;
+        if emission.strategy == EmitStrategy::OnWindowUpdate && store.is_cached() && !store.keeps_headers() {
+            output.keep_decoded(scope, store.index());
+        }
         let operator = SessionAggregate {
             node: scope.name().clone(),
             windows,
@@ -155,47 +158,56 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         session: Window,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
+        let decoded = self.output.decoded()?;
         let mut result = self.fold.first(cx, &self.node)?;
         for row in found.rows() {
-            let value = self.read(row.value)?;
+            let (start, end) = row.session();
+            let kept = decoded.and_then(|decoded| decoded.take([key, &end.to_be_bytes(), &start.to_be_bytes()]));
+            let value = kept.map_or_else(|| self.read(row.value), Ok)?;
             result = cx.try_call(&self.node, || (self.merge)(record.key, result, value))?;
         }
         let context = cx.update_context(record.timestamp, record.headers);
         // Whatever can fail comes first: the sessions that the new one replaces must survive a skipped record.
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result))?;
-        let written = new
-            .as_ref()
-            .map_or(Ok(false), |value| write(&*self.plan.value, value, buffer));
-        let has_bytes = written.map_err(|e| faults::write("value", &self.node, e))?;
-        if has_bytes {
-            let admitted = self
-                .store
-                .admit(key, session.start, session.end, Some(buffer), &context);
-            admitted.map_err(|e| faults::store(&self.node, e))?;
+        let extended = found.rows().next().filter(|_| found.rows().nth(1).is_none());
+        let deferred = extended
+            .map(|row| row.value)
+            .filter(|stored| decoded.is_some_and(|decoded| decoded.can_defer(cx, new.owned(), key, stored)));
+        let bytes = match new.as_ref() {
+            Some(value) if deferred.is_none() => {
+                let written = write(&*self.plan.value, value, buffer);
+                let has_bytes = written.map_err(|e| faults::write("value", &self.node, e))?;
+                has_bytes.then_some(buffer.as_slice())
+            }
+            _ => deferred,
+        };
+        let failed = |error| faults::store(&self.node, error);
+        if bytes.is_some() {
+            let admitted = self.store.admit(key, session.start, session.end, bytes, &context);
+            admitted.map_err(failed)?;
         }
         if session.start != session.end || session.start != record.timestamp {
             for row in found.rows() {
                 let (start, end) = row.session();
-                self.store
-                    .put(key, start, end, None, &context)
-                    .map_err(|e| faults::store(&self.node, e))?;
-                let old = if self.output.send_old {
-                    Some(self.read(row.value)?)
-                } else {
-                    None
-                };
-                self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
+                self.store.put(key, start, end, None, &context).map_err(failed)?;
+                // A flush must not come between taking decoded sessions and keeping their union.
+                if decoded.is_none() {
+                    let old = self.output.send_old.then(|| self.read(row.value)).transpose()?;
+                    self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
+                }
             }
         }
-        let bytes = has_bytes.then_some(buffer.as_slice());
-        let kept = self
-            .store
-            .put(key, session.start, session.end, bytes, &context)
-            .map_err(|e| faults::store(&self.node, e))?;
-        if !kept {
+        let kept = self.store.put(key, session.start, session.end, bytes, &context);
+        if !kept.map_err(failed)? {
             cx.drop_record(&self.node, DropReason::Late);
         }
-        self.forward(cx, key, session, new.as_ref(), None)
+        let Some(decoded) = decoded else {
+            return self.forward(cx, key, session, new.as_ref(), None);
+        };
+        let row_key = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()];
+        let stored = bytes.map_or(0, <[u8]>::len);
+        decoded.keep(cx, row_key, new.into_owned(), stored, deferred.is_some());
+        self.output.make_room(cx, &*self.store)
     }
 
     fn read(&self, bytes: &[u8]) -> Result<A, Box<ProcessError>> {

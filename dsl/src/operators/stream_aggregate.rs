@@ -7,7 +7,10 @@ use crate::{
     engine::{DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     serde::SharedSerde,
     stream::factory,
-    table::output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
+    table::{
+        output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
+        store::Placed,
+    },
 };
 
 use super::{
@@ -33,6 +36,9 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
         let (rows, output) = plan.open(scope, send_old)?;
+        if rows.store.is_cached() && rows.store.is_plain() {
+            output.keep_decoded(scope, rows.store.index());
+        }
         Ok(port(StreamAggregate {
             node: scope.name().clone(),
             fold: fold.clone(),
@@ -44,7 +50,7 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
     })
 }
 
-impl<K, V, A> Receiver<K, V> for StreamAggregate<K, V, A> {
+impl<K, V, A: 'static> Receiver<K, V> for StreamAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let no_value = self.value.as_ref().is_some_and(|serde| serde.is_null(record.value));
         if no_value || self.rows.key.is_null(record.key) {
@@ -59,11 +65,11 @@ impl<K, V, A> Receiver<K, V> for StreamAggregate<K, V, A> {
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.rows.reuse_key_bytes && self.rows.store.expect(next)
+        self.rows.reuse_key_bytes && self.rows.store.expect_reads(next)
     }
 }
 
-impl<K, V, A> StreamAggregate<K, V, A> {
+impl<K, V, A: 'static> StreamAggregate<K, V, A> {
     #[inline]
     fn update<'a>(
         &self,
@@ -77,7 +83,11 @@ impl<K, V, A> StreamAggregate<K, V, A> {
         } = scratch;
         let key = self.rows.key_bytes(record.key, record.key_bytes, key_buffer)?;
         let stored = self.rows.get(key, value_buffer)?;
-        let old = stored.map(|_| self.rows.decode(value_buffer)).transpose()?;
+        let decoded = self.output.decoded()?;
+        let old = match decoded.and_then(|decoded| decoded.take([key, &[], &[]])) {
+            None => stored.map(|_| self.rows.decode(value_buffer)).transpose()?,
+            kept => kept,
+        };
         // The function takes the old result by value, so whoever wants to see it gets one read a second time.
         let shown = if !self.output.send_old || self.rows.store.is_cached() {
             None
@@ -86,10 +96,20 @@ impl<K, V, A> StreamAggregate<K, V, A> {
         } else {
             self.fold.old_of_first(cx, &self.node, &self.rows.value)?
         };
-        let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
+        let mut new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
         let timestamp = stored.map_or(record.timestamp, |stored| stored.max(record.timestamp));
         let origin = (record.timestamp, record.headers);
-        let placed = self.rows.put(cx, key, new.as_ref(), timestamp, origin, value_buffer)?;
+        let defers = stored.is_some() && decoded.is_some_and(|all| all.can_defer(cx, new.owned(), key, value_buffer));
+        let placed = match defers {
+            true => self.rows.put_bytes(cx, key, Some(value_buffer), timestamp, origin)?,
+            false => self.rows.put(cx, key, new.as_ref(), timestamp, origin, value_buffer)?,
+        };
+        if let Some(decoded) = decoded {
+            // The cache forwards it.
+            let value = std::mem::replace(&mut new, Folded::Nothing).into_owned();
+            let value = value.filter(|_| placed != Placed::Refused);
+            decoded.keep(cx, [key, &[], &[]], value, value_buffer.len(), defers);
+        }
         Ok(Updated {
             key,
             new,

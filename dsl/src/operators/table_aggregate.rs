@@ -125,7 +125,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
     }
 }
 
-impl<K, V, A> Receiver<K, GroupedChange<V>> for TableAggregate<K, V, A> {
+impl<K, V, A: 'static> Receiver<K, GroupedChange<V>> for TableAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, GroupedChange<V>>) -> ProcessResult {
         let mut scratch = self.scratch.take();
         let outcome = self.update(cx, &record, &mut scratch);

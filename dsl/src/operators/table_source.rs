@@ -113,7 +113,11 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         let stored = self.stored.as_ref();
-        stored.is_some_and(|(rows, _)| rows.reuse_key_bytes && rows.store.expect(next))
+        stored.is_some_and(|(rows, output)| match output.send_old {
+            _ if !rows.reuse_key_bytes => false,
+            true => rows.store.expect_reads(next),
+            false => rows.store.expect(next),
+        })
     }
 }
 

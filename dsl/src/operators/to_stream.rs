@@ -14,9 +14,10 @@ struct ToStream<K, V> {
     /// Makes the owned null-or-value that a stream carries.
     owned: Arc<dyn Fn(&V) -> V + Send + Sync>,
 }
-impl<K, V> TableReceiver<K, V> for ToStream<K, V> {
+impl<K, V: 'static> TableReceiver<K, V> for ToStream<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         let value = change.new.map(|value| (self.owned)(value));
+        let _lent = cx.encoded.pass_on(change.new, &value);
         self.children.forward(
             cx,
             Record {

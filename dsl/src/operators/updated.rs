@@ -18,7 +18,7 @@ pub(super) struct Updated<'a, A, N> {
 
 /// Forwards the outcome to the readers of the table; an error goes to the processing handler. `new` shows the new result.
 #[inline]
-pub(super) fn forward<K, V, A, N>(
+pub(super) fn forward<K, V, A: 'static, N>(
     cx: &TaskContext,
     record: &Record<'_, K, V>,
     (rows, output): (&Rows<K, A>, &Forwarder<K, A>),

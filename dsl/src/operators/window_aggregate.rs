@@ -43,7 +43,8 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     timing(&plan.store, span_ms, emission).of(factory(move |scope| {
         let operator = WindowAggregate {
             windows: windows.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, size_ms.saturating_sub(1)))?,
+            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, size_ms.saturating_sub(1)))?
+                .keeping_decoded(scope),
             stored: RefCell::default(),
         };
         Ok(port(scope.on_time(operator)))
@@ -70,7 +71,7 @@ impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for WindowAggregate<K, V
             .iter()
             .zip(starts)
             .filter_map(|(record, start)| Some((record.key, start?)));
-        self.results.plan.reuse_key_bytes && self.windows.tumbles() && self.results.store.expect(windows)
+        self.results.plan.reuse_key_bytes && self.windows.tumbles() && self.results.store.expect_reads(windows)
     }
 }
 

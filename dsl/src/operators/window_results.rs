@@ -73,6 +73,15 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         })
     }
 
+    /// Keeps cached results decoded. Only for windows that read nothing but their own row, through [`update`](Self::update).
+    pub(crate) fn keeping_decoded(self, scope: &NodeScope<'_>) -> Self {
+        let emits_updates = self.emission.strategy == EmitStrategy::OnWindowUpdate;
+        if emits_updates && self.store.is_cached() && !self.store.keeps_headers() {
+            self.output.keep_decoded(scope, self.store.index());
+        }
+        self
+    }
+
     /// Lends the key's bytes and a buffer to `f`; a failure in here goes to the handler.
     pub(crate) fn process(
         &self,
@@ -144,9 +153,15 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         self.taken.set(true);
+        let (decoded, start) = (self.output.decoded()?, window.start.to_be_bytes());
+        let row_key = [key, &start, &[0; 4]];
+        let kept = decoded.and_then(|decoded| decoded.take(row_key));
         let (old, timestamp) = match base {
             Base::Initial => (None, record.timestamp),
-            Base::Result(bytes, time) => (Some(self.read(bytes)?), time.max(record.timestamp)),
+            Base::Result(bytes, time) => (
+                Some(kept.map_or_else(|| self.read(bytes), Ok)?),
+                time.max(record.timestamp),
+            ),
         };
         // The function takes the old result by value, so whoever wants to see it gets one read a second time.
         let shown = match base {
@@ -155,8 +170,13 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             Base::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
         };
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
+        let deferred = match (decoded, base) {
+            (Some(decoded), Base::Result(bytes, _)) => decoded.can_defer(cx, new.owned(), key, bytes).then_some(bytes),
+            _ => None,
+        };
         let bytes = match new.as_ref() {
             None => None,
+            Some(_) if deferred.is_some() => deferred,
             Some(value) => {
                 let some =
                     write(&*self.plan.value, value, buffer).map_err(|e| faults::write("value", &self.node, e))?;
@@ -164,6 +184,11 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             }
         };
         self.put(cx, record, (key, window), bytes, timestamp)?;
+        if let Some(decoded) = decoded {
+            let stored = bytes.map_or(0, <[u8]>::len);
+            decoded.keep(cx, row_key, new.into_owned(), stored, deferred.is_some());
+            return self.wait(cx);
+        }
         self.forward_update(cx, record, (key, window), (new.as_ref(), shown.as_ref()), timestamp)
     }
     /// Starts a window with a result that is known.

@@ -45,6 +45,9 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         serde_json::to_writer(out, &Strict::<_, FINITE>(value)).map_err(|error| json_error::unwritten(&error))
     }
+    fn is_json(&self) -> bool {
+        true
+    }
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         serde_json::to_writer(out, &Strict::<_, KEY>(key)).map_err(|error| json_error::unwritten(&error))
     }
@@ -58,7 +61,12 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
         // Some editors and Windows programs write it; JSON has none.
         let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        serde_json::from_slice(text).map_err(|error| json_error::unread::<T>(text, &error))
+        // One check of the whole text is faster than one for each string.
+        let value = match std::str::from_utf8(text) {
+            Ok(text) => serde_json::from_str(text),
+            Err(_) => serde_json::from_slice(text),
+        };
+        value.map_err(|error| json_error::unread::<T>(text, &error))
     }
     /// JSON, or text without the quotes that JSON has around it.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {

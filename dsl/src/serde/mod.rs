@@ -350,6 +350,11 @@ pub trait Serde<T>: Send + Sync {
     /// Announces a topic whose keys the serde reads. Stored keys can be serialized before its first record arrives.
     #[doc(hidden)]
     fn reads_keys_of(&self, _topic: &str) {}
+    /// Whether this is [`json`], whose bytes depend only on the value.
+    #[doc(hidden)]
+    fn is_json(&self) -> bool {
+        false
+    }
 }
 
 /// A shared serde, as stored in a topology.
@@ -362,6 +367,9 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     }
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         (**self).serialize_key(key, out)
+    }
+    fn is_json(&self) -> bool {
+        (**self).is_json()
     }
     fn reads_keys_of(&self, topic: &str) {
         (**self).reads_keys_of(topic);

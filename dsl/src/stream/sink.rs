@@ -187,10 +187,17 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
             }
         };
         let at = SerdeContext::value(topic, &headers);
-        let value = match self.write(cx, &self.options.value, record.value, &at, &mut value_buffer) {
-            Ok(true) => Some(value_buffer.as_slice()),
-            Ok(false) => None,
-            Err(error) => return self.not_serialized(cx, "value", error, &record),
+        let serde = &self.options.value;
+        let encoded = cx
+            .encoded
+            .of(record.value)
+            .filter(|_| serde.is_json() && !serde.is_null(record.value));
+        let value = match &encoded {
+            Some(bytes) => Some(bytes.as_slice()),
+            None => match self.write(cx, serde, record.value, &at, &mut value_buffer) {
+                Ok(has_bytes) => has_bytes.then_some(value_buffer.as_slice()),
+                Err(error) => return self.not_serialized(cx, "value", error, &record),
+            },
         };
         match (&chosen, self.index) {
             (Some(topic), _) if topic.is_empty() => {

@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, SuppressBuffer, TaskState, WindowStore};
 
 use crate::{
-    engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext},
+    engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext, Upcoming},
     serde::{SharedSerde, write_key},
     window::{Window, Windowed},
 };
@@ -27,6 +27,10 @@ pub(crate) trait ValueGetter<K, V> {
         _timestamp: i64,
     ) -> Result<RowOf<V>, Box<ProcessError>> {
         self.get(cx, key, key_bytes)
+    }
+    /// Announces the keys of the next reads. Returns `false` if that is of no use.
+    fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
+        false
     }
 }
 
@@ -143,6 +147,9 @@ impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
         self.read(key, key_bytes, |key, buffer| {
             self.store.get_as_of(key, timestamp, buffer)
         })
+    }
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.reuse_key_bytes && self.store.expect_reads(next)
     }
 }
 

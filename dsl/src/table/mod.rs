@@ -1,4 +1,5 @@
 //! Tables: the latest value of each key, and its updates.
+pub(crate) mod decoded;
 pub(crate) mod faults;
 pub(crate) mod getter;
 mod global;

@@ -1,7 +1,14 @@
 //! Where the updates of a table go: into its store if it has one, and on to whoever listens, now or at the commit.
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, OnceCell},
+    rc::Rc,
+    sync::Arc,
+};
 
-use millstream_state::{CachedUpdate, KeyValueStore, RowOrder, SessionStore, StateError, UpdateContext, WindowStore};
+use millstream_state::{
+    Admission, CachedUpdate, KeyValueStore, RecordContext, Refresh, RowOrder, SessionStore, StateError, StoreIndex,
+    UpdateContext, WindowStore,
+};
 
 use crate::{
     engine::{
@@ -12,6 +19,7 @@ use crate::{
 };
 
 use super::{
+    decoded::Decoded,
     faults, getter,
     store::{Placed, TableStore},
 };
@@ -31,12 +39,16 @@ pub(crate) struct Forwarder<K, V> {
     without_headers: bool,
     /// Sessions: the time of an update is the end of its window.
     time_of: Option<fn(&K) -> i64>,
+    /// Set by an aggregation that uses it for every update.
+    decoded: OnceCell<Decoded<V>>,
 }
+
+type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<(), StateError>;
 
 /// A store whose updates may wait in a record cache.
 pub(crate) trait Cached {
     fn cache_is_full(&self) -> bool;
-    fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<(), StateError>) -> Result<(), StateError>;
+    fn flush_refreshed(&self, refresh: Option<Refresh<'_>>, f: FlushTo<'_>) -> Result<(), StateError>;
 }
 macro_rules! cached {
     ($($store:ty),*) => {$(
@@ -44,18 +56,15 @@ macro_rules! cached {
             fn cache_is_full(&self) -> bool {
                 self.cache_is_full()
             }
-            fn flush_cache(
-                &self,
-                f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<(), StateError>,
-            ) -> Result<(), StateError> {
-                self.flush_cache(f)
+            fn flush_refreshed(&self, refresh: Option<Refresh<'_>>, f: FlushTo<'_>) -> Result<(), StateError> {
+                self.flush_refreshed(refresh, f)
             }
         }
     )*};
 }
-cached!(TableStore, WindowStore, SessionStore);
+cached!(TableStore, KeyValueStore, WindowStore, SessionStore);
 
-impl<K, V> Forwarder<K, V> {
+impl<K, V: 'static> Forwarder<K, V> {
     /// After an update that waits in the record cache: if that is full, everything in it is forwarded, also in the middle of a
     /// record that goes on to update other keys.
     #[inline]
@@ -63,15 +72,31 @@ impl<K, V> Forwarder<K, V> {
         if !store.cache_is_full() {
             return Ok(());
         }
-        self.flush(cx, |f| store.flush_cache(f))
+        self.flush(cx, store)
+    }
+
+    /// Keeps the values in the record cache of this store decoded, if that is safe.
+    pub(crate) fn keep_decoded(&self, scope: &NodeScope<'_>, store: StoreIndex) {
+        if let Some(decoded) = Decoded::open(scope, store, &self.value) {
+            self.decoded.get_or_init(|| decoded);
+        }
+    }
+
+    /// Returns the decoded values for the update of one row.
+    #[inline]
+    pub(crate) fn decoded(&self) -> Result<Option<&Decoded<V>>, Box<ProcessError>> {
+        self.decoded
+            .get()
+            .map(|decoded| decoded.check().map(|()| decoded))
+            .transpose()
     }
 
     /// One update that leaves the cache of the store, in the context it was made in.
-    fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>) -> ProcessResult {
+    fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>, decoded: Option<V>) -> ProcessResult {
         if !update.kept {
             cx.drop_record(&self.node, DropReason::Late);
         }
-        if update.new.is_none() && update.old.is_none() {
+        if (update.new.is_none() && update.old.is_none()) || matches!(self.children, TableChildren::None) {
             return Ok(());
         }
         let (key, key_bytes) =
@@ -81,12 +106,18 @@ impl<K, V> Forwarder<K, V> {
                 .transpose()
                 .map_err(|e| faults::row::<V>(&self.node, &self.store, e))
         };
-        let new = decode(update.new)?;
+        let new = if decoded.is_some() {
+            decoded
+        } else {
+            decode(update.new)?
+        };
         let old = if self.send_old { decode(update.old)? } else { None };
         let timestamp = match self.time_of {
             Some(time_of) => time_of(&key),
             None => update.new.map_or(update.context.timestamp, |(_, timestamp)| timestamp),
         };
+        let bytes = update.new.filter(|_| self.value.is_json()).map(|(bytes, _)| bytes);
+        let _lent = cx.encoded.lend(new.as_ref().zip(bytes));
         cx.with_context(update.context, || {
             self.children.forward(
                 cx,
@@ -111,7 +142,7 @@ impl<K, V> Forwarder<K, V> {
     fn expire(&self, cx: &TaskContext, store: &KeyValueStore, key: &[u8], time: i64) -> ProcessResult {
         if store.is_waiting(key) {
             // Downstream operators must first receive the value that is retracted.
-            self.flush(cx, |f| store.flush_cache(f))?;
+            self.flush(cx, store)?;
         }
         let (failed, mut value) = (|error| faults::store(&self.node, error), Vec::new());
         let old = store
@@ -132,27 +163,41 @@ impl<K, V> Forwarder<K, V> {
                 context,
                 kept: true,
             },
+            None,
         )
     }
 
     /// Empties a cache. The store's error type cannot carry ours, hence the slot beside it.
-    fn flush(
-        &self,
-        cx: &TaskContext,
-        run: impl FnOnce(&mut dyn FnMut(CachedUpdate<'_>) -> Result<(), StateError>) -> Result<(), StateError>,
-    ) -> ProcessResult {
-        let mut failed: Option<Box<ProcessError>> = None;
-        let result = run(&mut |update| {
-            self.cached(cx, &update).map_err(|error| {
-                let text = error.to_string();
-                failed = Some(error);
-                StateError::Changelog(text)
-            })
+    fn flush(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
+        let (failed, value, encoded_for) = (Cell::new(None), Cell::new(None), Cell::new(None));
+        let fail = |error: Box<ProcessError>| {
+            let text = error.to_string();
+            failed.set(Some(error));
+            StateError::Changelog(text)
+        };
+        let decoded = self.decoded()?;
+        let mut refresh = decoded.map(|decoded| {
+            |key: &[u8], context: &RecordContext, stored: &mut Vec<u8>| {
+                let flushed = cx.call(&self.node, || decoded.flush(key, stored)).flatten();
+                let flushed = flushed.map_err(|error| fail(cx.failed_at(context, error)))?;
+                let is_replaced = flushed.as_ref().is_some_and(|(_, is_replaced)| *is_replaced);
+                if is_replaced && key.len() + stored.len() > Admission::UNCHECKED_BYTES {
+                    encoded_for.set(Some(context.clone()));
+                }
+                value.set(flushed.map(|(value, _)| value));
+                Ok(is_replaced)
+            }
         });
-        match (failed, result) {
-            (Some(error), _) => Err(error),
-            (None, Err(error)) => Err(faults::store(&self.node, error)),
-            (None, Ok(())) => Ok(()),
+        let refresh = refresh.as_mut().map(|refresh| -> Refresh<'_> { refresh });
+        let result = store.flush_refreshed(refresh, &mut |update| {
+            self.cached(cx, &update, value.take()).map_err(fail)
+        });
+        match (failed.take(), result, encoded_for.take()) {
+            (Some(error), ..) => Err(error),
+            (None, Err(error @ StateError::UpdateRejected { .. }), Some(record)) => {
+                Err(cx.failed_at(&record, faults::store(&self.node, error)))
+            }
+            (None, result, _) => result.map_err(|error| faults::store(&self.node, error)),
         }
     }
 }
@@ -209,10 +254,14 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
             without_headers: false,
             time_of: None,
+            decoded: OnceCell::new(),
         });
         if store.is_cached() {
+            if let (TableStore::Plain(store), false) = (&store, send_old) {
+                store.skip_old_values();
+            }
             let (forwarder, store) = (forwarder.clone(), store.clone());
-            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, &store));
         }
         let ttl = scope.context().expiry(&self.store);
         if let Some(ttl) = &ttl {
@@ -283,6 +332,18 @@ impl<K, V> Rows<K, V> {
                 some.then_some(buffer.as_slice())
             }
         };
+        self.put_bytes(cx, key, bytes, timestamp, origin)
+    }
+    /// [`put`](Self::put) for a value that is serialized already.
+    #[inline]
+    pub(crate) fn put_bytes(
+        &self,
+        cx: &TaskContext,
+        key: &[u8],
+        bytes: Option<&[u8]>,
+        timestamp: i64,
+        origin: (i64, &millstream_state::Headers),
+    ) -> Result<Placed, Box<ProcessError>> {
         if let Some(ttl) = &self.ttl
             && bytes.is_some()
             && ttl.rejects(key, timestamp).map_err(|e| faults::store(&self.node, e))?
@@ -462,12 +523,13 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             decode_key: Box::new(move |bytes| Ok((windowed_key(&*key, bytes, size_ms)?, None))),
             without_headers: false,
             time_of: None,
+            decoded: OnceCell::new(),
         });
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
             match strategy {
                 EmitStrategy::OnWindowUpdate => {
-                    scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+                    scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, &*store));
                 }
                 EmitStrategy::OnWindowClose => scope.on_flush(move |cx| {
                     let expired = store.log_cache().map_err(|e| faults::store(&forwarder.node, e))?;
@@ -502,10 +564,11 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
             without_headers: store.is_header_aware(),
             time_of: Some(|key| key.window.end),
+            decoded: OnceCell::new(),
         });
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
-            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, |f| store.flush_cache(f)));
+            scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, &*store));
         }
         Ok((store, forwarder))
     }

@@ -2,7 +2,7 @@
 use std::rc::Rc;
 
 use crate::engine::Upcoming;
-use millstream_state::{CachedUpdate, KeyValueStore, Result, StoreIndex, UpdateContext, VersionedStore};
+use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex, UpdateContext, VersionedStore};
 
 /// What became of an update that was written to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +48,21 @@ impl TableStore {
             Self::Versioned(_) => false,
         }
     }
+    /// Whether a row holds nothing but the newest value and its timestamp.
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(self, Self::Plain(store) if !store.keeps_headers())
+    }
     /// The next records have these keys.
     pub(crate) fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         match self {
             Self::Plain(store) => store.expect(next.iter().map(|record| record.key)),
+            Self::Versioned(_) => false,
+        }
+    }
+    /// The same if they will be read.
+    pub(crate) fn expect_reads(&self, next: &[Upcoming<'_>]) -> bool {
+        match self {
+            Self::Plain(store) => store.expect_reads(next.iter().map(|record| record.key)),
             Self::Versioned(_) => false,
         }
     }
@@ -97,9 +108,13 @@ impl TableStore {
             }),
         }
     }
-    pub(crate) fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
+    pub(crate) fn flush_refreshed(
+        &self,
+        refresh: Option<Refresh<'_>>,
+        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
+    ) -> Result<()> {
         match self {
-            Self::Plain(store) => store.flush_cache(f),
+            Self::Plain(store) => store.flush_refreshed(refresh, f),
             Self::Versioned(_) => Ok(()),
         }
     }

@@ -58,6 +58,10 @@ fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
     topics.flatten().collect()
 }
 
+fn has_one_node(data: &TopologyData, store: &Arc<str>) -> bool {
+    data.nodes.iter().filter(|node| node.stores.contains(store)).count() == 1
+}
+
 pub(super) fn build(
     data: &TopologyData,
     members: &[usize],
@@ -85,6 +89,7 @@ pub(super) fn build(
             context: &context,
             children,
             stores: &node.stores,
+            owns_stores: node.stores.iter().all(|store| has_one_node(data, store)),
             sink: sink_index(&node.kind, &sink_topics),
             sink_topic: sink_topic(&node.kind, &application_id),
             hooks: node_hooks,

@@ -1,0 +1,143 @@
+//! Keeps the aggregates that wait in a record cache decoded, so that each is decoded and encoded once per flush.
+//!
+//! The store still gets a write for each record, which keeps the order and the origin of its updates, but with the bytes that
+//! it had before. The flush replaces them. That is safe only while nothing else reads the store.
+//!
+//! An aggregator takes its aggregate by value, so a failure loses it. Encoding is therefore deferred only where every failure
+//! stops the task. Otherwise the store has current bytes, and only decoding is saved.
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use millstream_state::{StoreIndex, TaskState};
+use rustc_hash::FxHashMap;
+
+use super::faults;
+use crate::{
+    engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext},
+    serde::{SharedSerde, write},
+};
+
+/// The memory of an entry beside its key and its value.
+const ENTRY_BYTES: usize = 64;
+
+struct Entry<A> {
+    value: A,
+    /// An estimate of its memory.
+    bytes: usize,
+    /// The size of the records that were added since it was encoded. Above 0, the store has older bytes.
+    unencoded: usize,
+}
+
+/// The key of a record and what a store appends to it in its changelog.
+pub(crate) type RowKey<'a> = [&'a [u8]; 3];
+
+/// The decoded aggregates of one store. They take at most as much memory again as its record cache.
+pub(crate) struct Decoded<A> {
+    node: Arc<str>,
+    serde: SharedSerde<A>,
+    state: TaskState,
+    store: StoreIndex,
+    entries: RefCell<FxHashMap<Vec<u8>, Entry<A>>>,
+    bytes: Cell<usize>,
+    /// [`Entry::unencoded`] of the aggregates that the current record has taken. It stays above 0 if that record fails.
+    taken: Cell<usize>,
+    /// Two key buffers: one for lookups, and that of the last entry that was taken.
+    keys: RefCell<[Vec<u8>; 2]>,
+}
+
+impl<A> Decoded<A> {
+    /// Returns `None` if the aggregates of this cached store must always be read from it.
+    pub(crate) fn open(scope: &NodeScope<'_>, store: StoreIndex, serde: &SharedSerde<A>) -> Option<Self> {
+        // Other serdes may round or truncate, and the next record would then see another aggregate.
+        (scope.owns_stores && serde.is_json()).then(|| Self {
+            node: scope.name().clone(),
+            serde: serde.clone(),
+            state: scope.context().state().clone(),
+            store,
+            entries: RefCell::default(),
+            bytes: Cell::new(0),
+            taken: Cell::new(0),
+            keys: RefCell::default(),
+        })
+    }
+
+    /// Fails if an aggregate was lost. Must precede each record and each flush.
+    pub(crate) fn check(&self) -> Result<(), Box<ProcessError>> {
+        if self.taken.get() == 0 {
+            return Ok(());
+        }
+        let message =
+            "an aggregate was lost with a failed record; restart the application to resume from the last commit";
+        Err(ProcessError::new(ProcessErrorKind::Store, &self.node, message))
+    }
+
+    /// Removes the aggregate of a row. [`keep`](Self::keep) must follow unless the record fails.
+    pub(crate) fn take(&self, key: RowKey<'_>) -> Option<A> {
+        let [wanted, spare] = &mut *self.keys.borrow_mut();
+        join(key, wanted);
+        let (key, entry) = self.entries.borrow_mut().remove_entry(wanted.as_slice())?;
+        *spare = key;
+        self.bytes.update(|bytes| bytes - entry.bytes);
+        self.taken.update(|taken| taken + entry.unencoded);
+        Some(entry.value)
+    }
+
+    /// Returns whether the store may keep its `stored` bytes instead of those of the new aggregate.
+    pub(crate) fn can_defer(&self, cx: &TaskContext, new: Option<&A>, key: &[u8], stored: &[u8]) -> bool {
+        cx.failures_stop()
+            && new.is_some_and(|new| !self.serde.is_null(new))
+            && self.has_room(cx, key.len() + stored.len() + self.unencoded(cx))
+    }
+
+    fn unencoded(&self, cx: &TaskContext) -> usize {
+        self.taken.get() + cx.record_bytes().max(1)
+    }
+
+    fn has_room(&self, cx: &TaskContext, bytes: usize) -> bool {
+        let needed = self.bytes.get() + ENTRY_BYTES + size_of::<A>() + bytes;
+        cx.keeps_decoded() && needed <= self.state.cache_bytes(self.store)
+    }
+
+    /// Ends the update of a row that was written with `stored` bytes. `is_deferred`: they are not those of the new aggregate.
+    pub(crate) fn keep(&self, cx: &TaskContext, key: RowKey<'_>, new: Option<A>, stored: usize, is_deferred: bool) {
+        let unencoded = if is_deferred { self.unencoded(cx) } else { 0 };
+        self.taken.set(0);
+        let bytes = key[0].len() + stored + unencoded;
+        let is_kept = |new: &A| is_deferred || (!self.serde.is_null(new) && self.has_room(cx, bytes));
+        let Some(value) = new.filter(is_kept) else { return };
+        let (mut owned, bytes) = (
+            std::mem::take(&mut self.keys.borrow_mut()[1]),
+            ENTRY_BYTES + size_of::<A>() + bytes,
+        );
+        join(key, &mut owned);
+        let entry = Entry {
+            value,
+            bytes,
+            unencoded,
+        };
+        let replaced = self.entries.borrow_mut().insert(owned, entry);
+        self.bytes
+            .update(|all| all + bytes - replaced.map_or(0, |entry| entry.bytes));
+    }
+
+    /// Removes the aggregate of a row that leaves the cache. Returns it with whether `stored` had to be replaced.
+    pub(super) fn flush(&self, key: &[u8], stored: &mut Vec<u8>) -> Result<Option<(A, bool)>, Box<ProcessError>> {
+        let Some(entry) = self.entries.borrow_mut().remove(key) else {
+            return Ok(None);
+        };
+        self.bytes.update(|bytes| bytes - entry.bytes);
+        if entry.unencoded > 0 {
+            self.taken.set(entry.unencoded);
+            write(&*self.serde, &entry.value, stored).map_err(|e| faults::write("value", &self.node, e))?;
+            self.taken.set(0);
+        }
+        Ok(Some((entry.value, entry.unencoded > 0)))
+    }
+}
+
+fn join(parts: RowKey<'_>, key: &mut Vec<u8>) {
+    key.clear();
+    parts.iter().for_each(|part| key.extend_from_slice(part));
+}
