@@ -62,6 +62,10 @@ pub enum Mutant {
     PromiseBeforeHeldRecords,
     /// After a restart, the reader of an ordered topic processes everything after the committed offset again.
     NothingSkippedAfterRestart,
+    /// Store writes made while a commit was in flight are written with that commit.
+    LaterWritesCommitted,
+    /// Work done while a commit was in flight is kept although its output was lost with the producer.
+    HeldOutputForgotten,
 }
 
 #[cfg(feature = "mutants")]
@@ -99,6 +103,8 @@ impl Mutant {
         Self::PromiseBeforeHeldRecords,
         Self::NothingSkippedAfterRestart,
     ];
+    /// Those that affect only processing during a commit.
+    pub const OVERLAP: [Self; 2] = [Self::LaterWritesCommitted, Self::HeldOutputForgotten];
 }
 
 #[cfg(feature = "mutants")]
@@ -121,6 +127,7 @@ fn of_the_process() -> Option<Mutant> {
         Mutant::ALL
             .into_iter()
             .chain(Mutant::ORDERING)
+            .chain(Mutant::OVERLAP)
             .find(|mutant| format!("{mutant:?}") == name)
     })
 }

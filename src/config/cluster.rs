@@ -20,6 +20,7 @@ impl StreamsConfig {
             .properties
             .iter()
             .map(|property| (property.key.clone(), property.value.clone()))
+            .chain(self.buffer_properties())
             .collect();
         let tokens = self.sasl_tokens.clone();
         KafkaCluster::open(self.client, &self.bootstrap_servers, &properties, tokens)

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod group;
+mod memory;
 mod outside;
 mod properties;
 mod registry;

@@ -63,14 +63,25 @@ const RULES: &[Rule] = &[
         holds: |c| !c.state_dir.as_os_str().is_empty(),
     },
     Rule {
+        setting: "memory_bytes",
+        must: "must be at least 64 MiB",
+        holds: |c| c.memory.total.is_none_or(|bytes| bytes >= super::memory::MIN_BYTES),
+    },
+    Rule {
+        setting: "memory_bytes",
+        must: "must be at least 32 MiB plus twice the budgets of stores, record cache, uncommitted writes and client \
+               buffers; raise it, or lower stream_threads or the budgets that are set individually",
+        holds: StreamsConfig::budgets_fit,
+    },
+    Rule {
         setting: "state_memory_bytes",
         must: "must be at least 1 MiB",
-        holds: |c| c.state_memory_bytes >= 1 << 20,
+        holds: |c| c.state_memory_limit() >= 1 << 20,
     },
     Rule {
         setting: "uncommitted_bytes",
         must: "must be at least 64 KiB",
-        holds: |c| c.uncommitted_bytes >= 64 << 10,
+        holds: |c| c.uncommitted_limit() >= 64 << 10,
     },
     Rule {
         setting: "buffered_records_per_partition",

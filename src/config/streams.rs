@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use super::{GroupSettings, Property, SaslToken, SaslTokens, rules};
+use super::{GroupSettings, Property, SaslToken, SaslTokens, memory::Memory, rules};
 use crate::{
     cluster::{Isolation, kafka::Client},
     dsl::engine::Handlers,
@@ -50,9 +50,7 @@ pub struct StreamsConfig {
     pub(crate) stream_threads: usize,
     pub(crate) state_dir: PathBuf,
     pub(crate) state_cleanup_delay: Duration,
-    pub(crate) state_memory_bytes: usize,
-    pub(crate) record_cache_bytes: usize,
-    pub(crate) uncommitted_bytes: usize,
+    pub(super) memory: Memory,
     pub(crate) buffered_records: usize,
     pub(crate) max_task_idle: Option<Duration>,
     pub(crate) transaction_timeout: Duration,
@@ -94,9 +92,7 @@ impl StreamsConfig {
             stream_threads: 1,
             state_dir: std::env::temp_dir().join("millstream"),
             state_cleanup_delay: Duration::from_secs(600),
-            state_memory_bytes: crate::state::STATE_MEMORY_BYTES,
-            record_cache_bytes: 10 << 20,
-            uncommitted_bytes: 16 << 20,
+            memory: Memory::default(),
             buffered_records: 1000,
             max_task_idle: Some(Duration::ZERO),
             transaction_timeout: Duration::from_secs(10),
@@ -189,11 +185,19 @@ impl StreamsConfig {
         self
     }
 
+    /// Bounds the memory of the instance, at least 64 MiB. It is divided among persistent stores, the record cache,
+    /// uncommitted writes and the clients' buffers; a budget that is also set individually keeps its value. In-memory
+    /// stores and the application's own data are not included. Default: none, and each budget has its own default.
+    pub fn memory_bytes(mut self, bytes: usize) -> Self {
+        self.memory.total = Some(bytes);
+        self
+    }
+
     /// Sets the process's memory budget for persistent stores: cached rows (a quarter), write buffers and block cache.
     /// Default: 64 MiB.
     #[doc(alias = "rocksdb.config.setter")]
     pub fn state_memory_bytes(mut self, bytes: usize) -> Self {
-        self.state_memory_bytes = bytes;
+        self.memory.state = Some(bytes);
         self
     }
 
@@ -201,7 +205,7 @@ impl StreamsConfig {
     /// every update is forwarded. Default: 10 MiB.
     #[doc(alias = "statestore.cache.max.bytes")]
     pub fn record_cache_bytes(mut self, bytes: usize) -> Self {
-        self.record_cache_bytes = bytes;
+        self.memory.record_cache = Some(bytes);
         self
     }
 
@@ -209,7 +213,7 @@ impl StreamsConfig {
     /// Reaching the limit forces a commit. Default: 16 MiB.
     #[doc(alias = "statestore.uncommitted.max.bytes")]
     pub fn uncommitted_bytes(mut self, bytes: usize) -> Self {
-        self.uncommitted_bytes = bytes;
+        self.memory.uncommitted = Some(bytes);
         self
     }
 
@@ -416,9 +420,10 @@ impl fmt::Debug for StreamsConfig {
             .field("stream_threads", &self.stream_threads)
             .field("state_dir", &self.state_dir)
             .field("state_cleanup_delay", &self.state_cleanup_delay)
-            .field("state_memory_bytes", &self.state_memory_bytes)
-            .field("record_cache_bytes", &self.record_cache_bytes)
-            .field("uncommitted_bytes", &self.uncommitted_bytes)
+            .field("memory_bytes", &self.memory.total)
+            .field("state_memory_bytes", &self.state_memory_limit())
+            .field("record_cache_bytes", &self.record_cache_limit())
+            .field("uncommitted_bytes", &self.uncommitted_limit())
             .field("buffered_records_per_partition", &self.buffered_records)
             .field("max_task_idle", &self.max_task_idle)
             .field("transaction_timeout", &self.transaction_timeout)

@@ -20,13 +20,13 @@ pub struct MemoryReport {
 
 impl MemoryReport {
     pub(crate) fn limits(config: &StreamsConfig) -> Self {
-        let rows = row_cache_bytes(config.state_memory_bytes);
+        let rows = row_cache_bytes(config.state_memory_limit());
         Self {
             uncommitted_bytes: 0,
-            uncommitted_limit_bytes: config.uncommitted_bytes as u64,
-            record_cache_limit_bytes: config.record_cache_bytes as u64,
+            uncommitted_limit_bytes: config.uncommitted_limit() as u64,
+            record_cache_limit_bytes: config.record_cache_limit() as u64,
             row_cache_limit_bytes: rows as u64,
-            database_limit_bytes: config.state_memory_bytes.saturating_sub(rows) as u64,
+            database_limit_bytes: config.state_memory_limit().saturating_sub(rows) as u64,
         }
     }
 }

@@ -214,7 +214,7 @@ impl Notes {
         note.commit_latency.add(took);
         for task in tasks {
             let known = note.tasks.entry(task.id()).or_default();
-            for input in task.progress() {
+            for input in task.committing_progress() {
                 if let Some(partition) = known.input(input.partition) {
                     partition.is_committed(&input, now.wall_ms);
                 }

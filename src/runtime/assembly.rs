@@ -448,6 +448,7 @@ impl ThreadMaker {
             process_id: b.engine.process_id().to_owned(),
             config: b.config.clone(),
             topology: b.topology.clone(),
+            engine: b.engine.clone(),
             metrics: b.metrics.clone(),
             state: b.state.clone(),
             stop: b.stop.clone(),

@@ -21,7 +21,7 @@ fn keeps_state(topology: &Topology) -> bool {
 /// keeps nothing there can do without: on a disk that cannot be written, or beside another copy of itself.
 #[cfg(feature = "rocksdb")]
 pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
-    match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_bytes) {
+    match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_limit()) {
         Err(reason) if !keeps_state(topology) => {
             tracing::info!(%reason, "the application has no state; continuing without a state directory");
             Ok(StateEngine::in_memory())

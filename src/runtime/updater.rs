@@ -70,6 +70,7 @@ pub(crate) struct OpenedTask {
     pub(crate) identified: Box<Identified>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "commands are rare")]
 pub(crate) enum Command {
     Open(OpenRequest),
     /// The task is not wanted any more.

@@ -310,6 +310,8 @@ impl KafkaStreamsBuilder {
         state_dir(dir: impl Into<PathBuf>);
         /// See [`StreamsConfig::state_cleanup_delay`].
         state_cleanup_delay(delay: Duration);
+        /// See [`StreamsConfig::memory_bytes`].
+        memory_bytes(bytes: usize);
         /// See [`StreamsConfig::state_memory_bytes`].
         state_memory_bytes(bytes: usize);
         /// See [`StreamsConfig::record_cache_bytes`].

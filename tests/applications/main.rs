@@ -6,6 +6,8 @@ mod bad_state;
 mod cached_joins;
 mod client;
 mod closing;
+mod commit_overlap;
+mod decoded_aggregates;
 mod early_queries;
 mod failures;
 mod final_results;

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
 use crate::{
-    cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
+    cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
     failpoint::fail_point,
 };
 
@@ -112,6 +112,12 @@ impl CommitMachine {
     /// Records are on their way, and nothing is committed yet.
     pub fn is_flushing(&self) -> bool {
         matches!(self.state, State::Flush)
+    }
+
+    /// Returns the offsets and the identity of a transaction that has been asked to commit and has met no error so far.
+    pub fn in_flight(&self) -> Option<(&[OffsetToCommit], &GroupIdentity)> {
+        let is_on_course = matches!(self.state, State::Transaction) && self.retry_at.is_none();
+        Some((self.attempt.offsets(), self.identity.as_ref().filter(|_| is_on_course)?))
     }
 
     /// Who keeps it waiting, for people.

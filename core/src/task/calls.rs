@@ -6,10 +6,10 @@ use super::{CommittedMetadata, Task};
 use crate::{
     cluster::OffsetToCommit,
     dsl::engine::{
-        ProcessError, TaskGraph,
+        TaskGraph,
         calls::{CallRuntime, Notify},
     },
-    error::{Error, Result},
+    error::Result,
 };
 
 /// A name in the offset metadata. Its value is `records << 16 | sub-topology`, and every input of the task has it.
@@ -68,19 +68,9 @@ impl Task {
         let worked = self
             .graph
             .poll(&mut || goes_on(&self.graph))
-            .map_err(|e| self.failure_of_held(*e))?;
+            .map_err(|e| self.failure(*e))?;
         self.dirty |= worked;
         Ok(worked)
-    }
-
-    fn failure_of_held(&self, error: ProcessError) -> Error {
-        match error
-            .input_record()
-            .map(|(topic, partition, offset)| (topic.to_owned(), partition, offset))
-        {
-            Some((topic, partition, offset)) => self.failure(error).at(topic, partition).offset(offset),
-            None => self.failure(error),
-        }
     }
 
     /// Runs after a successful commit. Returns whether operators have written deletions that were waiting for it.

@@ -9,7 +9,7 @@ use std::{
 use rustc_hash::FxHashMap;
 
 use super::{
-    held_changes::{HeldChanges, Released},
+    held_changes::{HeldRecords, Released},
     interleave::Written,
     order::Stamper,
     output::{Output, Resolved},
@@ -28,7 +28,7 @@ struct Target {
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
     /// The rank and the records of a changelog that is written during commits only.
-    held: Option<(usize, RefCell<HeldChanges>)>,
+    held: Option<(usize, RefCell<HeldRecords>)>,
     resolved: Cell<Option<Resolved>>,
     sticky: Cell<Sticky>,
 }
@@ -142,6 +142,10 @@ impl Collector for TaskCollector {
                         partition
                     }
                 });
+            if !(0..topic.partitions).contains(&partition) {
+                // Only the producer can reject it.
+                self.output.await_commit()?;
+            }
             let stamped = self.stamper.stamp(record.topic, record.value);
             let outgoing = ProducerRecord {
                 topic: topic.handle,
@@ -219,12 +223,10 @@ impl TaskCollector {
                 && held.borrow().memory > 0
             {
                 let topic = self.output.resolve(&target.resolved, &target.name)?.handle;
-                let (name, partition) = (target.name.clone(), self.task.partition);
                 self.output.released.borrow_mut().push(Released {
                     rank: *rank,
-                    name,
+                    name: target.name.clone(),
                     topic,
-                    partition,
                     held: held.take(),
                 });
             }

@@ -161,16 +161,26 @@ impl Task {
 
     /// Returns the current positions. Those of the changelogs are as of the last commit.
     pub(super) fn lineage(&self) -> Lineage {
+        self.lineage_at(&self.source_positions())
+    }
+
+    pub(super) fn source_positions(&self) -> Vec<LogPosition> {
+        let input = |i: &Input| Some(LogPosition::new(&i.partition.topic, i.log.id, i.processed_to()?));
+        self.inputs.iter().filter_map(input).collect()
+    }
+
+    /// The same with earlier positions of the sources.
+    pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {
             let mut log = opened.position(&store.changelog)?;
             log.offset = store.position.unwrap_or(0);
             Some(log)
         });
-        let input = |i: &Input| Some(LogPosition::new(&i.partition.topic, i.log.id, i.processed_to()?));
-        let logs = changelogs.chain(self.inputs.iter().filter_map(input));
         Lineage {
-            logs: logs.chain(self.logs.coverage.iter().copied()).collect(),
+            logs: changelogs
+                .chain(sources.iter().chain(&self.logs.coverage).copied())
+                .collect(),
             ..*opened
         }
     }

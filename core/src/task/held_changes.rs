@@ -10,32 +10,54 @@ use crate::{
     state::Headers,
 };
 
-struct Change {
-    key_bytes: usize,
+struct Held {
+    topic: TopicHandle,
+    partition: i32,
+    key_bytes: Option<usize>,
     value_bytes: Option<usize>,
     timestamp: Option<i64>,
     headers: Option<Box<Headers>>,
 }
 
-/// The records of one changelog partition, in order.
+/// Copies of records that are sent later, in order.
 #[derive(Default)]
-pub(super) struct HeldChanges {
+pub(super) struct HeldRecords {
     bytes: Vec<u8>,
-    changes: Vec<Change>,
+    records: Vec<Held>,
     pub(super) memory: usize,
 }
 
-impl HeldChanges {
+impl HeldRecords {
     pub(super) fn push(&mut self, record: &ProducerRecord<'_>) {
         self.bytes.extend_from_slice(record.key.unwrap_or_default());
         self.bytes.extend_from_slice(record.value.unwrap_or_default());
-        self.memory += record.payload_bytes() + size_of::<Change>();
-        self.changes.push(Change {
-            key_bytes: record.key.map_or(0, <[u8]>::len),
+        self.memory += record.payload_bytes() + size_of::<Held>();
+        self.records.push(Held {
+            topic: record.topic,
+            partition: record.partition,
+            key_bytes: record.key.map(<[u8]>::len),
             value_bytes: record.value.map(<[u8]>::len),
             timestamp: record.timestamp,
             headers: record.headers.cloned().map(Box::new),
         });
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = ProducerRecord<'_>> {
+        let mut rest = self.bytes.as_slice();
+        self.records.iter().map(move |held| ProducerRecord {
+            topic: held.topic,
+            partition: held.partition,
+            key: held.key_bytes.and_then(|bytes| rest.split_off(..bytes)),
+            value: held.value_bytes.and_then(|bytes| rest.split_off(..bytes)),
+            timestamp: held.timestamp,
+            headers: held.headers.as_deref(),
+        })
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.records.clear();
+        self.memory = 0;
     }
 }
 
@@ -44,8 +66,7 @@ pub(super) struct Released {
     pub(super) rank: usize,
     pub(super) name: Arc<str>,
     pub(super) topic: TopicHandle,
-    pub(super) partition: i32,
-    pub(super) held: HeldChanges,
+    pub(super) held: HeldRecords,
 }
 
 /// Sends the records of the highest rank. Returns false if there were none.
@@ -58,17 +79,14 @@ pub(super) fn send_next(
         return Ok(false);
     };
     for part in released.iter().filter(|part| part.rank == rank) {
-        let mut rest = part.held.bytes.as_slice();
-        for change in &part.held.changes {
-            let record = ProducerRecord {
-                topic: part.topic,
-                partition: part.partition,
-                key: rest.split_off(..change.key_bytes),
-                value: change.value_bytes.and_then(|bytes| rest.split_off(..bytes)),
-                timestamp: change.timestamp,
-                headers: change.headers.as_deref(),
-            };
-            send(&part.name, &record)?;
+        for record in part.held.iter() {
+            send(
+                &part.name,
+                &ProducerRecord {
+                    topic: part.topic,
+                    ..record
+                },
+            )?;
         }
     }
     released.retain(|part| part.rank != rank);

@@ -7,7 +7,7 @@ pub enum Phase {
     Created,
     /// The state updater opens its database and brings it up to date.
     Restoring,
-    /// Processes records. While a commit is under way the whole thread rests, so that there is no phase for that.
+    /// Processes records. Commits belong to the thread, so there is no phase for them.
     Running,
 }
 

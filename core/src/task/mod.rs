@@ -5,6 +5,7 @@
 
 mod calls;
 mod collector;
+mod committing;
 mod continuity;
 mod counts;
 #[cfg(test)]

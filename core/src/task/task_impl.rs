@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    CommittedMetadata, Lineage, TaskLogs,
+    CommittedMetadata, TaskLogs,
     heads::Heads,
     input::{Absence, Input, InputProgress},
     logged::{self, LoggedStore, is_mark},
@@ -66,11 +66,13 @@ pub struct Task {
     tables: TableMarkers,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
-    source_changelogs: Vec<(StoreIndex, Arc<str>)>,
+    pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
     /// Something happened since the last commit.
     pub(super) dirty: bool,
+    /// Its part in the commit in flight, if the task has continued since that began.
+    pub(super) staged: Option<super::committing::Part>,
     dropped_seen: DroppedRecords,
     placement: Placement,
 }
@@ -124,6 +126,7 @@ impl Task {
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
             dirty: false,
+            staged: None,
             dropped_seen: DroppedRecords::default(),
             placement: parts.placement,
         }
@@ -386,8 +389,15 @@ impl Task {
         Ok(())
     }
 
+    /// Names the task, and the input record if the error belongs to a cached or held one.
     pub fn failure(&self, error: ProcessError) -> Error {
-        process_error(error).task(self.name.clone())
+        let input = error.input_record();
+        let input = input.map(|(topic, partition, offset)| (topic.to_owned(), partition, offset));
+        let error = process_error(error).task(self.name.clone());
+        match input {
+            Some((topic, partition, offset)) => error.at(topic, partition).offset(offset),
+            None => error,
+        }
     }
 
     /// Whether anything has happened since the last commit.
@@ -463,39 +473,6 @@ impl Task {
         offsets
     }
 
-    /// Kafka has said yes: the overlay becomes part of the database, together with the changelog positions it stands for.
-    pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
-        self.advance_changelogs(&positions)?;
-        if self.logs.has_stores && (self.dirty || self.inputs.iter().any(|i| i.attempted.is_some())) {
-            self.graph.state().note(Lineage::NOTE, &self.lineage().to_bytes());
-            self.dirty = true;
-        }
-        for input in &mut self.inputs {
-            if let Some(attempted) = input.attempted.take() {
-                input.committed = Some(attempted);
-                input.recommit = false;
-            }
-        }
-        for (store, topic) in &self.source_changelogs {
-            let position = self
-                .inputs
-                .iter()
-                .find(|i| i.partition.topic == *topic)
-                .and_then(|i| i.committed.as_ref());
-            if let Some((offset, _)) = position {
-                // A store whose changelog was backfilled keeps source offsets until the task is opened again.
-                positions.retain(|(logged, _)| logged != store);
-                positions.push((*store, *offset));
-            }
-        }
-        if self.dirty || !positions.is_empty() {
-            self.write_state(&positions)?;
-        }
-        self.dirty = false;
-        fail_point("commit.applied");
-        Ok(())
-    }
-
     /// What was fetched counts as processed: a mistake that can be planted.
     pub fn drop_what_was_fetched(&mut self) {
         for input in &mut self.inputs {
@@ -503,30 +480,6 @@ impl Task {
                 input.advance(offset, input.partition_time);
             }
         }
-    }
-
-    /// A mistake to be planted: rows without the offsets they stand for.
-    pub fn write_state_early(&mut self) -> Result<()> {
-        self.write_state(&[])
-    }
-
-    fn write_state(&self, positions: &[(StoreIndex, i64)]) -> Result<()> {
-        self.graph.state().commit(positions).map_err(|e| {
-            Error::new(ErrorKind::State, "the state cannot be written")
-                .task(self.name.clone())
-                .caused_by(e)
-        })
-    }
-
-    /// None of them may have gone back.
-    fn advance_changelogs(&mut self, positions: &[(StoreIndex, i64)]) -> Result<()> {
-        for (store, position) in positions {
-            if let Some(logged) = self.logged.iter_mut().find(|l| l.store == *store) {
-                let advanced = logged.advance(*position, self.id.partition);
-                advanced.map_err(|e| e.task(self.name.clone()))?;
-            }
-        }
-        Ok(())
     }
 
     pub fn uncommitted_bytes(&self) -> usize {

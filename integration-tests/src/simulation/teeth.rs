@@ -109,7 +109,7 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
         "mutant", "found", "seeds", "seconds"
     );
     let mut all = true;
-    for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING) {
+    for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING).chain(Mutant::OVERLAP) {
         let bite = bite(mutant, seeds);
         let (found, how) = match &bite.found {
             Some((_, violation)) => ("yes", violation.as_str()),

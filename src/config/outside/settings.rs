@@ -84,13 +84,15 @@ settings! { |c, v|
             "a duration like 100ms or 5 s, or -1 to never wait; under max.task.idle.ms also a plain number of \
              milliseconds"
             => c.max_task_idle = if v.text == "-1" { None } else { Some(v.duration()?) };
+        /// [Bounds the instance's memory](operations.md#memory), and replaces the defaults of the next three settings.
+        memory_bytes [] = "none", SIZE => c.memory.total = Some(v.bytes()?);
         /// [Record cache](concepts.md#record-cache) size; 0 disables it.
         record_cache_bytes ["statestore.cache.max.bytes", "cache.max.bytes.buffering"] = "`10MiB`", SIZE
-            => c.record_cache_bytes = v.bytes()?;
+            => c.memory.record_cache = Some(v.bytes()?);
         /// Memory for all persistent stores of the process.
-        state_memory_bytes [] = "`64MiB`", SIZE => c.state_memory_bytes = v.bytes()?;
+        state_memory_bytes [] = "`64MiB`", SIZE => c.memory.state = Some(v.bytes()?);
         /// Uncommitted store writes per thread. Reaching it forces a commit.
-        uncommitted_bytes ["statestore.uncommitted.max.bytes"] = "`16MiB`", SIZE => c.uncommitted_bytes = v.bytes()?;
+        uncommitted_bytes ["statestore.uncommitted.max.bytes"] = "`16MiB`", SIZE => c.memory.uncommitted = Some(v.bytes()?);
         /// Records that a task buffers per partition.
         buffered_records_per_partition ["buffered.records.per.partition"] = "`1000`", NUMBER
             => c.buffered_records = v.number()?;

@@ -81,24 +81,53 @@ impl StreamThread {
             self.slots.entry(id).or_insert(Slot::Created);
         }
         self.share_memory();
+        self.passive.standby.extend(&lists.standby);
+        self.passive.warmup.extend(&lists.warmup);
+        self.announce_tasks();
         for id in lists.standby.iter().chain(&lists.warmup) {
             self.cx.updater.send(Command::Keep(*id, self.cx.index));
         }
-        self.passive.standby.extend(lists.standby);
-        self.passive.warmup.extend(lists.warmup);
         self.expiry.probe_soon(now);
         self.resume_at = self.resume_at.min(now.elapsed);
         self.link.acknowledge(self.owned());
     }
 
+    fn threads(&self) -> usize {
+        self.cx.stop.threads_wanted().unwrap_or(self.cx.config.stream_threads)
+    }
+
+    /// Tells the state engine how many databases will share its budgets, before it opens them. Threads get about equally many tasks.
+    fn announce_tasks(&self) {
+        let all = || {
+            self.slots
+                .keys()
+                .chain(&self.passive.standby)
+                .chain(&self.passive.warmup)
+        };
+        let on_disk = |id: &&TaskId| {
+            let stores = self.subtopology(**id).map_or(&[][..], |part| &part.stores);
+            stores.iter().any(|store| store.spec.is_on_disk())
+        };
+        self.cx
+            .engine
+            .expect_databases(self.threads() * all().filter(on_disk).count());
+        let tasks = self.threads() * all().count();
+        if let Some(needed) = self.cx.config.memory_needed_for(tasks) {
+            let needed_mib = needed.div_ceil(1 << 20);
+            tracing::warn!(
+                tasks,
+                needed_mib,
+                "memory_bytes is too low for so many tasks; raise it, or add instances"
+            );
+        }
+    }
+
     /// Bytes of the record cache and of committed rows for one of the tasks that there are now.
     fn memory_of_a_task(&self) -> (usize, usize) {
-        let config = &self.cx.config;
-        let threads = self.cx.stop.threads_wanted().unwrap_or(config.stream_threads);
-        let shares = threads * self.slots.len().max(1);
+        let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
         (
-            config.record_cache_bytes / shares,
-            row_cache_bytes(config.state_memory_bytes) / shares,
+            config.record_cache_limit() / shares,
+            row_cache_bytes(config.state_memory_limit()) / shares,
         )
     }
 
@@ -341,11 +370,9 @@ impl StreamThread {
     }
 
     fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<Task> {
+        let unknown = "the group assigned a task this topology does not have";
         let Some(subtopology) = self.subtopology(id) else {
-            return Err(Error::new(
-                ErrorKind::Topology,
-                "the group assigned a task this topology does not have",
-            ));
+            return Err(Error::new(ErrorKind::Topology, unknown));
         };
         let application_id = &self.cx.config.application_id;
         let full = |topic: &TopicRef| -> Arc<str> { topic.full_name(application_id).into() };
@@ -392,6 +419,7 @@ impl StreamThread {
         let graph = self.cx.topology.build_task(id.subtopology, environment);
         let graph = graph.map_err(|error| not_built(*error, name))?;
         graph.track_effects();
+        graph.keep_aggregates_decoded();
         let mut task = Task::new(TaskParts {
             id,
             graph,

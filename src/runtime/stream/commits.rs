@@ -46,7 +46,7 @@ impl StreamThread {
         if !needed {
             self.cx.state.got_on(self.cx.index, now.elapsed);
         }
-        if needed && bytes > self.cx.config.uncommitted_bytes {
+        if needed && bytes > self.cx.config.uncommitted_limit() {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
@@ -152,6 +152,7 @@ impl StreamThread {
                     }
                 }
                 self.output.forget_positions();
+                self.end_overlap();
                 let mut tasks = self.slots.values_mut().filter_map(Slot::running_mut);
                 let wrote = tasks.try_fold(false, |any, task| task.output_acknowledged().map(|wrote| any || wrote))?;
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
@@ -212,6 +213,7 @@ impl StreamThread {
                 task.committed(positions)?;
             }
         }
+        self.cancel_overlap();
         self.output.forget_positions();
         if planted(Mutant::NoSeekBack) {
             return Ok(());

@@ -151,7 +151,7 @@ impl Group {
 
 impl StreamThread {
     /// Fetches and processes the input of the interleaved tasks. Returns the number of records and the time afterwards.
-    pub(super) fn work_interleaved(&mut self, mut now: Now, work: &mut Work) -> Result<(usize, Now)> {
+    pub(super) fn work_interleaved(&mut self, mut now: Now, length: Duration, work: &mut Work) -> Result<(usize, Now)> {
         if self.interleaving.groups.is_empty() || self.cx.stop.is_paused() {
             return Ok((0, now));
         }
@@ -197,7 +197,7 @@ impl StreamThread {
             let count = tasks.len();
             group.rounds = group.rounds.wrapping_add(1);
             tasks.rotate_left(group.rounds % count);
-            let mut round = Round::new(&*cx.pace, &cx.stop, now);
+            let mut round = Round::new(&*cx.pace, &cx.stop, now, length);
             for tasks in tasks.chunks_mut(if group.plan.across_tasks { count } else { 1 }) {
                 processed += pass.merge(tasks, group, &mut round)?;
             }

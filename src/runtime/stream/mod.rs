@@ -10,6 +10,7 @@ mod interleave;
 mod key_migration;
 mod offsets;
 mod ordering;
+mod overlap;
 mod round;
 mod slot;
 mod starts;
@@ -59,7 +60,7 @@ use crate::{
         counters::{self, Metrics},
         thread::Notes,
     },
-    state::{GlobalReader, StateError},
+    state::{GlobalReader, StateEngine, StateError},
     task::Output,
 };
 
@@ -78,6 +79,7 @@ pub(crate) struct ThreadContext {
     pub(crate) process_id: String,
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
+    pub(crate) engine: StateEngine,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,
     pub(crate) stop: Arc<StopFlags>,
@@ -95,6 +97,12 @@ pub(crate) struct ThreadContext {
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) failure: Option<(Error, UncaughtAction)>,
+}
+
+/// What a thread does about an error.
+enum Recovery {
+    Abort(ClusterError),
+    Fail(Error),
 }
 
 /// One stream thread.
@@ -116,6 +124,7 @@ pub(crate) struct StreamThread {
     opened: (Sender<Opened>, Receiver<Opened>),
     commit: CommitMachine,
     purpose: Purpose,
+    overlap: overlap::Overlap,
     next_commit: Duration,
     commit_requested: bool,
     /// Those of [`StopFlags`] that have been answered.
@@ -128,6 +137,8 @@ pub(crate) struct StreamThread {
     resume_at: Duration,
     /// The task at which time was up in the last round.
     worked_last: Option<TaskId>,
+    /// No round begins earlier.
+    next_round: Duration,
     caches: CacheBudget,
     interleaving: interleave::Interleaving,
     /// The longest step since the last commit or abort.
@@ -181,6 +192,7 @@ impl StreamThread {
             opened: channel(),
             commit,
             purpose: Purpose::Init,
+            overlap: overlap::Overlap::default(),
             next_commit: now.elapsed + cx.config.effective_commit_interval(),
             commit_requested: false,
             commits_wanted: 0,
@@ -189,6 +201,7 @@ impl StreamThread {
             signature: first_signature(&cx, now),
             resume_at: Duration::ZERO,
             worked_last: None,
+            next_round: Duration::ZERO,
             caches: CacheBudget::new(&cx.config, cx.pace.clone()),
             longest_step: Duration::ZERO,
             leaving: None,
@@ -216,7 +229,8 @@ impl StreamThread {
         match result {
             Ok(next) => next,
             Err(error) => {
-                self.on_error(error, now);
+                let recovery = self.recovery_from(error, self.commit.is_idle());
+                self.recover(recovery, now);
                 Next::Again
             }
         }
@@ -243,7 +257,12 @@ impl StreamThread {
             self.abort(lost());
         }
         if !self.commit.is_idle() {
-            return self.step_commit(now);
+            let next = self.step_commit(now)?;
+            return Ok(self.work_during_commit(next, now));
+        }
+        if let Some(recovery) = self.overlap.take_recovery() {
+            self.recover(recovery, now);
+            return Ok(Next::Again);
         }
         if let Err(e) = self.output.serve() {
             match e.class {
@@ -259,12 +278,15 @@ impl StreamThread {
         if self.leaving.is_some() {
             return self.wind_up(now);
         }
+        if let Some(at) = self.paused_until(now)? {
+            return Ok(Next::WaitUntil(at));
+        }
         self.bring_up(now)?;
         if self.secure_positions(now)? {
             return Ok(Next::Again);
         }
         let is_migrating = self.migrate_keys(now)?;
-        let (mut work, at) = self.work(now)?;
+        let (mut work, at) = self.work(now, round::LONGEST)?;
         let now = Now { elapsed: at, ..now };
         self.keep_order(now, &mut work)?;
         self.report(now);
@@ -292,50 +314,36 @@ impl StreamThread {
         Ok(())
     }
 
-    /// The producer's errors mean "undo and go on"; everything else ends the thread.
-    fn on_error(&mut self, error: Error, now: Now) {
+    /// Errors of the producer and of a database mean "undo and continue"; everything else ends the thread. `can_abort`: the
+    /// error is not that of a commit itself.
+    fn recovery_from(&mut self, error: Error, can_abort: bool) -> Recovery {
         match self.output.error() {
-            Some(cause) if cause.class != ErrorClass::Fatal && self.commit.is_idle() => {
+            Some(cause) if cause.class != ErrorClass::Fatal && can_abort => {
                 tracing::debug!(%error, "processing was stopped by the producer");
-                self.abort(cause);
+                Recovery::Abort(cause)
             }
-            Some(cause) => self.fail(Error::from(cause).caused_by(error), now),
-            None if self.may_recover(&error) => {
-                self.damaged.extend(
-                    error
-                        .context()
-                        .task
-                        .as_deref()
-                        .map(str::to_owned)
-                        .filter(|_| is_damage(&error)),
-                );
-                self.abort(state_failed(&error));
+            Some(cause) => Recovery::Fail(Error::from(cause).caused_by(error)),
+            None if can_abort && may_reopen(&error) => {
+                let task = error.context().task.as_deref().filter(|_| is_damage(&error));
+                self.damaged.extend(task.map(str::to_owned));
+                Recovery::Abort(state_failed(&error))
             }
             None if self.output.has_rejected_timestamp()
                 && matches!(error.kind(), ErrorKind::State | ErrorKind::Production) =>
             {
                 let mut tasks = self.slots.values().filter_map(Slot::running);
                 let task = tasks.find(|task| error.context().task.as_ref() == Some(task.name()));
-                let error = crate::task::with_rejected_timestamp(error, task);
-                self.fail(error, now);
+                Recovery::Fail(crate::task::with_rejected_timestamp(error, task))
             }
-            None => self.fail(error, now),
+            None => Recovery::Fail(error),
         }
     }
 
-    /// A database that failed is closed and opened again, with everything since the last commit undone: recovery decides from
-    /// what is on disk and in the changelog.
-    fn may_recover(&self, error: &Error) -> bool {
-        let failed = matches!(
-            error.state_error(),
-            Some(
-                StateError::Damaged { .. }
-                    | StateError::MalformedRow { .. }
-                    | StateError::Poisoned
-                    | StateError::Database(_)
-            )
-        );
-        failed && self.commit.is_idle() && error.context().task.is_some()
+    fn recover(&mut self, recovery: Recovery, now: Now) {
+        match recovery {
+            Recovery::Abort(cause) => self.abort(cause),
+            Recovery::Fail(error) => self.fail(error, now),
+        }
     }
 
     fn report(&mut self, now: Now) {
@@ -384,6 +392,21 @@ fn first_signature(cx: &ThreadContext, now: Now) -> i64 {
     let mut hasher = DefaultHasher::new();
     (&*cx.process_id, cx.index, now.wall_ms, now.elapsed).hash(&mut hasher);
     hasher.finish().cast_signed()
+}
+
+/// A database that failed is closed and opened again, with everything since the last commit undone: recovery decides from what is
+/// on disk and in the changelog.
+fn may_reopen(error: &Error) -> bool {
+    let failed = matches!(
+        error.state_error(),
+        Some(
+            StateError::Damaged { .. }
+                | StateError::MalformedRow { .. }
+                | StateError::Poisoned
+                | StateError::Database(_)
+        )
+    );
+    failed && error.context().task.is_some()
 }
 
 fn is_damage(error: &Error) -> bool {

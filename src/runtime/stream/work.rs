@@ -5,14 +5,23 @@ use std::{
     time::Duration,
 };
 
-use super::{BATCH, StreamThread, cache_budget::cached_updates, fetch::fetch, round::Round, slot::Slot};
+use super::{
+    BATCH, StreamThread,
+    cache_budget::{CacheBudget, cached_updates},
+    fetch::fetch,
+    round::{self, Round},
+    slot::Slot,
+};
 use crate::{
     clock::Now,
-    cluster::{ErrorClass, TaskId},
+    cluster::{Consumer, ErrorClass, TaskId},
     dsl::engine::{DroppedRecords, TaskGraph},
     error::Result,
     metrics::counters::add,
+    task::Task,
 };
+
+const BATCHES_PER_TURN: usize = 8;
 
 /// What one round came to.
 #[derive(Default)]
@@ -42,15 +51,25 @@ impl StreamThread {
         self.caches.begin_round(self.slots.values().filter_map(Slot::running));
     }
 
-    /// One bounded batch of each task, as long as there is time. Gives the time it is then, too.
-    pub(super) fn work(&mut self, now: Now) -> Result<(Work, Duration)> {
+    /// Returns when the pause after the last round ends, unless it has. Fetching continues meanwhile.
+    pub(super) fn paused_until(&mut self, now: Now) -> Result<Option<Duration>> {
+        if now.elapsed >= self.next_round {
+            return Ok(None);
+        }
+        serve(self.consumer.as_mut())?;
+        Ok(Some(self.next_round))
+    }
+
+    /// One bounded turn of each task, as long as there is time. Also returns the time at its end.
+    pub(super) fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
         let mut work = Work::default();
+        let tasks = self.slots.len();
+        let length = round::length(length, tasks);
         self.begin_round(now);
-        let (interleaved, now) = self.work_interleaved(now, &mut work)?;
-        let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now);
+        let (interleaved, now) = self.work_interleaved(now, length, &mut work)?;
+        let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now, length);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
-        let tasks = self.slots.len();
         for part in order(self.worked_last.take()) {
             for (id, slot) in self.slots.range_mut::<TaskId, _>(part) {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
@@ -59,31 +78,26 @@ impl StreamThread {
                 if self.key_migrations.contains_key(id) {
                     continue;
                 }
-                if let Some(moved) = self
-                    .backfills
-                    .step(task, self.consumer.as_mut(), &mut self.commit_requested)?
-                {
+                let consumer = self.consumer.as_mut();
+                if let Some(moved) = self.backfills.step(task, consumer, &mut self.commit_requested)? {
                     work.any |= moved;
                     continue;
                 }
                 let is_interleaved = self.interleaving.includes(*id);
-                if !is_interleaved {
-                    fetch(task, self.consumer.as_mut(), &self.cx, now.elapsed, &mut work)?;
+                // A cache merges more updates from one long stretch of a backlog than from short ones of many partitions.
+                let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
+                for _ in 0..if is_long { BATCHES_PER_TURN } else { 1 } {
+                    if !is_interleaved {
+                        fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
+                    }
+                    let batch = if is_interleaved { 0 } else { BATCH };
+                    let (records, may_continue) = process(task, batch, &mut self.caches, (&mut round, now), &mut work)?;
+                    processed += records as u64;
+                    if !may_continue {
+                        break;
+                    }
                 }
-                self.caches.begin_turn(task);
-                let (is_blocked, limit) = (self.caches.blocks(task), self.caches.limit(task));
-                let batch = if is_blocked || is_interleaved { 0 } else { BATCH };
-                let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
-                work.any |= task.poll(|graph| round.goes_on() && has_room(graph))?;
-                let (records, wake_at) =
-                    task.process(batch, now.elapsed, |graph| round.goes_on() && has_room(graph))?;
-                work.any |= task.poll(|_| false)?;
-                work.any |= records > 0 || is_blocked;
-                processed += records as u64;
-                if let Some(at) = wake_at {
-                    work.wake_by(at);
-                }
-                work.any |= super::time::advance(task, self.consumer.as_mut(), &self.cx, (now, tasks), &mut round)?;
+                work.any |= super::time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
                 task.punctuate(now.wall_ms, || round.has_time())?;
                 self.caches.relieve(task, &mut round)?;
                 work.any |= task.graph().wants_poll();
@@ -99,12 +113,41 @@ impl StreamThread {
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
         self.notes.work(processed, &dropped);
-        if let Err(e) = self.consumer.serve()
-            && e.class == ErrorClass::Fatal
-        {
-            return Err(e.into());
+        let pause = round::pause(tasks, processed);
+        if !round.is_over && !pause.is_zero() {
+            self.next_round = round.at + pause;
         }
+        serve(self.consumer.as_mut())?;
         Ok((work, round.at))
+    }
+}
+
+/// Processes up to `batch` records. Returns their number, and whether the task could go on with another batch.
+fn process(
+    task: &mut Task,
+    batch: usize,
+    caches: &mut CacheBudget,
+    (round, now): (&mut Round<'_>, Now),
+    work: &mut Work,
+) -> Result<(usize, bool)> {
+    caches.begin_turn(task);
+    let (is_blocked, limit) = (caches.blocks(task), caches.limit(task));
+    let batch = if is_blocked { 0 } else { batch };
+    let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
+    work.any |= task.poll(|graph| round.goes_on() && has_room(graph))?;
+    let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.goes_on() && has_room(graph))?;
+    work.any |= task.poll(|_| false)?;
+    work.any |= records > 0 || is_blocked;
+    if let Some(at) = wake_at {
+        work.wake_by(at);
+    }
+    Ok((records, records > 0 && !round.is_over && has_room(task.graph())))
+}
+
+fn serve(consumer: &mut dyn Consumer) -> Result<()> {
+    match consumer.serve() {
+        Err(e) if e.class == ErrorClass::Fatal => Err(e.into()),
+        _ => Ok(()),
     }
 }
 

@@ -3,6 +3,8 @@
 //! Keeps what must survive the change of a producer: whether a transaction is open, the first error (the producer is finished
 //! then, and nothing more is accepted), and the changelog positions the acknowledgements stand for.
 
+mod overlap;
+
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -66,6 +68,7 @@ pub struct Output {
     pub wall_ms: Cell<i64>,
     /// The last records were rejected with INVALID_TIMESTAMP.
     invalid_timestamp: Cell<bool>,
+    overlap: overlap::Overlap,
 }
 
 impl Output {
@@ -95,6 +98,7 @@ impl Output {
             written: FxHashMap::default(),
             wall_ms: Cell::new(0),
             invalid_timestamp: Cell::new(false),
+            overlap: overlap::Overlap::default(),
         };
         output.renew()?;
         Ok(output)
@@ -109,6 +113,7 @@ impl Output {
     /// open may turn out to have succeeded.
     pub fn renew(&self) -> Result<()> {
         self.collect_acknowledged();
+        self.overlap.lose();
         // The old one first: two incarnations must not be alive at once.
         *self.producer.borrow_mut() = None;
         self.generation.set(self.generation.get().wrapping_add(1));
@@ -194,6 +199,7 @@ impl Output {
         let Some(size) = self.with(|p| self.limits.borrow_mut().check(topic, record, p))? else {
             return Ok(false);
         };
+        self.await_commit()?;
         self.ensure_begun()?;
         self.drain()?;
         self.limits.borrow_mut().begin_probe(size);
@@ -204,6 +210,9 @@ impl Output {
 
     /// An error of the class `Refused` is about this record only.
     pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        if self.overlap.is_holding() && self.hold(record)? {
+            return Ok(());
+        }
         self.ensure_begun()?;
         if self.refusals.is_empty() {
             return self.queue(record);
@@ -349,6 +358,9 @@ impl Output {
     }
 
     pub fn poll_commit(&self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<Step<()>> {
+        if let Some(awaited) = self.overlap.take_outcome() {
+            return awaited.map(Step::Done);
+        }
         let step = self.noting(self.with(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
             self.refusals.forget();
@@ -372,7 +384,13 @@ impl Output {
     }
 
     fn collect_acknowledged(&self) {
-        if let Some(producer) = self.producer.borrow_mut().as_mut() {
+        // Acknowledgements of the next transaction stay with the producer until that commits.
+        if let Some(producer) = self
+            .producer
+            .borrow_mut()
+            .as_mut()
+            .filter(|_| !self.overlap.is_released())
+        {
             let changelogs = self.changelogs.borrow();
             let mut positions = self.acknowledged.borrow_mut();
             producer.take_acknowledged(&mut |topic, partition, offset| {

@@ -1,0 +1,107 @@
+//! What a task does between the start of a commit and its success.
+
+use super::{InputProgress, Lineage, LogPosition, Task, input::Input};
+use crate::{
+    error::{Error, ErrorKind, Result},
+    failpoint::fail_point,
+    mutants::{Mutant, planted},
+    state::{StateError, StoreIndex},
+};
+
+/// A task as it was when its offsets were taken for a commit.
+pub(super) struct Part {
+    was_dirty: bool,
+    /// Present if the database has to record them.
+    sources: Option<Vec<LogPosition>>,
+    /// Of each input: the number of processed records and their highest time.
+    progress: Vec<(u64, Option<i64>)>,
+}
+
+impl Task {
+    /// From here on, whatever the task does belongs to the next commit.
+    fn take_part(&mut self) -> Part {
+        let mut has_offsets = false;
+        for input in self.inputs.iter_mut().filter(|input| input.attempted.is_some()) {
+            (input.recommit, has_offsets) = (false, true);
+        }
+        let progress = self.inputs.iter().map(Input::progress);
+        Part {
+            progress: progress.map(|input| (input.processed, input.newest_ms)).collect(),
+            sources: (self.logs.has_stores && (self.dirty || has_offsets)).then(|| self.source_positions()),
+            was_dirty: std::mem::take(&mut self.dirty),
+        }
+    }
+
+    /// Lets the task process records while its commit is in flight. If the commit fails, the task must be closed.
+    pub fn stage(&mut self) -> Result<()> {
+        if self.dirty {
+            self.graph.state().stage().map_err(|e| self.unwritten(e))?;
+        }
+        self.staged = Some(self.take_part());
+        Ok(())
+    }
+
+    /// Returns the progress that the current commit includes.
+    pub fn committing_progress(&self) -> impl Iterator<Item = InputProgress<'_>> {
+        self.progress().enumerate().map(|(n, mut input)| {
+            if let Some(part) = &self.staged {
+                (input.processed, input.newest_ms) = part.progress[n];
+            }
+            input
+        })
+    }
+
+    /// The commit has succeeded: its writes become part of the database, together with the changelog positions they stand for.
+    pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
+        let is_staged = self.staged.is_some() && !planted(Mutant::LaterWritesCommitted);
+        let part = self.staged.take().unwrap_or_else(|| self.take_part());
+        self.advance_changelogs(&positions)?;
+        let state = self.graph.state();
+        if let Some(sources) = &part.sources {
+            state.note(Lineage::NOTE, &self.lineage_at(sources).to_bytes());
+        }
+        for input in &mut self.inputs {
+            input.committed = input.attempted.take().or(input.committed.take());
+        }
+        for (store, topic) in &self.source_changelogs {
+            let input = self.inputs.iter().find(|input| input.partition.topic == *topic);
+            if let Some((offset, _)) = input.and_then(|input| input.committed.as_ref()) {
+                // A store whose changelog was backfilled keeps source offsets until the task is opened again.
+                positions.retain(|(logged, _)| logged != store);
+                positions.push((*store, *offset));
+            }
+        }
+        if part.was_dirty || part.sources.is_some() || !positions.is_empty() {
+            let written = match is_staged {
+                true => state.commit_staged(&positions),
+                false => state.commit(&positions),
+            };
+            written.map_err(|e| self.unwritten(e))?;
+        }
+        fail_point("commit.applied");
+        Ok(())
+    }
+
+    /// An injected bug: writes rows without the offsets they stand for.
+    pub fn write_state_early(&mut self) -> Result<()> {
+        self.graph.state().commit(&[]).map_err(|e| self.unwritten(e))
+    }
+
+    fn unwritten(&self, error: StateError) -> Error {
+        Error::new(ErrorKind::State, "the state cannot be written")
+            .task(self.name.clone())
+            .caused_by(error)
+    }
+
+    /// Fails if one of them has gone back.
+    fn advance_changelogs(&mut self, positions: &[(StoreIndex, i64)]) -> Result<()> {
+        let partition = self.id().partition;
+        for (store, position) in positions {
+            if let Some(logged) = self.logged.iter_mut().find(|l| l.store == *store) {
+                let advanced = logged.advance(*position, partition);
+                advanced.map_err(|e| e.task(self.name.clone()))?;
+            }
+        }
+        Ok(())
+    }
+}

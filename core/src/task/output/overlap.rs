@@ -1,0 +1,159 @@
+//! Holds the output of records that are processed while the previous transaction commits. A producer has one transaction at
+//! a time, so this output is sent once that commit has succeeded, and dropped otherwise.
+
+use std::cell::{Cell, RefCell};
+
+use super::{Output, stopped};
+use crate::{
+    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
+    mutants::{Mutant, planted},
+    state::Admission,
+    task::held_changes::HeldRecords,
+};
+
+/// Waits of a millisecond each, after which a record that needs the producer stops waiting for the commit.
+const LONGEST_WAIT: u32 = 10_000;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Off,
+    Holding,
+    /// A record has waited for the commit. The next transaction is open, although the commit is not settled yet.
+    Released,
+    /// The producer was replaced, and records were lost with it.
+    Lost,
+}
+
+#[derive(Default)]
+pub(super) struct Overlap {
+    phase: Cell<Phase>,
+    records: RefCell<HeldRecords>,
+    limit_bytes: Cell<usize>,
+    /// The arguments of the commit in flight.
+    commit: Cell<Option<(Vec<OffsetToCommit>, GroupIdentity)>>,
+    /// The result of that commit, if a record has waited for it.
+    outcome: Cell<Option<Result<()>>>,
+}
+
+impl Overlap {
+    #[inline]
+    pub(super) fn is_holding(&self) -> bool {
+        self.phase.get() == Phase::Holding
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.phase.get() == Phase::Released
+    }
+
+    pub(super) fn take_outcome(&self) -> Option<Result<()>> {
+        self.outcome.take()
+    }
+
+    pub(super) fn lose(&self) {
+        let had_records = self.records.take().memory > 0;
+        self.outcome.take();
+        self.phase.update(|phase| match phase {
+            Phase::Off => Phase::Off,
+            Phase::Holding if !had_records => Phase::Off,
+            _ => Phase::Lost,
+        });
+    }
+}
+
+impl Output {
+    /// Starts to hold records, up to a limit, instead of sending them. The arguments are those of the commit in flight.
+    pub fn begin_overlap(&self, (offsets, identity): (&[OffsetToCommit], &GroupIdentity), limit_bytes: usize) {
+        self.overlap.phase.set(Phase::Holding);
+        self.overlap.limit_bytes.set(limit_bytes);
+        self.overlap.commit.set(Some((offsets.to_vec(), identity.clone())));
+    }
+
+    /// Returns whether records may be held: rejected ones must be recognised while their input is processed.
+    pub fn can_overlap(&self) -> bool {
+        self.refusals.is_empty()
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.overlap.records.borrow().memory
+    }
+
+    /// Sends the held records after a successful commit. If that fails, the work that produced them must be aborted.
+    pub fn end_overlap(&self) -> Result<()> {
+        match self.overlap.phase.take() {
+            Phase::Off | Phase::Released => Ok(()),
+            Phase::Holding => self.release(),
+            Phase::Lost if planted(Mutant::HeldOutputForgotten) => Ok(()),
+            Phase::Lost => Err(stopped("the producer was replaced while a transaction was committed")),
+        }
+    }
+
+    /// Drops the held records.
+    pub fn cancel_overlap(&self) {
+        self.overlap.lose();
+        self.overlap.phase.take();
+    }
+
+    /// Returns false if the record has to be sent instead.
+    pub(super) fn hold(&self, record: &ProducerRecord<'_>) -> Result<bool> {
+        let bytes = record.payload_bytes();
+        if bytes > Admission::UNCHECKED_BYTES {
+            // The production handler needs the rejection now.
+            self.with(|producer| producer.measure(record, usize::MAX))?;
+        }
+        if self.held_bytes() + bytes > self.overlap.limit_bytes.get() {
+            return self.await_commit().map(|()| false);
+        }
+        self.overlap.records.borrow_mut().push(record);
+        Ok(true)
+    }
+
+    /// Blocks until the producer is free, for a record that cannot be held.
+    #[cold]
+    pub(in crate::task) fn await_commit(&self) -> Result<()> {
+        if !self.overlap.is_holding() {
+            return Ok(());
+        }
+        let failed = || self.noting(Err(stopped("the commit of the previous transaction did not complete")));
+        let Some((offsets, identity)) = self.overlap.commit.take() else {
+            return failed();
+        };
+        for _ in 0..LONGEST_WAIT {
+            match self.poll_commit(&offsets, &identity) {
+                Ok(Step::Pending) => self.wait()?,
+                Ok(Step::Done(())) => {
+                    self.overlap.outcome.set(Some(Ok(())));
+                    if !self.is_settled() {
+                        break;
+                    }
+                    self.collect_acknowledged();
+                    self.overlap.phase.set(Phase::Released);
+                    return self.release();
+                }
+                Err(error) => {
+                    self.overlap.outcome.set(Some(Err(error)));
+                    break;
+                }
+            }
+        }
+        failed()
+    }
+
+    fn release(&self) -> Result<()> {
+        let mut records = self.overlap.records.take();
+        let sent = records.iter().try_for_each(|record| {
+            self.ensure_begun()?;
+            self.queue(&record)
+        });
+        records.clear();
+        self.overlap.records.replace(records);
+        // Processing has passed these records, so a handler can see a rejection only when their input is processed again.
+        self.noting(sent.map_err(|error| match error.class {
+            ErrorClass::Refused | ErrorClass::Retry => ClusterError {
+                class: ErrorClass::AbortTransaction,
+                ..error
+            },
+            _ => error,
+        }))
+    }
+}

@@ -1,0 +1,162 @@
+//! Divides `memory_bytes` among the budgets that are not set individually.
+
+use super::StreamsConfig;
+
+const MIB: usize = 1 << 20;
+/// The program, its threads and its connections.
+const BASE_BYTES: usize = 32 * MIB;
+/// A task's database, its current input batch and its open output batches.
+const TASK_BYTES: usize = 300 << 10;
+pub(super) const MIN_BYTES: usize = 64 * MIB;
+
+const FETCH: &str = "queued.max.messages.kbytes";
+const PRODUCE: &str = "queue.buffering.max.kbytes";
+
+/// The memory settings, as far as they were given.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Memory {
+    pub(super) total: Option<usize>,
+    pub(super) state: Option<usize>,
+    pub(super) record_cache: Option<usize>,
+    pub(super) uncommitted: Option<usize>,
+}
+
+impl Memory {
+    /// Half of the rest stays free for what grows with the number of tasks, and for the allocator.
+    fn divisible(&self) -> Option<usize> {
+        self.total.map(|total| total.saturating_sub(BASE_BYTES) / 2)
+    }
+}
+
+impl StreamsConfig {
+    fn share(&self, divisor: usize, (least, most): (usize, usize)) -> Option<usize> {
+        Some((self.memory.divisible()? / divisor.max(1)).clamp(least, most))
+    }
+
+    pub(crate) fn record_cache_limit(&self) -> usize {
+        let share = || self.share(16, (0, usize::MAX));
+        self.memory.record_cache.or_else(share).unwrap_or(10 * MIB)
+    }
+
+    /// For each stream thread.
+    pub(crate) fn uncommitted_limit(&self) -> usize {
+        let share = || self.share(self.stream_threads.saturating_mul(8), (64 << 10, 256 * MIB));
+        self.memory.uncommitted.or_else(share).unwrap_or(16 * MIB)
+    }
+
+    pub(crate) fn state_memory_limit(&self) -> usize {
+        let rest = || Some(self.memory.divisible()?.saturating_sub(self.other_budgets()).max(MIB));
+        self.memory
+            .state
+            .or_else(rest)
+            .unwrap_or(crate::state::STATE_MEMORY_BYTES)
+    }
+
+    /// The stream threads, and the restoration of state.
+    fn consumers(&self) -> usize {
+        self.stream_threads.saturating_add(1)
+    }
+
+    /// Returns the value of a client's buffer property in bytes, and whether the application has set it.
+    fn buffer(&self, name: &str) -> Option<(usize, bool)> {
+        let given = self.properties.iter().rev().find_map(|property| {
+            let unit = match &property.key {
+                key if key.ends_with(name) => 1 << 10,
+                key if key.ends_with("buffer.memory") && name == PRODUCE => 1,
+                _ => return None,
+            };
+            // The client rejects what is not a number.
+            Some(property.value.trim().parse::<usize>().unwrap_or(0).saturating_mul(unit))
+        });
+        let share = match name {
+            FETCH => self.share(self.consumers().saturating_mul(4), (MIB, 256 * MIB))?,
+            _ => self.share(self.stream_threads.saturating_mul(16), (MIB, 32 * MIB))?,
+        };
+        Some((given.unwrap_or(share), given.is_some()))
+    }
+
+    /// Returns the client properties that follow from `memory_bytes`.
+    pub(super) fn buffer_properties(&self) -> impl Iterator<Item = (String, String)> {
+        [FETCH, PRODUCE].into_iter().filter_map(|name| {
+            let (bytes, is_given) = self.buffer(name)?;
+            (!is_given).then(|| (name.to_owned(), (bytes >> 10).to_string()))
+        })
+    }
+
+    /// All budgets but that of the stores.
+    fn other_budgets(&self) -> usize {
+        let buffer = |name| self.buffer(name).map_or(0, |(bytes, _)| bytes);
+        let of_thread = self.uncommitted_limit().saturating_add(buffer(PRODUCE));
+        self.record_cache_limit()
+            .saturating_add(of_thread.saturating_mul(self.stream_threads))
+            .saturating_add(buffer(FETCH).saturating_mul(self.consumers()))
+    }
+
+    pub(super) fn budgets_fit(&self) -> bool {
+        let all = self.other_budgets().saturating_add(self.state_memory_limit());
+        self.memory.divisible().is_none_or(|divisible| all <= divisible)
+    }
+
+    /// Returns the `memory_bytes` that so many tasks need, if the setting is lower.
+    pub(crate) fn memory_needed_for(&self, tasks: usize) -> Option<usize> {
+        let needed = BASE_BYTES + 2 * tasks * TASK_BYTES;
+        self.memory.total.filter(|total| *total < needed).map(|_| needed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(total_mib: usize) -> StreamsConfig {
+        StreamsConfig::new("a")
+            .bootstrap_servers("b:1")
+            .memory_bytes(total_mib * MIB)
+    }
+
+    fn budgets(config: &StreamsConfig) -> ([usize; 3], Vec<String>) {
+        let limits = [
+            config.state_memory_limit(),
+            config.record_cache_limit(),
+            config.uncommitted_limit(),
+        ];
+        let properties = config.buffer_properties().map(|(name, kib)| format!("{name}={kib}"));
+        (limits.map(|bytes| bytes / MIB), properties.collect())
+    }
+
+    #[test]
+    fn without_a_bound_each_budget_has_its_default() {
+        assert_eq!(budgets(&StreamsConfig::new("a")), ([64, 10, 16], vec![]));
+    }
+
+    #[test]
+    fn a_bound_is_divided_among_threads_and_clients() {
+        let (limits, properties) = budgets(&config(1056).stream_threads(3));
+        assert_eq!(limits, [256, 32, 21]);
+        assert_eq!(properties, [format!("{FETCH}=32768"), format!("{PRODUCE}=10922")]);
+        for (total, threads) in [(64, 1), (64, 2), (256, 8), (1 << 20, 1), (1 << 20, 1024)] {
+            config(total).stream_threads(threads).validate().unwrap();
+        }
+    }
+
+    #[test]
+    fn individual_settings_apply_and_the_stores_get_the_rest() {
+        let given = config(1056).record_cache_bytes(0).property("buffer.memory", "1048576");
+        assert_eq!(budgets(&given), ([319, 0, 64], vec![format!("{FETCH}=65536")]));
+    }
+
+    #[test]
+    fn a_bound_that_cannot_hold_is_rejected() {
+        let too_much = [
+            config(63),
+            config(256).state_memory_bytes(200 * MIB),
+            config(256).property("consumer.queued.max.messages.kbytes", "65536"),
+            config(64).stream_threads(16),
+        ];
+        for config in too_much {
+            assert!(config.validate().unwrap_err().message().contains("memory_bytes must"));
+        }
+        assert_eq!(config(128).memory_needed_for(100), None);
+        assert!(config(128).memory_needed_for(1200) > Some(512 * MIB));
+    }
+}

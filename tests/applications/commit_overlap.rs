@@ -1,0 +1,190 @@
+//! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever becomes of that commit.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
+
+use millstream::{
+    cluster::memory::{
+        RequestKind,
+        transport::{Connection, Delivery, Message, Network, NetworkError},
+    },
+    prelude::*,
+};
+
+use crate::support::{PATIENCE, until};
+
+/// Delays one EndTxn request until the test decides its fate.
+#[derive(Default)]
+struct Gate {
+    is_armed: AtomicBool,
+    held: Mutex<Option<Box<dyn Message>>>,
+}
+
+impl Network for Gate {
+    fn send(&self, _: Connection, mut message: Box<dyn Message>) {
+        if message.kind() == RequestKind::EndTransaction && self.is_armed.swap(false, SeqCst) {
+            *self.held.lock().unwrap() = Some(message);
+            return;
+        }
+        message.arrive().ok();
+        message.answer();
+    }
+    fn fate(&self, _: RequestKind) -> Delivery {
+        Delivery::Answered
+    }
+    fn clients_ask_again(&self, _: RequestKind) -> bool {
+        false
+    }
+    fn fetch_limit(&self, max_records: usize) -> usize {
+        max_records
+    }
+    fn fetches_former_end(&self) -> bool {
+        false
+    }
+}
+
+const KEYS: i64 = 20;
+/// An input value that fails.
+const POISON: i64 = -1;
+
+/// Counts by key. An input value is also the size of a record for the topic `padding`.
+struct Scene {
+    cluster: MemoryCluster,
+    app: KafkaStreams,
+    commit: Option<Box<dyn Message>>,
+    _dir: tempfile::TempDir,
+}
+
+impl Scene {
+    /// Returns with the commit of one record for each key in flight.
+    async fn start() -> Self {
+        let (cluster, gate, dir) = (
+            MemoryCluster::new(),
+            Arc::new(Gate::default()),
+            tempfile::tempdir().unwrap(),
+        );
+        cluster.create_topics(&["in", "out", "padding"], 4).unwrap();
+        let builder = StreamsBuilder::new();
+        let sizes = builder.stream::<i64, i64>("in");
+        let padding = sizes.try_map_values(|size| usize::try_from(*size).map(|size| "x".repeat(size)));
+        padding.to("padding");
+        let counts = Materialized::named("counts").caching(false);
+        padding.group_by_key().count_with(counts).to_stream().to("out");
+        let config = StreamsConfig::new("overlap")
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .transaction_timeout(minutes(1))
+            .commit_interval(millis(10))
+            .uncommitted_bytes(64 << 10)
+            .state_dir(dir.path());
+        let app = KafkaStreams::with_config(config).start_on(cluster.through(gate.clone()), builder.build().unwrap());
+        let mut scene = Self {
+            app: app.await.unwrap(),
+            cluster,
+            commit: None,
+            _dir: dir,
+        };
+        scene.write(1);
+        scene.app.until_caught_up(PATIENCE).await.unwrap();
+        gate.is_armed.store(true, SeqCst);
+        scene.write(1);
+        until("a commit is in flight", || gate.held.lock().unwrap().is_some()).await;
+        scene.commit = gate.held.lock().unwrap().take();
+        scene
+    }
+
+    fn write(&self, size: i64) {
+        let records = (0..KEYS).map(|key| (key, size));
+        self.cluster.write("in", I64Serde, I64Serde, records).unwrap();
+    }
+
+    async fn process_more(&self) {
+        self.write(1);
+        let processed = || self.app.metrics().records_processed == 3 * KEYS.unsigned_abs();
+        until("records are processed during the commit", processed).await;
+    }
+
+    fn counts(&self, key: i64) -> Vec<i64> {
+        let all = self.cluster.read("out", I64Serde, I64Serde).unwrap();
+        all.into_iter()
+            .filter(|(of, _)| *of == key)
+            .map(|(_, count)| count)
+            .collect()
+    }
+
+    fn deliver(&mut self, delivery: Delivery) {
+        let mut commit = self.commit.take().unwrap();
+        if delivery != Delivery::RequestLost {
+            commit.arrive().unwrap();
+        }
+        match delivery {
+            Delivery::Answered => commit.answer(),
+            _ => commit.lose(NetworkError::TimedOut),
+        }
+    }
+
+    /// Returns the number of aborts.
+    async fn assert_counted_once(self) -> u64 {
+        self.app.until_caught_up(PATIENCE).await.unwrap();
+        for key in 0..KEYS {
+            assert_eq!(self.counts(key), [1, 2, 3], "key {key}");
+        }
+        let aborts = self.app.metrics().aborts;
+        self.app.close(CloseOptions::default()).await.unwrap();
+        aborts
+    }
+}
+
+#[tokio::test]
+async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
+    let mut scene = Scene::start().await;
+    scene.process_more().await;
+    let handle = scene.app.handle();
+    let store = handle.local(&handle.store::<i64, i64>("counts").unwrap()).unwrap();
+    for key in 0..KEYS {
+        assert_eq!((scene.counts(key), store.get(&key).unwrap().value), (vec![1], Some(1)));
+    }
+    scene.deliver(Delivery::Answered);
+    assert_eq!(scene.assert_counted_once().await, 0);
+}
+
+#[tokio::test]
+async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
+    for delivery in [Delivery::RequestLost, Delivery::AnswerLost] {
+        let mut scene = Scene::start().await;
+        scene.process_more().await;
+        scene.deliver(delivery);
+        assert_eq!(scene.assert_counted_once().await, 1, "{delivery:?}");
+    }
+}
+
+#[tokio::test]
+async fn output_beyond_the_memory_limit_waits_for_the_commit() {
+    for delivery in [Delivery::Answered, Delivery::RequestLost, Delivery::AnswerLost] {
+        let mut scene = Scene::start().await;
+        scene.write(200 << 10);
+        tokio::time::sleep(millis(200)).await;
+        assert!(scene.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
+        scene.deliver(delivery);
+        let aborts = scene.assert_counted_once().await;
+        assert_eq!(aborts, u64::from(delivery != Delivery::Answered), "{delivery:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_failing_record_stops_the_thread_after_the_commit_of_earlier_ones() {
+    let mut scene = Scene::start().await;
+    scene.process_more().await;
+    scene.write(POISON);
+    tokio::time::sleep(millis(200)).await;
+    scene.deliver(Delivery::Answered);
+    until("the application has failed", || scene.app.error().is_some()).await;
+    assert_eq!(scene.app.error().unwrap().kind(), millstream::ErrorKind::Processing);
+    let counts: Vec<_> = (0..KEYS).map(|key| scene.counts(key)).collect();
+    assert!(
+        counts.contains(&vec![1, 2]) && counts.iter().all(|counts| counts.len() <= 2),
+        "{counts:?}"
+    );
+}
