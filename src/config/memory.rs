@@ -6,7 +6,7 @@ const MIB: usize = 1 << 20;
 /// The program, its threads and its connections.
 const BASE_BYTES: usize = 32 * MIB;
 /// A task's database, its current input batch and its open output batches.
-const TASK_BYTES: usize = 300 << 10;
+const TASK_BYTES: usize = 560 << 10;
 pub(super) const MIN_BYTES: usize = 64 * MIB;
 
 const FETCH: &str = "queued.max.messages.kbytes";
@@ -92,9 +92,25 @@ impl StreamsConfig {
             .saturating_add(buffer(FETCH).saturating_mul(self.consumers()))
     }
 
-    pub(super) fn budgets_fit(&self) -> bool {
+    /// Describes the budgets if they do not fit into `memory_bytes`.
+    pub(super) fn excess_of_budgets(&self) -> Option<String> {
         let all = self.other_budgets().saturating_add(self.state_memory_limit());
-        self.memory.divisible().is_none_or(|divisible| all <= divisible)
+        let available = self.memory.divisible().filter(|available| *available < all)?;
+        // A bound below the minimum is reported on its own.
+        self.memory.total.filter(|total| *total >= MIN_BYTES)?;
+        let mib = |bytes: usize| bytes.div_ceil(MIB);
+        let (state, cache) = (self.state_memory_limit(), self.record_cache_limit());
+        Some(format!(
+            "memory_bytes must be raised, or the budgets lowered: it leaves {} MiB for them, but they need {} MiB \
+             (state_memory_bytes {} MiB, record_cache_bytes {} MiB, and {} MiB for uncommitted_bytes and the client \
+             buffers of {} stream_threads)",
+            available / MIB,
+            mib(all),
+            mib(state),
+            mib(cache),
+            mib(all.saturating_sub(state).saturating_sub(cache)),
+            self.stream_threads
+        ))
     }
 
     /// Returns the `memory_bytes` that so many tasks need, if the setting is lower.
@@ -156,7 +172,12 @@ mod tests {
         for config in too_much {
             assert!(config.validate().unwrap_err().message().contains("memory_bytes must"));
         }
-        assert_eq!(config(128).memory_needed_for(100), None);
+        let excess = config(128).record_cache_bytes(100 * MIB).excess_of_budgets().unwrap();
+        assert!(
+            excess.contains("leaves 48 MiB for them, but they need 122 MiB"),
+            "{excess}"
+        );
+        assert_eq!(config(128).memory_needed_for(80), None);
         assert!(config(128).memory_needed_for(1200) > Some(512 * MIB));
     }
 }

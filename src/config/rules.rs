@@ -68,12 +68,6 @@ const RULES: &[Rule] = &[
         holds: |c| c.memory.total.is_none_or(|bytes| bytes >= super::memory::MIN_BYTES),
     },
     Rule {
-        setting: "memory_bytes",
-        must: "must be at least 32 MiB plus twice the budgets of stores, record cache, uncommitted writes and client \
-               buffers; raise it, or lower stream_threads or the budgets that are set individually",
-        holds: StreamsConfig::budgets_fit,
-    },
-    Rule {
         setting: "state_memory_bytes",
         must: "must be at least 1 MiB",
         holds: |c| c.state_memory_limit() >= 1 << 20,
@@ -207,6 +201,7 @@ pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()>
         .filter(|r| !(r.holds)(config))
         .map(|r| format!("{} {}", r.setting, r.must))
         .collect();
+    violated.extend(config.excess_of_budgets());
     if needs_bootstrap && !names_brokers(&config.bootstrap_servers) {
         violated.push(BROKERS.into());
     }

@@ -228,6 +228,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         if timestamp < 0 {
             tracing::warn!(
                 topic = cx.topic().as_deref(),
+                partition = cx.partition(),
                 offset = raw.offset,
                 "record without a valid timestamp dropped"
             );

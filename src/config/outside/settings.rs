@@ -84,7 +84,7 @@ settings! { |c, v|
             "a duration like 100ms or 5 s, or -1 to never wait; under max.task.idle.ms also a plain number of \
              milliseconds"
             => c.max_task_idle = if v.text == "-1" { None } else { Some(v.duration()?) };
-        /// [Bounds the instance's memory](operations.md#memory), and replaces the defaults of the next three settings.
+        /// [Bounds the instance's memory](operations.md#memory), at least 64 MiB. Replaces the defaults of the next three settings.
         memory_bytes [] = "none", SIZE => c.memory.total = Some(v.bytes()?);
         /// [Record cache](concepts.md#record-cache) size; 0 disables it.
         record_cache_bytes ["statestore.cache.max.bytes", "cache.max.bytes.buffering"] = "`10MiB`", SIZE
