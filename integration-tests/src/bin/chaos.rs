@@ -75,7 +75,7 @@ const fn tooth(mutant: &'static str, row: &'static str, first: u64, count: u64) 
 
 /// By rows, so that each set of injections is seen to be harmless once without any mistake.
 #[cfg(feature = "mutants")]
-const TEETH: [Tooth; 13] = [
+const TEETH: [Tooth; 15] = [
     tooth("OffsetTooHigh", "R01", 0, 3),
     tooth("OffsetTooLow", "R01", 0, 3),
     // Dies after the offsets are sent, and after the answer.
@@ -96,6 +96,8 @@ const TEETH: [Tooth; 13] = [
     tooth("RestoredTooHigh", "R34", 0, 1),
     // What was aborted last is not written again before it is read.
     tooth("RestoreUncommitted", "R35", 1, 1),
+    tooth("LaterWritesCommitted", "R45", 0, 2),
+    tooth("HeldOutputForgotten", "R45", 0, 2),
 ];
 #[cfg(feature = "mutants")]
 const TEETH_BOUND: Duration = Duration::from_secs(30);

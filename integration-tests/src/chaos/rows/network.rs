@@ -59,6 +59,15 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: partition,
     },
+    Row {
+        id: "R45",
+        fault: "records are processed while the response to a successful commit is late, then `kill -9` in the next \
+                transaction; or the response is lost until the producer is replaced",
+        full_count: 20,
+        seconds_each: 12.0,
+        seconds_around: 15.0,
+        run: work_during_a_commit,
+    },
 ];
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
@@ -153,6 +162,40 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
         };
         let refused = code != Some(&[0, 0]);
         s.outcome.sometimes("late commit rejected by the coordinator", refused);
+        scene.kill(0)?;
+        scene.start(0, &[])?;
+        scene.wait_until_running(0)?;
+        Ok(())
+    })
+}
+
+/// The commit has reached the coordinator, so its repartitioned records arrive and are counted while the instance still waits.
+fn work_during_a_commit(s: &mut Scenario<'_>) -> Attempt {
+    let options = SceneOptions {
+        instances: 1,
+        ..SceneOptions::default()
+    };
+    s.usual(options, |s, scene, round| {
+        s.world.random_pause(500, 1_000);
+        let client = scene.client(0);
+        let response = |action| {
+            let rule = Rule::new(api::END_TXN, Side::Answer, action);
+            rule.commits(true).client(&client)
+        };
+        if round % 2 == 1 {
+            s.outcome.variant("producer replaced");
+            let lost = s.world.proxy.arm(response(Action::Cut).times(u64::MAX));
+            await_match(&lost, "no commit was seen")?;
+            std::thread::sleep(BEYOND_THE_ANSWER);
+            return Ok(());
+        }
+        s.outcome.variant("killed in the next transaction");
+        let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+        let late = s.world.proxy.arm(response(Action::Delay(Duration::from_secs(1))));
+        await_match(&late, "no commit was seen")?;
+        let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
+        let offsets = s.world.proxy.arm(offsets);
+        await_match(&offsets, "the next transaction sent no offsets")?;
         scene.kill(0)?;
         scene.start(0, &[])?;
         scene.wait_until_running(0)?;
