@@ -116,7 +116,7 @@ impl Options {
     }
 
     pub(crate) fn timeout(&self, workload: &Workload, records: u64) -> Duration {
-        let default = (60 * records.div_ceil(workload.records)).max(records / 60_000);
+        let default = (60 * records.div_ceil(workload.records)).max(records / 20_000);
         Duration::from_secs(self.timeout_seconds.map_or(default, u64::from))
     }
 }
