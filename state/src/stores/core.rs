@@ -125,6 +125,7 @@ pub(crate) struct Core {
     staged_sequences: Cell<(i32, i32)>,
     cached: bool,
     cache_bytes: Cell<usize>,
+    clean_budget_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
     /// The changelog may hold updates that still wait in the record cache, so it must get every deletion.
     logged_ahead: Cell<bool>,
@@ -174,6 +175,7 @@ impl Core {
             of_one_use,
             cached,
             cache_bytes: Cell::new(cache_bytes),
+            clean_budget_bytes: Cell::new(clean_budget_bytes),
             observed: Cell::new(mark.observed),
             committed_observed: Cell::new(mark.observed),
             expired_below: RefCell::default(),
@@ -309,8 +311,13 @@ impl Core {
         self.cache_bytes.get()
     }
 
+    pub(crate) fn clean_budget_bytes(&self) -> usize {
+        self.clean_budget_bytes.get()
+    }
+
     pub(crate) fn share_memory(&self, cache_bytes: usize, clean_budget_bytes: usize) {
         self.cache_bytes.set(cache_bytes);
+        self.clean_budget_bytes.set(clean_budget_bytes);
         rows!(self, |rows| HeldRows::set_clean_budget(rows, clean_budget_bytes));
     }
 
@@ -586,9 +593,12 @@ impl Core {
         timestamp: i64,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        if self.database.is_open() && self.table.borrow_mut().renew(row_key, value, timestamp, context) {
+        // The time index need not hear of a row whose timestamp does not go back.
+        let time = (timestamp, self.by_time.get().is_some());
+        if self.database.is_open() && self.table.borrow_mut().renew(row_key, value, time, context) {
             return Ok(());
         }
+        self.update_index(row_key, value, timestamp)?;
         self.database.with(self.index, |database| {
             self.table
                 .borrow_mut()

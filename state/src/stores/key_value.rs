@@ -106,10 +106,10 @@ impl KeyValueStore {
         } else {
             -1
         };
-        self.core.update_index(key, value, row_timestamp)?;
         if self.core.is_cached() {
             return self.core.put_cached(key, value, row_timestamp, context);
         }
+        self.core.update_index(key, value, row_timestamp)?;
         self.core.put(key, value, row_timestamp)?;
         if let Some(max) = self.max_entries {
             self.evict(max, key, value.is_some(), context)?;

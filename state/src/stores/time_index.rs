@@ -2,9 +2,9 @@
 //!
 //! The time of a row is its first eight bytes: the timestamp, or else the start of the value. The index is a local store with
 //! the keys `time(8) ++ key`. Every row has an entry at or before its time. A row that moves to a later time keeps its entry,
-//! which is corrected when it comes up, so that most updates do not write to the index.
+//! which is postponed in memory when it comes up, so that most rows write to the index only when they are created and deleted.
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -13,6 +13,8 @@ use crate::stores::core::Core;
 use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StoreKind, StoreSpec};
 
 const PAGE_ENTRIES: usize = 256;
+/// Postponed entries, of about 64 bytes each, may take a quarter of the index's share of the row cache.
+const BUDGET_PER_POSTPONED: usize = 256;
 /// The top bit of a time selects one of two independent timelines.
 const SECOND_TIMELINE: u64 = 1 << 63;
 
@@ -61,6 +63,8 @@ struct Head {
     end: Vec<u8>,
     /// No entry after `end` is earlier.
     beyond: u64,
+    /// Entries at the time that they come up again, with the earlier time at which they are stored.
+    postponed: BTreeMap<Key, u64>,
 }
 
 impl Head {
@@ -69,7 +73,25 @@ impl Head {
             entries: BTreeSet::new(),
             end: Vec::new(),
             beyond: time,
+            postponed: BTreeMap::new(),
         }
+    }
+
+    /// None: there is no entry, or the index has to be read further.
+    fn first(&self) -> Option<&Key> {
+        match (self.entries.first(), self.postponed.keys().next()) {
+            (Some(stored), Some(postponed)) => Some(stored.min(postponed)),
+            (None, postponed) => postponed.filter(|entry| leading_time(entry) < self.beyond),
+            (stored, None) => stored,
+        }
+    }
+
+    /// Returns the time at which the entry is stored.
+    fn remove(&mut self, entry: &[u8]) -> u64 {
+        self.postponed.remove(entry).unwrap_or_else(|| {
+            self.entries.remove(entry);
+            leading_time(entry)
+        })
     }
 
     fn insert(&mut self, entry: &[u8]) {
@@ -141,7 +163,7 @@ impl TimeIndex {
         let timeline = usize::from(is_second);
         let head = &mut self.heads.borrow_mut()[timeline];
         let result = f(head);
-        let earliest = head.entries.first().map_or(head.beyond, |first| leading_time(first));
+        let earliest = head.first().map_or(head.beyond, |first| leading_time(first));
         self.earliest[timeline].set((earliest & !SECOND_TIMELINE).cast_signed());
         result
     }
@@ -150,7 +172,7 @@ impl TimeIndex {
     pub(crate) fn update(&self, rows: &Core, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
         let new = value.map(|value| row_time(rows.spec.kind.is_timestamped(), value, timestamp));
         match (rows.time_of(key)?, new) {
-            (Some(old), Some(new)) if old <= new && (old ^ new) < SECOND_TIMELINE => Ok(()),
+            (Some(old), Some(new)) if covers(old, new) => Ok(()),
             (old, new) => self.move_entry(key, old, new),
         }
     }
@@ -160,8 +182,9 @@ impl TimeIndex {
         let entry = &mut *self.entry.borrow_mut();
         if let Some(time) = from {
             write_entry(time, key, entry);
+            let stored_at = self.with_head(time >= SECOND_TIMELINE, |head| head.remove(entry));
+            write_entry(stored_at, key, entry);
             self.core.put(entry, None, -1)?;
-            self.with_head(time >= SECOND_TIMELINE, |head| head.entries.remove(entry.as_slice()));
         }
         if let Some(time) = to {
             write_entry(time, key, entry);
@@ -170,6 +193,29 @@ impl TimeIndex {
         }
         Ok(())
     }
+
+    /// Moves an entry to a later time without a write. False: it has to be moved in the store.
+    fn postpone(&self, key: &[u8], from: u64, to: u64) -> bool {
+        let entry = &mut *self.entry.borrow_mut();
+        let limit = self.core.clean_budget_bytes() / BUDGET_PER_POSTPONED;
+        self.with_head(from >= SECOND_TIMELINE, |head| {
+            write_entry(to, key, entry);
+            // Replacing a postponed entry would leave its stored one behind.
+            if head.postponed.len() >= limit || head.postponed.contains_key(entry.as_slice()) {
+                return false;
+            }
+            let later = Key::from(entry.as_slice());
+            write_entry(from, key, entry);
+            let stored_at = head.remove(entry);
+            head.postponed.insert(later, stored_at);
+            true
+        })
+    }
+}
+
+/// Whether an entry at the time `old` also serves a row of the time `new`.
+fn covers(old: u64, new: u64) -> bool {
+    old <= new && (old ^ new) < SECOND_TIMELINE
 }
 
 impl Core {
@@ -203,7 +249,7 @@ impl KeyValueStore {
             if head.entries.is_empty() && head.beyond < u64::MAX {
                 head.read_on(&index.core, is_second)?;
             }
-            Ok(!head.entries.is_empty())
+            Ok(!head.entries.is_empty() || !head.postponed.is_empty())
         })
     }
 
@@ -217,21 +263,19 @@ impl KeyValueStore {
             return Ok(false);
         };
         let filed_at = index.with_head(is_second, |head| {
-            let Some(first) = head.entries.first() else {
+            let Some(first) = head.first() else {
                 return head.read_on(&index.core, is_second).map(|()| None);
             };
             key.clear();
             key.extend_from_slice(first.get(8..).unwrap_or_default());
             Ok(Some(leading_time(first)))
         })?;
-        if filed_at.is_none() {
-            return Ok(false);
+        let Some(filed_at) = filed_at else { return Ok(false) };
+        match self.core.time_of(key)? {
+            Some(time) if time == filed_at => Ok(true),
+            Some(time) if covers(filed_at, time) && index.postpone(key, filed_at, time) => Ok(false),
+            time => index.move_entry(key, Some(filed_at), time).map(|()| false),
         }
-        let time = self.core.time_of(key)?;
-        if time != filed_at {
-            index.move_entry(key, filed_at, time)?;
-        }
-        Ok(time == filed_at)
     }
 
     /// Returns the time of a row that is about to be written, without copying its value.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millstream_state::{
-    KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
+    KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskOptions, TaskState,
 };
 
 use crate::support::{Changelog, context, key_value, spec};
@@ -63,8 +63,13 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, mut seed: u64) {
     let (mut committed, mut logged) = (Model::new(), 0);
     let timelines = if spec.kind.is_timestamped() { 1 } else { 2 };
     // One deployment runs without the index.
-    for stores in [2, 1, 2, 2] {
-        let state = TaskState::new(engine.open_task("0_0", &specs[..stores]).unwrap(), log.clone(), 1 << 20);
+    for (stores, row_cache_bytes) in [(2, 1 << 24), (1, 1 << 24), (2, 1 << 16), (2, 1 << 24)] {
+        let options = TaskOptions {
+            cache_bytes: 1 << 20,
+            row_cache_bytes,
+            globals: None,
+        };
+        let state = TaskState::with(engine.open_task("0_0", &specs[..stores]).unwrap(), log.clone(), options);
         let store = state.key_value("kv").unwrap();
         for _ in 0..3 {
             let (mut model, span) = (committed.clone(), 1 << below(12));
@@ -150,4 +155,24 @@ fn wiping_either_store_keeps_the_index_consistent() {
         database.wipe(wiped).unwrap();
         assert_eq!(database.rows(INDEX).unwrap().len(), entries);
     }
+}
+
+#[test]
+fn a_renewed_row_keeps_its_stored_entry_until_it_is_deleted() {
+    let specs = [key_value(), key_value().time_index()];
+    let database = StateEngine::in_memory().open_task("0_0", &specs).unwrap();
+    let state = TaskState::new(database, Changelog::new(), 0);
+    let store = state.key_value("kv").unwrap();
+    put(&store, b"a", Some(5));
+    put(&store, b"a", Some(9));
+    state.commit(&[]).unwrap();
+    while !store.earliest_row(false, &mut Vec::new()).unwrap() {}
+    assert_eq!(store.earliest_time(false), 9);
+    assert!(store.has_times(false).unwrap());
+    assert_eq!(state.uncommitted_bytes(), 0);
+    put(&store, b"a", None);
+    assert!(!store.has_times(false).unwrap());
+    state.commit(&[]).unwrap();
+    drop(store);
+    assert!(state.into_database().unwrap().rows(INDEX).unwrap().is_empty());
 }

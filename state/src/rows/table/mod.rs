@@ -248,12 +248,12 @@ impl Table {
     }
 
     /// What [`put_waiting`](Self::put_waiting) comes to where an update waits already and the new value is as long, as that of a
-    /// counter: nothing else changes. False: it is to be called.
+    /// counter: nothing else changes. False: it is to be called. With `only_later`, the row must have a timestamp, and no higher one.
     pub(crate) fn renew(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
-        timestamp: i64,
+        (timestamp, only_later): (i64, bool),
         context: &dyn UpdateContext,
     ) -> bool {
         let Ok(position) = self.overlay.look_up(key) else {
@@ -264,6 +264,7 @@ impl Table {
         };
         if let (Some(waits_at), Some(new)) = (slot.waits_at(), value)
             && slot.is_dirty()
+            && (!only_later || (0..=timestamp).contains(&slot.timestamp))
             && let Some(old) = &mut slot.value
             && old.len() == new.len()
         {
