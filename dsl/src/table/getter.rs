@@ -14,6 +14,9 @@ use super::{faults, store::TableStore};
 /// A row of a table, with its timestamp.
 pub(crate) type RowOf<V> = Option<(V, i64)>;
 
+/// The timestamp of a row that was read into a buffer.
+type Found = Result<Option<i64>, Box<ProcessError>>;
+
 /// Reads the current value of a key.
 pub(crate) trait ValueGetter<K, V> {
     /// `key_bytes`: the serialized key, if the caller has it.
@@ -27,6 +30,10 @@ pub(crate) trait ValueGetter<K, V> {
         _timestamp: i64,
     ) -> Result<RowOf<V>, Box<ProcessError>> {
         self.get(cx, key, key_bytes)
+    }
+    /// Replaces `out` with the JSON of a row and returns its timestamp. The outer `None`: the table does not store JSON.
+    fn get_json(&self, _key: &K, _key_bytes: Option<&[u8]>, _out: &mut Vec<u8>) -> Option<Found> {
+        None
     }
     /// Announces the keys of the next reads. Returns `false` if that is of no use.
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
@@ -109,17 +116,12 @@ struct Getter<S, K, V> {
     buffers: RefCell<Buffers>,
 }
 impl<S, K, V> Getter<S, K, V> {
-    fn read(
+    fn find(
         &self,
-        key: &K,
-        key_bytes: Option<&[u8]>,
-        find: impl FnOnce(&[u8], &mut Vec<u8>) -> Result<Option<i64>, StateError>,
-    ) -> Result<RowOf<V>, Box<ProcessError>> {
-        let mut buffers = self.buffers.borrow_mut();
-        let Buffers {
-            key: key_buffer,
-            value: value_buffer,
-        } = &mut *buffers;
+        (key, key_bytes): (&K, Option<&[u8]>),
+        key_buffer: &mut Vec<u8>,
+        find: impl FnOnce(&[u8]) -> Result<Option<i64>, StateError>,
+    ) -> Found {
         let bytes = match key_bytes {
             Some(bytes) if self.reuse_key_bytes => bytes,
             _ => {
@@ -127,8 +129,18 @@ impl<S, K, V> Getter<S, K, V> {
                 key_buffer
             }
         };
-        let found = find(bytes, value_buffer).map_err(|e| faults::store(&self.node, e))?;
-        let row = found.map(|timestamp| Ok((self.value.deserialize(value_buffer)?, timestamp)));
+        find(bytes).map_err(|e| faults::store(&self.node, e))
+    }
+
+    fn read(
+        &self,
+        key: &K,
+        key_bytes: Option<&[u8]>,
+        find: impl FnOnce(&[u8], &mut Vec<u8>) -> Result<Option<i64>, StateError>,
+    ) -> Result<RowOf<V>, Box<ProcessError>> {
+        let buffers = &mut *self.buffers.borrow_mut();
+        let found = self.find((key, key_bytes), &mut buffers.key, |key| find(key, &mut buffers.value))?;
+        let row = found.map(|timestamp| Ok((self.value.deserialize(&buffers.value)?, timestamp)));
         row.transpose()
             .map_err(|e| faults::row::<V>(&self.node, &self.store_name, e))
     }
@@ -147,6 +159,11 @@ impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
         self.read(key, key_bytes, |key, buffer| {
             self.store.get_as_of(key, timestamp, buffer)
         })
+    }
+    fn get_json(&self, key: &K, key_bytes: Option<&[u8]>, out: &mut Vec<u8>) -> Option<Found> {
+        let key_buffer = &mut self.buffers.borrow_mut().key;
+        let find = || self.find((key, key_bytes), key_buffer, |key| self.store.get(key, out));
+        self.value.is_json().then(find)
     }
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         self.reuse_key_bytes && self.store.expect_reads(next)

@@ -143,7 +143,7 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         }
         let found = match record.key {
             None => None,
-            Some(key) => self.foreign.get(cx, key, record.key_bytes)?,
+            Some(key) => self.read(cx, key, record.key_bytes, &mut answer.foreign)?,
         };
         if found.is_none() && subscription.instruction == Instruction::KeepAndAnswerIfFound {
             return Ok(None);
@@ -154,15 +154,30 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         }
         answer.hash = subscription.hash;
         answer.partition = subscription.partition;
-        answer.foreign.clear();
-        if let Some((value, _)) = &found
-            && subscription.instruction != Instruction::ForgetAndAnswer
-        {
-            put_value(&*self.value, value, &mut answer.foreign).map_err(|e| faults::write("value", &self.node, e))?;
+        if found.is_none() || subscription.instruction == Instruction::ForgetAndAnswer {
+            answer.foreign.clear();
         }
-        Ok(Some(
-            found.map_or(record.timestamp, |(_, time)| record.timestamp.max(time)),
-        ))
+        Ok(Some(found.map_or(record.timestamp, |time| record.timestamp.max(time))))
+    }
+
+    /// Writes the foreign row into `out` and returns its timestamp. Stored JSON is copied, not deserialized.
+    fn read(
+        &self,
+        cx: &TaskContext,
+        key: &KO,
+        key_bytes: Option<&[u8]>,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<i64>, Box<ProcessError>> {
+        if self.value.is_json()
+            && let Some(found) = self.foreign.get_json(key, key_bytes, out)
+        {
+            return found;
+        }
+        let Some((value, timestamp)) = self.foreign.get(cx, key, key_bytes)? else {
+            return Ok(None);
+        };
+        put_value(&*self.value, &value, out).map_err(|e| faults::write("value", &self.node, e))?;
+        Ok(Some(timestamp))
     }
 }
 
