@@ -3,7 +3,15 @@ use crate::cluster::{TaskId, TaskLists};
 
 /// What is in `a` but not in `b`, sorted.
 pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
-    let role = |a: &[TaskId], b: &[TaskId]| sorted(a.iter().filter(|task| !b.contains(task)).cloned().collect());
+    let role = |a: &[TaskId], b: &[TaskId]| {
+        let b = sorted(b.to_vec());
+        sorted(
+            a.iter()
+                .filter(|task| b.binary_search(task).is_err())
+                .copied()
+                .collect(),
+        )
+    };
     TaskLists {
         active: role(&a.active, &b.active),
         standby: role(&a.standby, &b.standby),

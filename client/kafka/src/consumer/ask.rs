@@ -22,10 +22,21 @@ const LAST_LANE: u8 = LANES - 1;
 const LEAST_BYTES: usize = 64 << 10;
 /// How long a request is given before the next lane is used.
 const SOON: Duration = Duration::from_millis(10);
+/// Planning requests visits every partition. Doing that whenever one of many runs low would be quadratic.
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(5);
+const MANY_PARTITIONS: u32 = 64;
 
 impl NativeConsumer {
     /// Asks every broker for what is wanted of it. True: something is to be sent.
     pub(super) fn ask(&mut self, now: Instant) -> bool {
+        if now < self.ask_at {
+            self.brokers.wake_at(self.ask_at, now);
+            return false;
+        }
+        let partitions = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
+        if partitions >= MANY_PARTITIONS {
+            self.ask_at = now + PAUSE_PER_PARTITION * partitions;
+        }
         let mut wanted = self.wanted(now);
         // One after the other by broker, and within one those first that have had least.
         wanted.sort_by_key(|(node, finds_ends, served, _)| (*node, *finds_ends, *served));

@@ -50,6 +50,8 @@ pub(crate) struct NativeConsumer {
     last_number: u64,
     /// Some partition may be worth a request.
     is_hungry: bool,
+    /// No requests are planned before this time.
+    ask_at: Instant,
     waker: Arc<dyn Waker>,
     /// The partition whose records are being asked for by the caller.
     fetching: Option<u64>,
@@ -79,6 +81,7 @@ impl NativeConsumer {
             decompressor: Decompressor::default(),
             last_number: 0,
             is_hungry: false,
+            ask_at: Instant::now(),
             lanes: FxHashMap::default(),
         }
     }
