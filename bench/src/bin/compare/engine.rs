@@ -23,6 +23,7 @@ use crate::{instance, options::Options};
 
 /// The first start downloads libraries and compiles.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
+const MIMALLOC: &str = "libmimalloc.so.2";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub(crate) enum Engine {
@@ -87,8 +88,10 @@ impl Process {
             Engine::Flink => (launcher.into(), &["flink", "rocksdb"]),
             Engine::FlinkHeap => (launcher.into(), &["flink", "hashmap"]),
         };
+        let preloads = options.mimalloc && engine == Engine::Millstream;
         let mut child = Command::new(&program)
             .args(arguments)
+            .envs(preloads.then_some(("LD_PRELOAD", MIMALLOC)))
             .envs(options.memory_mib.map(|mib| (instance::MEMORY, format!("{mib}MiB"))))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -108,6 +111,10 @@ impl Process {
             is_busy: true,
         };
         process.answer(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
+        // The loader only warns about a library that it cannot find.
+        if preloads && !std::fs::read_to_string(format!("/proc/{}/maps", process.id()))?.contains(MIMALLOC) {
+            return Err(format!("{MIMALLOC} was not found; install mimalloc").into());
+        }
         Ok(process)
     }
 

@@ -94,7 +94,7 @@ impl<'a> Harness<'a> {
             engine,
             timeout,
         }
-        .stages(workload, &inputs, options.partitions);
+        .stages(workload, &inputs, &options);
         let is_cold = self.restarted.contains(&engine);
         let stopped = process.call("stop", timeout);
         if engine == Engine::Millstream {
@@ -177,7 +177,7 @@ struct Measurement<'a> {
 }
 
 impl Measurement<'_> {
-    fn stages(&mut self, workload: &Workload, inputs: &[Input], partitions: u16) -> Result<Vec<Sample>, BoxError> {
+    fn stages(&mut self, workload: &Workload, inputs: &[Input], options: &Options) -> Result<Vec<Sample>, BoxError> {
         let start = Instant::now();
         self.process.call(&serde_json::to_string(self.job)?, self.timeout)?;
         let started = format!("; started in {:.1} s", start.elapsed().as_secs_f64());
@@ -186,10 +186,11 @@ impl Measurement<'_> {
         if self.engine == Engine::Millstream {
             samples[0].note += &started;
         }
-        if let Some(((name, data), topic)) = workload.second_stage.zip(self.job.inputs.last()) {
+        let second_stage = workload.second_stage.filter(|_| !options.load_only);
+        if let Some(((name, data), topic)) = second_stage.zip(self.job.inputs.last()) {
             // The work that ticks cause is counted by the timers that they fire.
             let (written, counted) = match data {
-                Data::Ticks => (30 * u64::from(partitions), records / 2),
+                Data::Ticks => (30 * u64::from(options.partitions), records / 2),
                 _ => (records, records),
             };
             let input = self.broker.write(topic.clone(), data, written, workload.compression)?;

@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::Engine,
     input::{Data, PROFILE_BYTES},
-    workloads::{FEATURES, REAL, SCALING, Workload},
+    workloads::{ALLOCATOR, FEATURES, REAL, SCALING, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -17,6 +17,8 @@ enum Suite {
     Features,
     /// Millstream alone, with more state, partitions, latency and threads.
     Scaling,
+    /// Millstream alone, with the system's allocator and with mimalloc.
+    Allocator,
 }
 
 /// Compares Millstream with Kafka Streams and Flink on a local broker. See bench/README.md for the method.
@@ -60,6 +62,12 @@ pub(crate) struct Options {
     /// After a run of Millstream, also measures a start without local state.
     #[arg(long)]
     pub(crate) restore: bool,
+    /// Skips the second measurement of a workload, such as the join after loading a table.
+    #[arg(long)]
+    pub(crate) load_only: bool,
+    /// Preloads the system's mimalloc into Millstream.
+    #[arg(long)]
+    pub(crate) mimalloc: bool,
     /// Runs of each workload.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     pub(crate) runs: u16,
@@ -86,6 +94,7 @@ impl Options {
             Suite::Real => REAL,
             Suite::Features => FEATURES,
             Suite::Scaling => SCALING,
+            Suite::Allocator => ALLOCATOR,
         };
         let names: Vec<_> = all.iter().map(|workload| workload.name).collect();
         if let Some(unknown) = self.rows.iter().find(|row| !names.contains(&row.as_str())) {
@@ -134,6 +143,9 @@ impl fmt::Display for Options {
         }
         if let Some(mib) = self.memory_mib {
             write!(f, " Millstream divides {mib} MiB itself.")?;
+        }
+        if self.mimalloc {
+            f.write_str(" Millstream uses mimalloc.")?;
         }
         if cfg!(debug_assertions) {
             f.write_str(" **Millstream was not optimised.**")?;

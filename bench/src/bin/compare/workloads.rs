@@ -51,6 +51,8 @@ const TABLE: Workload = Workload {
     second_stage: Some(("table-join", Lookups)),
     ..workload("table", &[Profiles], 320_000, Stream)
 };
+const FOREIGN_KEY: Workload = workload("foreign-key", &[Persons, Auctions], 80_000, Table);
+const SESSIONS: Workload = workload("sessions", &[Visits], 80_000, Table);
 
 pub(crate) const REAL: &[Workload] = &[
     workload("q1", &[Bids], 1_000_000, Stream),
@@ -63,8 +65,8 @@ pub(crate) const REAL: &[Workload] = &[
     FILTER,
     WINDOWS,
     TABLE,
-    workload("foreign-key", &[Persons, Auctions], 80_000, Table),
-    workload("sessions", &[Visits], 80_000, Table),
+    FOREIGN_KEY,
+    SESSIONS,
 ];
 
 pub(crate) const FEATURES: &[Workload] = &[
@@ -146,8 +148,19 @@ pub(crate) const SCALING: &[Workload] = &[
     LONG_WINDOWS.varied("windows", None, |_| {}),
     LONG_WINDOWS.varied("two-threads", Some("windows"), |o| o.threads = 2),
     LONG_WINDOWS.varied("600-partitions", Some("windows"), |o| {
-        (o.partitions, o.memory_mib) = (600, o.memory_mib.or(Some(768)))
+        (o.partitions, o.memory_mib) = (600, o.memory_mib.or(Some(1_400)))
     }),
+];
+
+pub(crate) const ALLOCATOR: &[Workload] = &[
+    FILTER.varied("filter", None, |_| {}),
+    FILTER.varied("filter-mimalloc", Some("filter"), |o| o.mimalloc = true),
+    WINDOWS.varied("windows", None, |_| {}),
+    WINDOWS.varied("windows-mimalloc", Some("windows"), |o| o.mimalloc = true),
+    FOREIGN_KEY.varied("foreign-key", None, |_| {}),
+    FOREIGN_KEY.varied("foreign-key-mimalloc", Some("foreign-key"), |o| o.mimalloc = true),
+    SESSIONS.varied("sessions", None, |_| {}),
+    SESSIONS.varied("sessions-mimalloc", Some("sessions"), |o| o.mimalloc = true),
 ];
 
 impl Workload {

@@ -62,6 +62,9 @@ enum Suite {
     /// Millstream alone, with more state, partitions, latency and threads.
     #[command(disable_help_flag = true)]
     Scaling(Forwarded),
+    /// Millstream alone, with the system's allocator and with mimalloc.
+    #[command(disable_help_flag = true)]
+    Allocator(Forwarded),
 }
 
 #[derive(Args)]
@@ -115,6 +118,7 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Suite::Real(forwarded)) => ("real", forwarded),
         Some(Suite::Features(forwarded)) => ("features", forwarded),
         Some(Suite::Scaling(forwarded)) => ("scaling", forwarded),
+        Some(Suite::Allocator(forwarded)) => ("allocator", forwarded),
         None => return small_records(options),
     };
     crate::run::run(program("compare")?.arg(suite).args(&forwarded.arguments))
