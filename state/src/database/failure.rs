@@ -37,7 +37,7 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
         damaged
     } else {
         if text.contains(NO_DESCRIPTORS) {
-            let advice = "each task with persistent stores needs about 10 file descriptors; raise the hard limit (ulimit -Hn), \
+            let advice = "each task with persistent stores needs up to 28 file descriptors; raise the hard limit (ulimit -Hn), \
                           or add instances";
             let source = io::Error::other(format!("{message}; {advice}"));
             return StateError::Io { path, source };

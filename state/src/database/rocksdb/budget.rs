@@ -135,7 +135,9 @@ fn memtable_limit(write_bytes: usize) -> usize {
 
 /// For options that the crate has no function for.
 fn options_from(text: &str) -> Options {
-    Options::default().get_options_from_string(text).unwrap_or_default()
+    let options = Options::default().get_options_from_string(text);
+    debug_assert!(options.is_ok(), "RocksDB rejects {text}");
+    options.unwrap_or_default()
 }
 
 /// The other stores are queues. Their reads step over tombstones, which leveled compaction drops sooner.
