@@ -66,6 +66,9 @@ fn cargo(subcommand: &str) -> Command {
         // Notes for compiling changed crates sooner take a third of the time themselves, and whoever only looks never needs them.
         cargo.env("CARGO_INCREMENTAL", "0");
     }
+    if std::env::var_os("CARGO_PROFILE_DEV_DEBUG").is_none() {
+        cargo.env("CARGO_PROFILE_DEV_DEBUG", "0");
+    }
     cargo.args([subcommand, "--locked", "--no-default-features"]);
     cargo
 }

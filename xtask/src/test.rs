@@ -41,13 +41,13 @@ enum Step {
     Lints,
     /// Recorded behaviour of Kafka Streams.
     Conformance,
-    /// The examples in the documentation.
+    /// The examples in the documentation. They run during `tests` if that is selected too.
     DocTests,
     /// Unit tests, simulation, RocksDB and real Kafka.
     Tests,
     /// Broker tests again, with TLS, SASL and an authorizer.
     Secured,
-    /// Old brokers, cluster failures, large state, Kerberos, Kafka Streams, the schema registry and the browser.
+    /// Old brokers, cluster failures, large state, fault sweeps, Kerberos, Kafka Streams, the schema registry and the browser.
     Extended,
     /// The examples with PostgreSQL, Kafka Connect, RabbitMQ and Redis.
     Pipelines,
@@ -71,7 +71,7 @@ enum Step {
 
 const QUICK: [Step; 4] = [Step::Format, Step::Tidy, Step::RustLints, Step::RustTests];
 
-/// `Tests` skips the broker tests with this in their path and `Extended` selects them, so each runs in exactly one.
+/// `Tests` skips the tests with this in their path and `Extended` selects them, so each runs in exactly one.
 const EXTENDED: &str = "extended::";
 
 /// Broker tests that `Secured` skips: they set up their own connections, or take long and send no other requests.
@@ -89,7 +89,10 @@ const SIMULATIONS: [&str; 6] = [
 ];
 
 pub(crate) fn run(options: &Options) -> Result {
-    let steps = options.steps();
+    let mut steps = options.steps();
+    if steps.contains(&Step::Tests) {
+        steps.retain(|step| *step != Step::DocTests);
+    }
     if steps.is_empty() {
         return Err("none of the steps in --only belongs to --quick".to_owned());
     }
@@ -132,29 +135,35 @@ impl Options {
             Step::Tidy => tidy::run(),
             Step::Lints => build().and_then(|build| build.deny_warnings().and(build.deny_unbuilt_tests())),
             Step::Conformance => run::run(build()?.binary("conformance")?.arg(paths::root().join(CASES))),
-            // One at a time, because examples share the default state directory.
-            Step::DocTests => {
-                run::run(
-                    self.workspace("test")
-                        .args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]),
-                )
-            }
-            Step::Tests => {
+            Step::DocTests => run::run(&mut self.doc_tests()),
+            Step::Tests => std::thread::scope(|scope| {
                 let build = build()?;
-                build.run_with(build.broker_tests()?.args(["--skip", EXTENDED]))
-            }
+                let has_docs = self.steps().contains(&Step::DocTests);
+                let docs = has_docs.then(|| scope.spawn(|| run::quietly(&mut self.doc_tests())));
+                let tests = build.run_with(&["--skip", EXTENDED], &mut build.broker_tests()?);
+                let docs = docs.map_or(Ok(()), |docs| {
+                    docs.join().map_err(|_| "the doc test runner panicked")?
+                });
+                docs.and(tests)
+            }),
             Step::Secured => {
                 let mut tests = build()?.broker_tests()?;
                 tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
-                self.run_and_prebuild(tests.env("MILLSTREAM_TEST_SECURED", "1"), Step::Extended, &optimised())
+                tests.env("MILLSTREAM_TEST_SECURED", "1");
+                self.run_and_prebuild(|| run::run(&mut tests), Step::Extended, &optimised())
             }
             Step::Extended => {
                 run::run(&mut optimised())?;
-                let mut tests = build()?.broker_tests()?;
+                let build = build()?;
+                let mut tests = build.broker_tests()?;
                 // Several of these tests run three brokers each.
-                tests.args([EXTENDED, "--test-threads=3"]);
+                tests.arg("--test-threads=3");
                 tests.env("MILLSTREAM_TEST_APP", built("counting-app").get_program());
-                self.run_and_prebuild(&mut tests, Step::RustLints, &pure_rust())
+                self.run_and_prebuild(
+                    || build.run_with(&[EXTENDED], &mut tests),
+                    Step::RustLints,
+                    &pure_rust(),
+                )
             }
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Simulation => {
@@ -203,14 +212,21 @@ impl Options {
         cargo
     }
 
+    fn doc_tests(&self) -> Command {
+        let mut tests = self.workspace("test");
+        // One at a time, because examples share the default state directory.
+        tests.args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]);
+        tests
+    }
+
     /// Runs broker tests, and uses the time that they wait to build for a later step at the lowest priority.
-    fn run_and_prebuild(&self, tests: &mut Command, later: Step, build: &Command) -> Result {
+    fn run_and_prebuild(&self, tests: impl FnOnce() -> Result, later: Step, build: &Command) -> Result {
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {
                 // The later step repeats the command and reports its errors.
                 scope.spawn(|| run::niced(build).stderr(Stdio::null()).status());
             }
-            run::run(tests)
+            tests()
         })
     }
 }

@@ -16,7 +16,7 @@ const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
 /// Programs that only compute, so that no delay can fail them.
-const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation.rs", "state/tests/kinds", "dsl"];
+const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation", "state/tests/kinds", "dsl"];
 /// Tests that a step of their own builds.
 const BUILT_ELSEWHERE: [&str; 2] = [":!dsl/tests/messages.rs", ":!examples/pipelines"];
 
@@ -109,13 +109,18 @@ impl Build {
         self.run(|program| Some(self.command(program)))
     }
 
-    /// Runs the same programs and then `broker_tests`. The CPU-bound programs fill the time that the others wait.
-    pub(crate) fn run_with(&self, broker_tests: &mut Command) -> Result {
+    /// Runs the same programs with a filter, and then `broker_tests`. The CPU-bound programs fill the time that the others wait.
+    pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
         let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
+        let command = |program: &Program| {
+            let mut command = self.command(program);
+            command.args(filter);
+            command
+        };
         thread::scope(|scope| {
-            let background = scope.spawn(|| self.run(|p| computes(p).then(|| run::niced(&self.command(p)))));
-            let result = self.run(|p| (!computes(p)).then(|| self.command(p)));
-            let result = result.and(run::run(broker_tests));
+            let background = scope.spawn(|| self.run(|p| computes(p).then(|| run::niced(&command(p)))));
+            let result = self.run(|p| (!computes(p)).then(|| command(p)));
+            let result = result.and(run::run(broker_tests.args(filter)));
             result.and(background.join().map_err(|_| "the test runner panicked")?)
         })
     }
@@ -204,7 +209,10 @@ mod tests {
             for (program, brokers) in [("true", "true"), ("false", "true"), ("true", "false")] {
                 let mut build = build(program, "lib", true);
                 build.programs[0].source = source.into();
-                assert_eq!(build.run_with(&mut Command::new(brokers)).is_ok(), program == brokers);
+                assert_eq!(
+                    build.run_with(&[], &mut Command::new(brokers)).is_ok(),
+                    program == brokers
+                );
             }
         }
     }

@@ -82,37 +82,6 @@ fn among_three<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance
 }
 type Instance = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-#[test]
-fn three_instances_decide_each_payment_once() {
-    let server = KafkaServer::start(1).unwrap();
-    let common = ["card_decisions", "--exactly-once", "--threads", "1"];
-    let made = ["--generate", "--payments", "4000", "--cards", "1000"];
-    let one = decisions::Arguments::parse_from(on(&server, &[&common, &made]));
-    let figures = among_three(decisions::run(&one), || {
-        let another = decisions::Arguments::parse_from(on(&server, &[&common]));
-        Box::pin(async move { drop(decisions::run(&another).await) })
-    })
-    .unwrap();
-    assert!(figures.decided >= 4_000, "{figures}");
-    assert_eq!(figures.repeated, 0, "{figures}");
-    assert!(figures.precision() > 0.9 && figures.recall() > 0.6, "{figures}");
-}
-
-#[test]
-fn three_instances_judge_every_click() {
-    let server = KafkaServer::start(1).unwrap();
-    let common = ["recommendations", "--exactly-once", "--threads", "1"];
-    let made = ["--generate", "--visits", "300", "--people", "100"];
-    let one = recommendations::Arguments::parse_from(on(&server, &[&common, &made]));
-    let quality = among_three(recommendations::run(&one), || {
-        let another = recommendations::Arguments::parse_from(on(&server, &[&common]));
-        Box::pin(async move { drop(recommendations::run(&another).await) })
-    })
-    .unwrap();
-    let clicks = recommendations::Generator::new(1, 100, 300).clicks().len();
-    assert_eq!(quality.clicks, clicks as u64);
-}
-
 mod extended {
     use super::*;
 
@@ -134,5 +103,40 @@ mod extended {
     #[test]
     fn planted_fraud_is_found_on_kafka_3_9() {
         fraud_in_a_classic_group("3.9.1");
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn three_instances_decide_each_payment_once() {
+        let server = KafkaServer::start(1).unwrap();
+        let common = ["card_decisions", "--exactly-once", "--threads", "1"];
+        let made = ["--generate", "--payments", "4000", "--cards", "1000"];
+        let one = decisions::Arguments::parse_from(on(&server, &[&common, &made]));
+        let figures = among_three(decisions::run(&one), || {
+            let another = decisions::Arguments::parse_from(on(&server, &[&common]));
+            Box::pin(async move { drop(decisions::run(&another).await) })
+        })
+        .unwrap();
+        assert!(figures.decided >= 4_000, "{figures}");
+        assert_eq!(figures.repeated, 0, "{figures}");
+        assert!(figures.precision() > 0.9 && figures.recall() > 0.6, "{figures}");
+    }
+
+    #[test]
+    fn three_instances_judge_every_click() {
+        let server = KafkaServer::start(1).unwrap();
+        let common = ["recommendations", "--exactly-once", "--threads", "1"];
+        let made = ["--generate", "--visits", "300", "--people", "100"];
+        let one = recommendations::Arguments::parse_from(on(&server, &[&common, &made]));
+        let quality = among_three(recommendations::run(&one), || {
+            let another = recommendations::Arguments::parse_from(on(&server, &[&common]));
+            Box::pin(async move { drop(recommendations::run(&another).await) })
+        })
+        .unwrap();
+        let clicks = recommendations::Generator::new(1, 100, 300).clicks().len();
+        assert_eq!(quality.clicks, clicks as u64);
     }
 }

@@ -61,20 +61,6 @@ fn what_fits_into_memory_stays_there_however_many_tasks_there_are() {
 }
 
 #[test]
-fn no_file_is_written_for_next_to_nothing() {
-    for (tasks, least_kib) in [(1, 1024), (20, 64), (200, 8)] {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
-        let states = open(&engine, tasks);
-        let written = 48 << 20;
-        write(&states, written);
-        let files = flushes(&dir.path().join("app"));
-        assert!(files > 0, "{tasks} tasks: the memory has a limit");
-        assert!(written / files >= least_kib << 10, "{tasks} tasks: {files} files");
-    }
-}
-
-#[test]
 fn idle_tasks_give_way() {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
@@ -86,4 +72,22 @@ fn idle_tasks_give_way() {
     write(&states[..2], written);
     let files = flushes(&dir.path().join("app")) - before;
     assert!(written / files.max(1) >= 32 << 10, "{files} files");
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn no_file_is_written_for_next_to_nothing() {
+        for (tasks, least_kib) in [(1, 1024), (20, 64), (200, 8)] {
+            let dir = tempfile::tempdir().unwrap();
+            let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
+            let states = open(&engine, tasks);
+            let written = 48 << 20;
+            write(&states, written);
+            let files = flushes(&dir.path().join("app"));
+            assert!(files > 0, "{tasks} tasks: the memory has a limit");
+            assert!(written / files >= least_kib << 10, "{tasks} tasks: {files} files");
+        }
+    }
 }
