@@ -104,10 +104,6 @@ mod extended {
     fn planted_fraud_is_found_on_kafka_3_9() {
         fraud_in_a_classic_group("3.9.1");
     }
-}
-
-mod extended {
-    use super::*;
 
     #[test]
     fn three_instances_decide_each_payment_once() {
