@@ -102,8 +102,8 @@ impl StreamsConfig {
         let (state, cache) = (self.state_memory_limit(), self.record_cache_limit());
         Some(format!(
             "memory_bytes must be raised, or the budgets lowered: it leaves {} MiB for them, but they need {} MiB \
-             (state_memory_bytes {} MiB, record_cache_bytes {} MiB, and {} MiB for uncommitted_bytes and the client \
-             buffers of {} stream_threads)",
+             (state_memory_bytes {} MiB, record_cache_bytes {} MiB, and {} MiB for uncommitted_bytes, {FETCH} and \
+             buffer.memory with {} stream_threads)",
             available / MIB,
             mib(all),
             mib(state),

@@ -64,7 +64,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         setting: "memory_bytes",
-        must: "must be at least 64 MiB",
+        must: "must be at least 64 MiB (67.1 MB)",
         holds: |c| c.memory.total.is_none_or(|bytes| bytes >= super::memory::MIN_BYTES),
     },
     Rule {
