@@ -114,7 +114,11 @@ impl<'a> Harness<'a> {
             Ok(Run {
                 samples,
                 digest,
-                expected: workload.alone.map(|results| results(records)),
+                // Only the second stage of a workload has output.
+                expected: match workload.second_stage {
+                    Some(_) if options.load_only => Some(0),
+                    _ => workload.alone.map(|results| results(records)),
+                },
                 is_cold,
             })
         });

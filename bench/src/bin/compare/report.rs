@@ -133,7 +133,7 @@ impl Report {
         let &(first, engine, digest, expected) = outputs().next().ok_or("**MISSING**")?;
         match expected {
             _ if outputs().any(|(_, _, other, _)| *other != digest) => Err("**UNEQUAL**"),
-            _ if digest.results == 0 => Err("**EMPTY**"),
+            None if digest.results == 0 => Err("**EMPTY**"),
             Some(results) if results != digest.results => Err("**WRONG COUNT**"),
             Some(_) => Ok("count correct"),
             None if outputs().any(|(of, on, ..)| (of.name, *on) != (first.name, engine)) => Ok("equal"),
