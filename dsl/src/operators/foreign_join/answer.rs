@@ -141,20 +141,23 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         if subscription.instruction == Instruction::Forget {
             return Ok(None);
         }
+        let is_repeated = subscription.instruction == Instruction::KeepAndAnswer && is_recheck(record.headers);
+        let sends_row = !is_repeated && subscription.instruction != Instruction::ForgetAndAnswer;
         let found = match record.key {
             None => None,
-            Some(key) => self.read(cx, key, record.key_bytes, &mut answer.foreign)?,
+            Some(key) if sends_row => self.read(cx, key, record.key_bytes, &mut answer.foreign)?,
+            Some(key) => self.foreign.get(cx, key, record.key_bytes)?.map(|(_, time)| time),
         };
         if found.is_none() && subscription.instruction == Instruction::KeepAndAnswerIfFound {
             return Ok(None);
         }
-        if found.is_some() && subscription.instruction == Instruction::KeepAndAnswer && is_recheck(record.headers) {
+        if found.is_some() && is_repeated {
             // The stored subscription has had this response already.
             return Ok(None);
         }
         answer.hash = subscription.hash;
         answer.partition = subscription.partition;
-        if found.is_none() || subscription.instruction == Instruction::ForgetAndAnswer {
+        if found.is_none() || !sends_row {
             answer.foreign.clear();
         }
         Ok(Some(found.map_or(record.timestamp, |time| record.timestamp.max(time))))
