@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use crate::paths;
-use crate::run::{Result, output};
+use crate::run::{Result, off_by_default, output};
 
 /// The demo may compile so many crates, the workspace's own included: each costs every new user time, before they have seen anything.
 const MOST: usize = 132;
@@ -62,13 +62,11 @@ fn is_first_build() -> bool {
 /// A subcommand of cargo, without default features.
 fn cargo(subcommand: &str) -> Command {
     let mut cargo = plain_cargo();
-    if is_first_build() && std::env::var_os("CARGO_INCREMENTAL").is_none() {
+    if is_first_build() {
         // Notes for compiling changed crates sooner take a third of the time themselves, and whoever only looks never needs them.
-        cargo.env("CARGO_INCREMENTAL", "0");
+        off_by_default(&mut cargo, "CARGO_INCREMENTAL");
     }
-    if std::env::var_os("CARGO_PROFILE_DEV_DEBUG").is_none() {
-        cargo.env("CARGO_PROFILE_DEV_DEBUG", "0");
-    }
+    off_by_default(&mut cargo, "CARGO_PROFILE_DEV_DEBUG");
     cargo.args([subcommand, "--locked", "--no-default-features"]);
     cargo
 }

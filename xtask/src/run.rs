@@ -89,6 +89,11 @@ pub(crate) fn niced(command: &Command) -> Command {
     nice
 }
 
+/// Switches a setting of cargo off, unless the user has set its variable.
+pub(crate) fn off_by_default(cargo: &mut Command, variable: &str) {
+    cargo.env(variable, std::env::var_os(variable).unwrap_or_else(|| "0".into()));
+}
+
 /// Returns the environment variables that a command sets.
 pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
     let set = command.get_envs();

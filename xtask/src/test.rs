@@ -206,7 +206,7 @@ impl Options {
         cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
         cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
         for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
-            cargo.env(name, std::env::var_os(name).unwrap_or_else(|| "0".into()));
+            run::off_by_default(&mut cargo, name);
         }
         rocksdb::link(&mut cargo);
         cargo
