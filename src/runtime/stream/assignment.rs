@@ -208,7 +208,7 @@ impl StreamThread {
                 }
                 match database {
                     Some(database) => self.cx.updater.send(Command::Close(name, database)),
-                    None => tracing::error!(task = name, "a store of a closed task is still referenced"),
+                    None => tracing::error!(task = name, "the state of a closed task was not flushed to disk"),
                 }
             }
             Slot::Restoring(ticket) => self.cancel_opening(ticket),

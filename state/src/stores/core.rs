@@ -705,6 +705,9 @@ impl Core {
 
     /// The rows were written, to the database or to a staged batch.
     pub(crate) fn committed(&self) {
+        if let Some(index) = self.by_time.get() {
+            index.committed();
+        }
         let expired = self.expired_below.borrow();
         let newly_expired = expired.as_deref().filter(|_| self.expiry_pending.take());
         rows!(self, |rows| HeldRows::committed(rows, newly_expired));

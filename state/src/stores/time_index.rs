@@ -2,21 +2,29 @@
 //!
 //! The time of a row is its first eight bytes: the timestamp, or else the start of the value. The index is a local store with
 //! the keys `time(8) ++ key`. Every row has an entry at or before its time. A row that moves to a later time keeps its entry,
-//! which is postponed in memory when it comes up, so that most rows write to the index only when they are created and deleted.
+//! which is moved only when it comes up.
+//!
+//! A running task keeps a small index in memory alone, because rebuilding it costs less than writing every change.
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use crate::database::Mark;
 use crate::format::{leading_time, row_time, small_bytes::Key};
 use crate::stores::core::Core;
-use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StoreKind, StoreSpec};
+use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StateError, StoreKind, StoreSpec};
 
 const PAGE_ENTRIES: usize = 256;
-/// Postponed entries, of about 64 bytes each, may take a quarter of the index's share of the row cache.
-const BUDGET_PER_POSTPONED: usize = 256;
+/// An entry in a `BTreeSet` whose nodes are partly full.
+const ENTRY_BYTES: usize = 64;
 /// The top bit of a time selects one of two independent timelines.
 const SECOND_TIMELINE: u64 = 1 << 63;
+/// The checkpoint of an index whose store lacks entries. It matches no offset, so the index is rebuilt.
+pub(crate) const NOT_STORED: Mark = Mark {
+    offset: None,
+    observed: -2,
+};
 
 impl StoreSpec {
     /// Returns the store that indexes this key-value store by time. A task that has both maintains the index.
@@ -63,8 +71,6 @@ struct Head {
     end: Vec<u8>,
     /// No entry after `end` is earlier.
     beyond: u64,
-    /// Entries at the time that they come up again, with the earlier time at which they are stored.
-    postponed: BTreeMap<Key, u64>,
 }
 
 impl Head {
@@ -73,25 +79,11 @@ impl Head {
             entries: BTreeSet::new(),
             end: Vec::new(),
             beyond: time,
-            postponed: BTreeMap::new(),
         }
     }
 
-    /// None: there is no entry, or the index has to be read further.
-    fn first(&self) -> Option<&Key> {
-        match (self.entries.first(), self.postponed.keys().next()) {
-            (Some(stored), Some(postponed)) => Some(stored.min(postponed)),
-            (None, postponed) => postponed.filter(|entry| leading_time(entry) < self.beyond),
-            (stored, None) => stored,
-        }
-    }
-
-    /// Returns the time at which the entry is stored.
-    fn remove(&mut self, entry: &[u8]) -> u64 {
-        self.postponed.remove(entry).unwrap_or_else(|| {
-            self.entries.remove(entry);
-            leading_time(entry)
-        })
+    fn earliest(&self) -> u64 {
+        self.entries.first().map_or(self.beyond, |first| leading_time(first))
     }
 
     fn insert(&mut self, entry: &[u8]) {
@@ -133,6 +125,19 @@ impl Head {
     }
 }
 
+fn entry_bytes(entry: &[u8]) -> usize {
+    ENTRY_BYTES + Key::beside(entry.len())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kept {
+    /// Nothing has been read or written yet.
+    Unknown,
+    /// The heads have all entries, which take so many bytes, and the store has none.
+    InMemory(usize),
+    InStore,
+}
+
 /// The index of a running task's store.
 pub(crate) struct TimeIndex {
     pub(crate) core: Rc<Core>,
@@ -140,6 +145,9 @@ pub(crate) struct TimeIndex {
     /// A lower bound for the times of each timeline.
     earliest: [Cell<i64>; 2],
     entry: RefCell<Vec<u8>>,
+    kept: Cell<Kept>,
+    /// `kept` when the overlay was last written or staged.
+    kept_at_commit: Cell<Kept>,
 }
 
 impl TimeIndex {
@@ -150,6 +158,8 @@ impl TimeIndex {
             heads,
             earliest: Default::default(),
             entry: RefCell::default(),
+            kept: Cell::new(Kept::Unknown),
+            kept_at_commit: Cell::new(Kept::Unknown),
         }
     }
 
@@ -157,14 +167,71 @@ impl TimeIndex {
     pub(crate) fn reset(&self) {
         self.heads.replace([0, SECOND_TIMELINE].map(Head::starting_at));
         self.earliest.iter().for_each(|time| time.set(0));
+        self.kept.set(Kept::Unknown);
+        self.committed();
+    }
+
+    /// The overlay was written or staged.
+    pub(crate) fn committed(&self) {
+        self.kept_at_commit.set(self.kept.get());
+    }
+
+    /// Whether a commit of the overlay, or else of what is staged, leaves the store with all entries.
+    pub(crate) fn is_stored(&self, with_overlay: bool) -> bool {
+        let kept = if with_overlay { &self.kept } else { &self.kept_at_commit };
+        !matches!(kept.get(), Kept::InMemory(_))
+    }
+
+    /// Before the first use, moves the entries into memory if they fit. Returns whether this was the first use.
+    fn load(&self) -> Result<bool> {
+        if self.kept.get() != Kept::Unknown {
+            return Ok(false);
+        }
+        if self.core.database.mark(self.core.index) == Some(NOT_STORED) {
+            return Err(StateError::Poisoned);
+        }
+        let (mut entries, mut bytes) = (Vec::<Key>::new(), 0);
+        while bytes <= self.core.clean_budget_bytes() {
+            let lo = entries.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&**last));
+            let page = self.core.page((lo, Bound::Unbounded), false, PAGE_ENTRIES)?;
+            if page.is_empty() {
+                return self.keep_in_memory(entries, bytes).map(|()| true);
+            }
+            bytes += page.iter().map(|row| entry_bytes(&row.key)).sum::<usize>();
+            entries.extend(page.iter().map(|row| Key::from(&*row.key)));
+        }
+        self.kept.set(Kept::InStore);
+        Ok(true)
+    }
+
+    fn keep_in_memory(&self, entries: Vec<Key>, bytes: usize) -> Result<()> {
+        entries.iter().try_for_each(|entry| self.core.put(entry, None, -1))?;
+        let (second, first) = entries
+            .into_iter()
+            .partition(|entry| leading_time(entry) >= SECOND_TIMELINE);
+        for (is_second, entries) in [(false, first), (true, second)] {
+            self.with_head(is_second, |head| (head.entries, head.beyond) = (entries, u64::MAX));
+        }
+        self.kept.set(Kept::InMemory(bytes));
+        Ok(())
+    }
+
+    /// Moves the entries from memory to the store, where they stay while the task runs.
+    fn spill(&self) -> Result<()> {
+        for head in &mut *self.heads.borrow_mut() {
+            let mut entries = head.entries.iter();
+            entries.try_for_each(|entry| self.core.put(entry, Some(&[]), -1))?;
+            *head = Head::starting_at(head.earliest());
+        }
+        self.kept.set(Kept::InStore);
+        Ok(())
     }
 
     fn with_head<T>(&self, is_second: bool, f: impl FnOnce(&mut Head) -> T) -> T {
         let timeline = usize::from(is_second);
         let head = &mut self.heads.borrow_mut()[timeline];
         let result = f(head);
-        let earliest = head.first().map_or(head.beyond, |first| leading_time(first));
-        self.earliest[timeline].set((earliest & !SECOND_TIMELINE).cast_signed());
+        self.earliest[timeline].set((head.earliest() & !SECOND_TIMELINE).cast_signed());
         result
     }
 
@@ -172,50 +239,50 @@ impl TimeIndex {
     pub(crate) fn update(&self, rows: &Core, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
         let new = value.map(|value| row_time(rows.spec.kind.is_timestamped(), value, timestamp));
         match (rows.time_of(key)?, new) {
-            (Some(old), Some(new)) if covers(old, new) => Ok(()),
+            (Some(old), Some(new)) if old <= new && (old ^ new) < SECOND_TIMELINE => Ok(()),
             (old, new) => self.move_entry(key, old, new),
         }
     }
 
     #[inline(never)]
     fn move_entry(&self, key: &[u8], from: Option<u64>, to: Option<u64>) -> Result<()> {
+        self.load()?;
         let entry = &mut *self.entry.borrow_mut();
         if let Some(time) = from {
             write_entry(time, key, entry);
-            let stored_at = self.with_head(time >= SECOND_TIMELINE, |head| head.remove(entry));
-            write_entry(stored_at, key, entry);
-            self.core.put(entry, None, -1)?;
+            self.remove(entry, time >= SECOND_TIMELINE)?;
         }
         if let Some(time) = to {
             write_entry(time, key, entry);
-            self.core.put(entry, Some(&[]), -1)?;
-            self.with_head(time >= SECOND_TIMELINE, |head| head.insert(entry));
+            self.insert(entry, time >= SECOND_TIMELINE)?;
         }
         Ok(())
     }
 
-    /// Moves an entry to a later time without a write. False: it has to be moved in the store.
-    fn postpone(&self, key: &[u8], from: u64, to: u64) -> bool {
-        let entry = &mut *self.entry.borrow_mut();
-        let limit = self.core.clean_budget_bytes() / BUDGET_PER_POSTPONED;
-        self.with_head(from >= SECOND_TIMELINE, |head| {
-            write_entry(to, key, entry);
-            // Replacing a postponed entry would leave its stored one behind.
-            if head.postponed.len() >= limit || head.postponed.contains_key(entry.as_slice()) {
-                return false;
-            }
-            let later = Key::from(entry.as_slice());
-            write_entry(from, key, entry);
-            let stored_at = head.remove(entry);
-            head.postponed.insert(later, stored_at);
-            true
-        })
+    fn remove(&self, entry: &[u8], is_second: bool) -> Result<()> {
+        let was_there = self.with_head(is_second, |head| head.entries.remove(entry));
+        match self.kept.get() {
+            Kept::InMemory(bytes) if was_there => self.kept.set(Kept::InMemory(bytes - entry_bytes(entry))),
+            Kept::InMemory(_) => {}
+            _ => self.core.put(entry, None, -1)?,
+        }
+        Ok(())
     }
-}
 
-/// Whether an entry at the time `old` also serves a row of the time `new`.
-fn covers(old: u64, new: u64) -> bool {
-    old <= new && (old ^ new) < SECOND_TIMELINE
+    fn insert(&self, entry: &[u8], is_second: bool) -> Result<()> {
+        let Kept::InMemory(mut bytes) = self.kept.get() else {
+            self.with_head(is_second, |head| head.insert(entry));
+            return self.core.put(entry, Some(&[]), -1);
+        };
+        if self.with_head(is_second, |head| head.entries.insert(entry.into())) {
+            bytes += entry_bytes(entry);
+            self.kept.set(Kept::InMemory(bytes));
+        }
+        if bytes > self.core.clean_budget_bytes() {
+            self.spill()?;
+        }
+        Ok(())
+    }
 }
 
 impl Core {
@@ -245,11 +312,12 @@ impl KeyValueStore {
         let Some(index) = self.core.by_time.get() else {
             return Ok(false);
         };
+        index.load()?;
         index.with_head(is_second, |head| {
             if head.entries.is_empty() && head.beyond < u64::MAX {
                 head.read_on(&index.core, is_second)?;
             }
-            Ok(!head.entries.is_empty() || !head.postponed.is_empty())
+            Ok(!head.entries.is_empty())
         })
     }
 
@@ -262,8 +330,11 @@ impl KeyValueStore {
         let Some(index) = self.core.by_time.get() else {
             return Ok(false);
         };
+        if index.load()? {
+            return Ok(false);
+        }
         let filed_at = index.with_head(is_second, |head| {
-            let Some(first) = head.first() else {
+            let Some(first) = head.entries.first() else {
                 return head.read_on(&index.core, is_second).map(|()| None);
             };
             key.clear();
@@ -273,7 +344,6 @@ impl KeyValueStore {
         let Some(filed_at) = filed_at else { return Ok(false) };
         match self.core.time_of(key)? {
             Some(time) if time == filed_at => Ok(true),
-            Some(time) if covers(filed_at, time) && index.postpone(key, filed_at, time) => Ok(false),
             time => index.move_entry(key, Some(filed_at), time).map(|()| false),
         }
     }

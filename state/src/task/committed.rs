@@ -16,7 +16,7 @@ use crate::rows::table::Table;
 use crate::stores::lru::Recency;
 use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
-use crate::stores::time_index::indexed;
+use crate::stores::time_index::{NOT_STORED, indexed};
 use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::Indexing;
@@ -445,6 +445,22 @@ impl TaskDatabase {
     pub(crate) fn discard_staged(&mut self) {
         self.persistent.discard();
         self.memory.discard();
+    }
+
+    /// Rebuilds the time indexes that the running task kept in memory. After a failure, writes and these indexes return errors.
+    pub(crate) fn store_indexes(&mut self) {
+        for pair in self.missing_indexes() {
+            if let Err(error) = self.indexing(pair).repair() {
+                tracing::warn!(store = %self.specs[pair.1].name, %error, "cannot write the index; it is rebuilt when the task opens");
+                self.poisoned = true;
+            }
+        }
+    }
+
+    pub(crate) fn missing_indexes(&self) -> Vec<(usize, usize)> {
+        let mut pairs = indexed(&self.specs);
+        pairs.retain(|(_, index)| self.of(StoreIndex(*index as u32)).mark(*index) == NOT_STORED);
+        pairs
     }
 
     pub(crate) fn staged_bytes(&self) -> usize {

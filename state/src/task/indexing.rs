@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use crate::database::{Database, Mark};
 use crate::format::{leading_time, row_time};
-use crate::stores::time_index::write_entry;
+use crate::stores::time_index::{NOT_STORED, write_entry};
 use crate::task::load::{Load, Newest};
 use crate::{Result, StoreSpec};
 
@@ -67,7 +67,7 @@ impl<'a> Indexing<'a> {
             passed = Some(last);
         }
         self.database.drop_order(self.store);
-        self.write(offset)
+        self.write(index_mark(offset))
     }
 
     /// Indexes restored rows before they are written. Old entries are removed, because nothing consumes those of a standby.
@@ -81,7 +81,7 @@ impl<'a> Indexing<'a> {
                 self.push(key, row, true)?;
             }
         }
-        self.write(offset)
+        self.write(index_mark(offset))
     }
 
     fn push(&mut self, key: &[u8], row: &[u8], is_present: bool) -> Result<()> {
@@ -94,13 +94,13 @@ impl<'a> Indexing<'a> {
         if self.entries.bytes() < self.database.load_bytes() / 2 {
             return Ok(());
         }
-        self.write(None)
+        self.write(NOT_STORED)
     }
 
-    fn write(&mut self, offset: Option<i64>) -> Result<()> {
+    fn write(&mut self, mark: Mark) -> Result<()> {
         let entries = std::mem::replace(&mut self.entries, Load::new(Mark::default()));
         let sorted = entries.newest();
         self.database
-            .load(self.index, &mut sorted.iter(), entries.bytes(), index_mark(offset))
+            .load(self.index, &mut sorted.iter(), entries.bytes(), mark)
     }
 }

@@ -7,7 +7,7 @@ use crate::database::{MakeReader, Mark};
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
-use crate::stores::time_index::{TimeIndex, indexed};
+use crate::stores::time_index::{NOT_STORED, TimeIndex, indexed};
 use crate::task::age::Written;
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
@@ -346,7 +346,10 @@ impl TaskState {
         }
         for (store, core) in cores.iter().enumerate() {
             if let Some(index) = core.by_time.get() {
-                checkpoints[index.core.index.0 as usize].mark = index_mark(checkpoints[store].mark.offset);
+                checkpoints[index.core.index.0 as usize].mark = match index.is_stored(with_overlay) {
+                    true => index_mark(checkpoints[store].mark.offset),
+                    false => NOT_STORED,
+                };
             }
         }
         self.inner.database.with_mut(|database| {
@@ -382,6 +385,7 @@ impl TaskState {
     pub fn discard(&self) {
         if let Some(database) = self.inner.database.inner.borrow_mut().as_mut() {
             database.discard_staged();
+            database.store_indexes();
         }
         self.inner.cores.iter().for_each(|core| core.discard());
         self.inner.notes.clear();
@@ -444,6 +448,8 @@ impl TaskState {
         if let Some(globals) = &self.inner.globals {
             globals.take();
         }
-        self.inner.database.take()
+        // Opening it again rebuilds an index that could not be written.
+        let database = self.inner.database.take();
+        database.filter(|database| database.missing_indexes().is_empty())
     }
 }

@@ -1,6 +1,7 @@
 //! The time index against a `BTreeMap`, through commits, aborts, reopening and restoration.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use millstream_state::{
     KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskOptions, TaskState,
@@ -62,10 +63,10 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, mut seed: u64) {
     let mut standby = engine.open_task("0_1", &specs).unwrap();
     let (mut committed, mut logged) = (Model::new(), 0);
     let timelines = if spec.kind.is_timestamped() { 1 } else { 2 };
-    // One deployment runs without the index.
-    for (stores, row_cache_bytes) in [(2, 1 << 24), (1, 1 << 24), (2, 1 << 16), (2, 1 << 24)] {
+    // One deployment runs without the index. The index fits in memory with 16 MiB, sometimes with 256 KiB, and never with less.
+    for (stores, row_cache_bytes) in [(2, 1 << 18), (2, 1 << 24), (1, 1 << 24), (2, 1 << 16), (2, 1 << 24)] {
         let options = TaskOptions {
-            cache_bytes: 1 << 20,
+            cache_bytes: row_cache_bytes.min(1 << 20),
             row_cache_bytes,
             globals: None,
         };
@@ -157,22 +158,63 @@ fn wiping_either_store_keeps_the_index_consistent() {
     }
 }
 
+/// Returns a task whose index fits in memory up to 128 entries.
+fn small_task(database: TaskDatabase) -> TaskState {
+    TaskState::with(database, Changelog::new(), TaskOptions::default())
+}
+
+fn fill(state: &TaskState, model: &mut Model, keys: Range<i64>) {
+    for key in keys {
+        put(&state.key_value("kv").unwrap(), &key.to_be_bytes(), Some(key % 7));
+        model.insert(key.to_be_bytes().into(), key % 7);
+    }
+}
+
 #[test]
-fn a_renewed_row_keeps_its_stored_entry_until_it_is_deleted() {
+fn a_small_index_is_not_written_while_its_task_runs() {
+    let uncommitted = |stores: usize, keys| {
+        let specs = [key_value(), key_value().time_index()];
+        let state = small_task(StateEngine::in_memory().open_task("0_0", &specs[..stores]).unwrap());
+        fill(&state, &mut Model::new(), 0..keys);
+        state.uncommitted_bytes()
+    };
+    assert_eq!(uncommitted(2, 100), uncommitted(1, 100));
+    assert!(uncommitted(2, 200) > uncommitted(1, 200));
+}
+
+#[test]
+fn an_index_is_whole_if_it_leaves_memory_around_a_commit() {
     let specs = [key_value(), key_value().time_index()];
-    let database = StateEngine::in_memory().open_task("0_0", &specs).unwrap();
-    let state = TaskState::new(database, Changelog::new(), 0);
-    let store = state.key_value("kv").unwrap();
-    put(&store, b"a", Some(5));
-    put(&store, b"a", Some(9));
-    state.commit(&[]).unwrap();
-    while !store.earliest_row(false, &mut Vec::new()).unwrap() {}
-    assert_eq!(store.earliest_time(false), 9);
-    assert!(store.has_times(false).unwrap());
-    assert_eq!(state.uncommitted_bytes(), 0);
-    put(&store, b"a", None);
-    assert!(!store.has_times(false).unwrap());
-    state.commit(&[]).unwrap();
-    drop(store);
-    assert!(state.into_database().unwrap().rows(INDEX).unwrap().is_empty());
+    for (staged, later, is_closed) in [100, 200]
+        .into_iter()
+        .flat_map(|staged| [(staged, 0), (staged, 100)])
+        .flat_map(|(staged, later)| [(staged, later, false), (staged, later, true)])
+    {
+        let engine = StateEngine::on_memory_disk(&MemoryDisk::new("p"));
+        let (state, mut model) = (small_task(engine.open_task("0_0", &specs).unwrap()), Model::new());
+        fill(&state, &mut model, 0..staged);
+        state.stage().unwrap();
+        fill(&state, &mut Model::new(), staged..staged + later);
+        state.commit_staged(&[(STORE, staged)]).unwrap();
+        let database = is_closed.then(move || state.into_database().unwrap());
+        assert_drains(
+            database.unwrap_or_else(|| engine.open_task("0_0", &specs).unwrap()),
+            model,
+        );
+    }
+}
+
+#[test]
+fn an_index_that_cannot_be_written_at_the_close_is_rebuilt_on_opening() {
+    let (specs, disk) = ([key_value(), key_value().time_index()], MemoryDisk::new("p"));
+    let engine = StateEngine::on_memory_disk(&disk);
+    let (state, mut model) = (small_task(engine.open_task("0_0", &specs).unwrap()), Model::new());
+    fill(&state, &mut model, 0..100);
+    state.commit(&[(STORE, 100)]).unwrap();
+    disk.fail_writes(u32::MAX);
+    state.discard();
+    assert!(state.key_value("kv").unwrap().has_times(false).is_err());
+    assert!(state.into_database().is_none());
+    disk.fail_writes(0);
+    assert_drains(engine.open_task("0_0", &specs).unwrap(), model);
 }
