@@ -17,7 +17,8 @@ pub struct Faults {
     pub pauses: bool,
     /// One thread stalls while the others, including heartbeats, continue; or user functions take seconds per record.
     pub stalls: bool,
-    /// Requests and responses are lost, or arrive long after their sender has timed out.
+    /// Requests and responses are lost, or arrive long after their sender has timed out. Under at-least-once
+    /// processing, a killed instance's write may also arrive after its restart.
     pub losses: bool,
     /// An instance is temporarily cut off from the cluster.
     pub cut_offs: bool,

@@ -7,7 +7,7 @@ use super::{
     network::InstanceNetwork,
     pace::SlowFunctions,
     simulator::Plan,
-    world::SharedWorld,
+    world::{SharedWorld, lock},
 };
 use crate::{
     clock::Now,
@@ -189,6 +189,10 @@ impl Instance {
     fn begin(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
         let config = &plan.config;
         self.start_at_us = u64::MAX;
+        // Only a transaction fences the writes of the previous process. Without one they are a fault of their own.
+        if !plan.faults.losses && !config.exactly_once() {
+            lock(&self.world).lose_writes(self.index);
+        }
         self.life = Life::Starting {
             check: Box::new(StartupCheck::new(
                 &self.topology,

@@ -159,6 +159,10 @@ impl<'a> Simulation<'a> {
         let mut left = None;
         let recovered = self.advance(within, |sim| {
             left = sim.checker.left_over(sim.plan, true)?;
+            // A killed instance's write is not fenced, and may add records to a repartition topic.
+            if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_under_way() {
+                left = Some("a produce request has not arrived".into());
+            }
             Ok(left.is_none() && sim.feed.next_us() == u64::MAX && sim.instances.iter().all(Instance::is_running))
         })?;
         if !recovered {

@@ -38,6 +38,12 @@ pub(super) struct Parcel {
     pub(super) given_up: bool,
 }
 
+impl Parcel {
+    fn is_write_under_way(&self) -> bool {
+        self.legs.iter().any(|(_, leg)| matches!(leg, Leg::Arrive)) && self.message.kind() == RequestKind::Produce
+    }
+}
+
 /// The state of the network.
 #[derive(Debug, Default)]
 pub(super) struct Weather {
@@ -149,6 +155,17 @@ impl World {
     /// When the next leg of some message is due.
     pub(super) fn next_parcel_us(&self) -> u64 {
         self.parcels.keys().next().map_or(u64::MAX, |(at, _)| *at)
+    }
+
+    /// Whether a produce request has yet to reach its broker.
+    pub(super) fn has_writes_under_way(&self) -> bool {
+        self.parcels.values().any(Parcel::is_write_under_way)
+    }
+
+    /// Loses the produce requests of an instance that have not reached their broker.
+    pub(super) fn lose_writes(&mut self, instance: usize) {
+        self.parcels
+            .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_under_way());
     }
 
     /// The message whose next leg is due.

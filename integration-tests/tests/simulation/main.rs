@@ -276,8 +276,11 @@ fn ordered_topologies_give_the_results_of_the_driver_on_sorted_input() {
 
 #[test]
 fn operators_equal_their_models() {
+    // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
+    let late_writes = [5_106, 5_764];
     for suite in millstream_integration_tests::simulation::operators::SUITES {
-        for seed in (suite.first_seed()..).take(12) {
+        let known = late_writes.into_iter().filter(|_| suite.name == "rolling");
+        for seed in (0..12).chain(known).map(|n| suite.first_seed() + n) {
             suite
                 .run(seed, false)
                 .unwrap_or_else(|violation| panic!("{}: {violation}", suite.name));
