@@ -41,7 +41,7 @@ impl App {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Store {
-    /// In memory; compiles in about a minute, with nothing but Rust.
+    /// In memory; compiles in about two minutes, with nothing but Rust.
     Memory,
     /// On disk. The first build compiles librdkafka, and RocksDB unless it is prebuilt: about 15 minutes on two cores.
     Rocksdb,
@@ -51,6 +51,7 @@ enum Store {
 const STATE_DIR: &str = "--state-dir";
 /// An argument that the example has with the feature `http` only, which compiles more.
 const HTTP: &str = "--http";
+const PAYMENTS: &str = "--payments";
 
 fn has(arguments: &[&str], name: &str) -> bool {
     arguments
@@ -61,11 +62,15 @@ fn has(arguments: &[&str], name: &str) -> bool {
 pub(crate) fn run(options: &Options) -> Result {
     let (store, arguments) = chosen(options.store, &options.arguments)?;
     if store == Store::Memory {
-        println!("the first build compiles nothing but Rust: about a minute on two cores");
+        println!("the first build compiles nothing but Rust: about two minutes on two cores");
+        // This build is not optimised, so it gets a fifth of the input.
+        let is_shortened = options.app == App::Fraud && !has(&arguments, PAYMENTS);
         let mut features = Vec::new();
         features.extend(has(&arguments, HTTP).then_some("http"));
         features.extend((options.app == App::Decisions).then_some("schemas"));
-        return run::run(lean::program("millstream-examples", options.app.program(), &features).args(arguments));
+        let mut demo = lean::program("millstream-examples", options.app.program(), &features);
+        demo.args(is_shortened.then_some([PAYMENTS, "40000"]).into_iter().flatten());
+        return run::run(demo.args(arguments));
     }
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
     let first = match rocksdb::ready() {

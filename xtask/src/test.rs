@@ -208,6 +208,8 @@ impl Options {
         for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
             run::off_by_default(&mut cargo, name);
         }
+        // librdkafka ignores the profile and would be compiled with `-O2 -g`.
+        cargo.env("CFLAGS", std::env::var_os("CFLAGS").unwrap_or_else(|| "-O0 -g0".into()));
         rocksdb::link(&mut cargo);
         cargo
     }
