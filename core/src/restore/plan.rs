@@ -29,7 +29,7 @@ pub struct Lost {
 }
 
 impl StorePlan {
-    /// As [`of`](Self::of), where a changelog that has lost records is noticed. `logged`: records of it are committed.
+    /// Plans a restore, and detects a changelog that has lost records. `logged`: records of it are committed.
     pub fn checked(
         stored: Option<i64>,
         bounds: ChangelogBounds,

@@ -59,7 +59,7 @@ pub struct SourceProgress {
 #[derive(Clone, Copy)]
 pub struct Timeouts {
     pub fetch: Duration,
-    /// For records in [`Written`], which never arrive if the topic was truncated.
+    /// For records in `Written`, which never arrive if the topic was truncated.
     pub written: Duration,
 }
 
