@@ -1,8 +1,15 @@
 //! Members wait for the leader: it must not take long.
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 use super::world::{NOW_MS, World, subtopology};
 use crate::assignor::plan;
+
+/// Unlike the wall clock, it does not depend on what else the machine runs.
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
 
 #[test]
 fn a_thousand_tasks_of_fifty_members_are_shared_out_within_a_moment() {
@@ -11,9 +18,9 @@ fn a_thousand_tasks_of_fifty_members_are_shared_out_within_a_moment() {
     let mut slowest = Duration::ZERO;
     let mut step = |world: &mut World| {
         let joined = world.joined();
-        let start = Instant::now();
+        let start = cpu_time();
         let plan = plan(&joined, &world.tasks, &world.settings, NOW_MS);
-        slowest = slowest.max(start.elapsed());
+        slowest = slowest.max(cpu_time() - start);
         world.follow(&plan);
         world.catch_up();
     };
@@ -23,6 +30,6 @@ fn a_thousand_tasks_of_fifty_members_are_shared_out_within_a_moment() {
     step(&mut world);
     (0..10).for_each(|process| world.stop(process));
     step(&mut world);
-    // Optimised it takes 20 ms. This is for builds without, on busy machines.
-    assert!(slowest < Duration::from_secs(5), "{slowest:?}");
+    // Optimised it takes 20 ms. This is for builds without.
+    assert!(!slowest.is_zero() && slowest < Duration::from_secs(5), "{slowest:?}");
 }
