@@ -209,6 +209,9 @@ fn a_failed_call_has_no_effect() {
 #[test]
 fn a_hot_key_keeps_one_index_entry() {
     let driver = start(&topology(|stream| timeouts(&stream, Keyed::named("t").ttl(millis(50)))));
+    // These keys move both indexes from memory to their stores, and then expire.
+    driver.state().unwrap().share_memory(0, 0);
+    (0..200).for_each(|key| pipe(&driver, &[(&key.to_string(), 1, 0)]));
     (0..500).for_each(|time| pipe(&driver, &[("a", 1, time)]));
     for index in ["t.ttl-index", "t-timers.timer-index"] {
         assert_eq!(
