@@ -170,7 +170,12 @@ fn mechanism(properties: &Properties, host: &str, tokens: Option<SaslTokens>) ->
     };
     let (user, password) = (user.to_owned(), password.to_owned());
     Ok(match hash {
-        Some(hash) => Mechanism::Scram { hash, user, password },
+        Some(hash) => Mechanism::Scram {
+            hash,
+            user,
+            password,
+            cache: Default::default(),
+        },
         None if user.contains('\0') || password.contains('\0') => {
             return wrong("SASL PLAIN credentials must not contain null characters");
         }

@@ -38,6 +38,7 @@ pub(super) enum Mechanism {
         hash: Hash,
         user: String,
         password: String,
+        cache: scram::SaltCache,
     },
     OauthBearer(Tokens),
     #[cfg(feature = "kerberos")]
@@ -69,12 +70,17 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
         Mechanism::Plain { user, password } => {
             say(connection, mechanism, format!("\0{user}\0{password}"), CREDENTIALS).await?
         }
-        Mechanism::Scram { hash, user, password } => {
+        Mechanism::Scram {
+            hash,
+            user,
+            password,
+            cache,
+        } => {
             let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
             let scram = scram::Scram::new(*hash, user, password, nonce);
             let challenge = say(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
             let odd = |what: String| unexpected(connection.address(), &what);
-            let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(odd)?;
+            let (proof, expected) = scram.prove(&challenge.auth_bytes, cache).map_err(odd)?;
             let last = say(connection, mechanism, proof, CREDENTIALS).await?;
             let odd = |what: String| unexpected(connection.address(), &what);
             expected.check(&last.auth_bytes).map_err(odd)?;

@@ -3,6 +3,7 @@
 //! Kafka takes passwords as the bytes they are, without the normalisation of names and passwords (SASLprep) that the RFC
 //! asks for; so does this.
 use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use hmac::{Hmac, KeyInit, Mac};
@@ -48,6 +49,26 @@ impl Hash {
     }
 }
 
+/// The salted password for the last salt and iteration count. Salting is slow by design, and would otherwise block the
+/// client's I/O thread for each new connection.
+#[derive(Default)]
+pub(crate) struct SaltCache(Mutex<Option<(Salt, Vec<u8>)>>);
+
+/// With its iteration count.
+type Salt = (Vec<u8>, u32);
+
+impl SaltCache {
+    fn salted(&self, hash: Hash, password: &str, salt: Salt) -> Vec<u8> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(known, _)| *known != salt);
+        let (_, salted) = last.get_or_insert_with(|| {
+            let salted = hash.salted(password.as_bytes(), &salt.0, salt.1);
+            (salt, salted)
+        });
+        salted.clone()
+    }
+}
+
 /// One authentication. Messages are made and read here, and travel elsewhere.
 pub(super) struct Scram<'a> {
     hash: Hash,
@@ -75,11 +96,11 @@ impl<'a> Scram<'a> {
         format!("n,,{}", self.first_bare)
     }
 
-    /// The proof for the broker's challenge.
+    /// The proof for the broker's challenge. `cache` must belong to this hash and password.
     ///
     /// # Errors
     /// What is wrong with the challenge.
-    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
+    pub(super) fn prove(&self, challenge: &[u8], cache: &SaltCache) -> Result<(String, Expected), String> {
         let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
         if fields.contains_key("m") {
@@ -100,7 +121,7 @@ impl<'a> Scram<'a> {
         }
         let last_bare = format!("c=biws,r={nonce}");
         let signed = format!("{},{challenge},{last_bare}", self.first_bare);
-        let salted = self.hash.salted(self.password.as_bytes(), &salt, iterations);
+        let salted = cache.salted(self.hash, self.password, (salt, iterations));
         self.signatures(&salted, signed.as_bytes())
             .map(|(proof, expected)| (format!("{last_bare},p={}", BASE64.encode(proof)), expected))
             .ok_or_else(|| "no proof".into())
@@ -143,7 +164,7 @@ fn fields(message: &str) -> HashMap<&str, &str> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{Hash, Scram};
+    use super::{Hash, SaltCache, Scram};
 
     /// RFC 7677, section 3.
     #[test]
@@ -151,7 +172,7 @@ mod tests {
         let scram = Scram::new(Hash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO".into());
         assert_eq!(scram.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        let (proof, expected) = scram.prove(challenge).expect("a challenge");
+        let (proof, expected) = scram.prove(challenge, &SaltCache::default()).expect("a challenge");
         assert_eq!(
             proof,
             "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
@@ -173,10 +194,20 @@ mod tests {
     }
 
     #[test]
+    fn the_salted_password_is_reused_until_the_salt_or_the_iterations_change() {
+        let (cache, hash) = (SaltCache::default(), Hash::Sha256);
+        for (salt, iterations) in [(b"a", 2), (b"b", 2), (b"b", 3)] {
+            let expected = hash.salted(b"pencil", salt, iterations);
+            assert_eq!(cache.salted(hash, "pencil", (salt.into(), iterations)), expected);
+            assert_eq!(cache.salted(hash, "not read", (salt.into(), iterations)), expected);
+        }
+    }
+
+    #[test]
     fn names_are_escaped_and_passwords_may_be_anything() {
         let scram = Scram::new(Hash::Sha512, "a=b,c", "p,ä=\"\\ ", "x".into());
         assert_eq!(scram.first_message(), "n,,n=a=3Db=2Cc,r=x");
-        assert!(scram.prove(b"r=xy,s=AAAA,i=4096").is_ok());
+        assert!(scram.prove(b"r=xy,s=AAAA,i=4096", &SaltCache::default()).is_ok());
     }
 
     #[test]
@@ -192,7 +223,7 @@ mod tests {
             "m=x,r=abcd,s=AAAA,i=4096",
             "",
         ] {
-            assert!(scram.prove(bad.as_bytes()).is_err(), "{bad}");
+            assert!(scram.prove(bad.as_bytes(), &SaltCache::default()).is_err(), "{bad}");
         }
     }
 
@@ -202,7 +233,7 @@ mod tests {
         fn any_bytes_of_a_broker_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..64), text in "[rsiev=,0-9A]{0,40}") {
             let scram = Scram::new(Hash::Sha256, "u", "p", "r".into());
             for message in [&bytes[..], text.as_bytes()] {
-                if let Ok((_, expected)) = scram.prove(message) {
+                if let Ok((_, expected)) = scram.prove(message, &SaltCache::default()) {
                     assert!(expected.check(message).is_err());
                 }
             }
