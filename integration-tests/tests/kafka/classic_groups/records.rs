@@ -105,6 +105,8 @@ pub(crate) fn a_transaction_holds_them_and_the_offsets_of_a_member(kafka: &Kafka
     done("a flush", || aborting.poll_flush().unwrap());
     done("an abort", || aborting.poll_abort().unwrap());
     let mut late = begin("of an old generation");
+    // Otherwise the refusal may overtake the record, which is then never written.
+    done("a flush", || late.poll_flush().unwrap());
     let refused = wait_for("a refusal", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,
         Ok(Step::Done(())) => panic!("an old generation has committed"),
