@@ -12,7 +12,7 @@ use millstream_integration_tests::{
     kafka::{Access, KafkaServer, NewRecord, Realm, ServerConfig, free_ports},
 };
 
-use crate::support::{TIMEOUT, counting_app};
+use crate::support::TIMEOUT;
 
 const RECORDS: usize = 500;
 
@@ -47,7 +47,8 @@ fn start(realm: &Realm, port: u16, directory: &Path, keytab: Option<&Path>) -> A
         environment,
         ..AppOptions::default()
     };
-    let binary = &counting_app();
+    // The optimised build lacks the `kerberos` feature.
+    let binary = Path::new(env!("CARGO_BIN_EXE_counting-app"));
     AppProcess::start(binary, &options, &directory.join("log")).unwrap()
 }
 
