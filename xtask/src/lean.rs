@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use crate::paths;
-use crate::run::{Result, off_by_default, output};
+use crate::run::{Result, default_env, output};
 
 /// The demo may compile so many crates, the workspace's own included: each costs every new user time, before they have seen anything.
 const MOST: usize = 132;
@@ -64,9 +64,9 @@ fn cargo(subcommand: &str) -> Command {
     let mut cargo = plain_cargo();
     if is_first_build() {
         // Notes for compiling changed crates sooner take a third of the time themselves, and whoever only looks never needs them.
-        off_by_default(&mut cargo, "CARGO_INCREMENTAL");
+        default_env(&mut cargo, "CARGO_INCREMENTAL", "0");
     }
-    off_by_default(&mut cargo, "CARGO_PROFILE_DEV_DEBUG");
+    default_env(&mut cargo, "CARGO_PROFILE_DEV_DEBUG", "0");
     cargo.args([subcommand, "--locked", "--no-default-features"]);
     cargo
 }

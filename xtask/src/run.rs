@@ -89,9 +89,9 @@ pub(crate) fn niced(command: &Command) -> Command {
     nice
 }
 
-/// Switches a setting of cargo off, unless the user has set its variable.
-pub(crate) fn off_by_default(cargo: &mut Command, variable: &str) {
-    cargo.env(variable, std::env::var_os(variable).unwrap_or_else(|| "0".into()));
+/// Sets an environment variable, unless the user has set it.
+pub(crate) fn default_env(command: &mut Command, variable: &str, value: &str) {
+    command.env(variable, std::env::var_os(variable).unwrap_or_else(|| value.into()));
 }
 
 /// Returns the environment variables that a command sets.

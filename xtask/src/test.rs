@@ -206,10 +206,10 @@ impl Options {
         cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
         cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
         for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
-            run::off_by_default(&mut cargo, name);
+            run::default_env(&mut cargo, name, "0");
         }
         // librdkafka ignores the profile and would be compiled with `-O2 -g`.
-        cargo.env("CFLAGS", std::env::var_os("CFLAGS").unwrap_or_else(|| "-O0 -g0".into()));
+        run::default_env(&mut cargo, "CFLAGS", "-O0 -g0");
         rocksdb::link(&mut cargo);
         cargo
     }
