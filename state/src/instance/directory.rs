@@ -24,7 +24,16 @@ struct Identity {
 /// The directory of an application, locked for this instance until dropped.
 pub(crate) struct Directory {
     path: PathBuf,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Directory {
+    /// Closing the file is not enough: a child process that another thread is starting shares the lock until its `exec`.
+    fn drop(&mut self) {
+        if let Err(error) = self.lock.unlock() {
+            tracing::warn!(directory = %self.path.display(), %error, "could not unlock the state directory");
+        }
+    }
 }
 
 /// A fresh identity.
@@ -77,7 +86,7 @@ impl Directory {
         create_private_dir(&path).map_err(denied)?;
         let lock = open_private(&path.join(LOCK_FILE)).map_err(denied)?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self { path, _lock: lock }),
+            Ok(()) => Ok(Self { path, lock }),
             Err(TryLockError::WouldBlock) => Err(StateError::Locked { path }),
             Err(TryLockError::Error(source)) => Err(StateError::Io { path, source }),
         }
@@ -224,6 +233,15 @@ fn check_name(name: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lock_is_released_while_a_child_process_still_has_the_descriptor() {
+        let root = tempfile::tempdir().unwrap();
+        let first = Directory::open(root.path(), "app").unwrap();
+        let _inherited = first.lock.try_clone().unwrap();
+        drop(first);
+        Directory::open(root.path(), "app").unwrap();
+    }
 
     #[test]
     fn a_second_instance_is_refused_and_the_identity_stays() {
