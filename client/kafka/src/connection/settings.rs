@@ -14,7 +14,7 @@ use super::{
     errors::fatal,
     properties::Properties,
     rejections::Rejections,
-    sasl::{Hash, Mechanism, Sasl, Tokens, oauth},
+    sasl::{Credentials, Hash, Mechanism, Sasl, Tokens, oauth},
     security,
     tls::Tls,
     token::SaslTokens,
@@ -170,12 +170,7 @@ fn mechanism(properties: &Properties, host: &str, tokens: Option<SaslTokens>) ->
     };
     let (user, password) = (user.to_owned(), password.to_owned());
     Ok(match hash {
-        Some(hash) => Mechanism::Scram {
-            hash,
-            user,
-            password,
-            cache: Default::default(),
-        },
+        Some(hash) => Mechanism::Scram(Credentials::new(hash, &user, &password)),
         None if user.contains('\0') || password.contains('\0') => {
             return wrong("SASL PLAIN credentials must not contain null characters");
         }

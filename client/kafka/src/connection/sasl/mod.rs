@@ -18,7 +18,7 @@ use kafka_protocol::{
 #[cfg(feature = "kerberos")]
 pub(super) use kerberos::Kerberos;
 use millstream_cluster::{Result, codes::*, repeated};
-pub(super) use scram::Hash;
+pub(super) use scram::{Credentials, Hash};
 pub(super) use tokens::Tokens;
 use uuid::Uuid;
 
@@ -34,12 +34,7 @@ pub(super) enum Mechanism {
         user: String,
         password: String,
     },
-    Scram {
-        hash: Hash,
-        user: String,
-        password: String,
-        cache: scram::SaltCache,
-    },
+    Scram(Credentials),
     OauthBearer(Tokens),
     #[cfg(feature = "kerberos")]
     Gssapi(Kerberos),
@@ -51,8 +46,10 @@ impl Mechanism {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Plain { .. } => "PLAIN",
-            Self::Scram { hash: Hash::Sha256, .. } => "SCRAM-SHA-256",
-            Self::Scram { hash: Hash::Sha512, .. } => "SCRAM-SHA-512",
+            Self::Scram(credentials) => match credentials.hash {
+                Hash::Sha256 => "SCRAM-SHA-256",
+                Hash::Sha512 => "SCRAM-SHA-512",
+            },
             Self::OauthBearer(_) => "OAUTHBEARER",
             #[cfg(feature = "kerberos")]
             Self::Gssapi(_) => "GSSAPI",
@@ -70,17 +67,12 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
         Mechanism::Plain { user, password } => {
             say(connection, mechanism, format!("\0{user}\0{password}"), CREDENTIALS).await?
         }
-        Mechanism::Scram {
-            hash,
-            user,
-            password,
-            cache,
-        } => {
+        Mechanism::Scram(credentials) => {
             let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-            let scram = scram::Scram::new(*hash, user, password, nonce);
+            let scram = scram::Scram::new(credentials, nonce);
             let challenge = say(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
             let odd = |what: String| unexpected(connection.address(), &what);
-            let (proof, expected) = scram.prove(&challenge.auth_bytes, cache).map_err(odd)?;
+            let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(odd)?;
             let last = say(connection, mechanism, proof, CREDENTIALS).await?;
             let odd = |what: String| unexpected(connection.address(), &what);
             expected.check(&last.auth_bytes).map_err(odd)?;
@@ -151,7 +143,7 @@ async fn say(
     refused: &str,
 ) -> Result<SaslAuthenticateResponse> {
     let secret = match mechanism {
-        Mechanism::Plain { password, .. } | Mechanism::Scram { password, .. } => password.as_str(),
+        Mechanism::Plain { password, .. } | Mechanism::Scram(Credentials { password, .. }) => password.as_str(),
         _ => "",
     };
     exchange(connection, mechanism, message, refused, secret).await

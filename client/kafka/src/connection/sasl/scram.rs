@@ -49,20 +49,34 @@ impl Hash {
     }
 }
 
-/// The salted password for the last salt and iteration count. Salting is slow by design, and would otherwise block the
-/// client's I/O thread for each new connection.
-#[derive(Default)]
-pub(crate) struct SaltCache(Mutex<Option<(Salt, Vec<u8>)>>);
+/// A user's SCRAM credentials. No `Debug`: the password is a secret.
+pub(crate) struct Credentials {
+    pub(super) hash: Hash,
+    user: String,
+    pub(super) password: String,
+    /// The salted password for the last salt. Salting is slow by design, and would otherwise block the client's I/O thread for
+    /// each new connection.
+    last_salted: Mutex<Option<(Salt, Vec<u8>)>>,
+}
 
 /// With its iteration count.
 type Salt = (Vec<u8>, u32);
 
-impl SaltCache {
-    fn salted(&self, hash: Hash, password: &str, salt: Salt) -> Vec<u8> {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+impl Credentials {
+    pub(crate) fn new(hash: Hash, user: &str, password: &str) -> Self {
+        Self {
+            hash,
+            user: user.replace('=', "=3D").replace(',', "=2C"),
+            password: password.to_owned(),
+            last_salted: Mutex::default(),
+        }
+    }
+
+    fn salted(&self, salt: Salt) -> Vec<u8> {
+        let mut last = self.last_salted.lock().unwrap_or_else(PoisonError::into_inner);
         last.take_if(|(known, _)| *known != salt);
         let (_, salted) = last.get_or_insert_with(|| {
-            let salted = hash.salted(password.as_bytes(), &salt.0, salt.1);
+            let salted = self.hash.salted(self.password.as_bytes(), &salt.0, salt.1);
             (salt, salted)
         });
         salted.clone()
@@ -71,8 +85,7 @@ impl SaltCache {
 
 /// One authentication. Messages are made and read here, and travel elsewhere.
 pub(super) struct Scram<'a> {
-    hash: Hash,
-    password: &'a str,
+    credentials: &'a Credentials,
     nonce: String,
     first_bare: String,
 }
@@ -82,12 +95,10 @@ pub(super) struct Expected(Vec<u8>);
 
 impl<'a> Scram<'a> {
     /// `nonce`: printable, without a comma, never used twice.
-    pub(super) fn new(hash: Hash, user: &str, password: &'a str, nonce: String) -> Self {
-        let user = user.replace('=', "=3D").replace(',', "=2C");
+    pub(super) fn new(credentials: &'a Credentials, nonce: String) -> Self {
         Self {
-            hash,
-            password,
-            first_bare: format!("n={user},r={nonce}"),
+            credentials,
+            first_bare: format!("n={},r={nonce}", credentials.user),
             nonce,
         }
     }
@@ -96,11 +107,11 @@ impl<'a> Scram<'a> {
         format!("n,,{}", self.first_bare)
     }
 
-    /// The proof for the broker's challenge. `cache` must belong to this hash and password.
+    /// The proof for the broker's challenge.
     ///
     /// # Errors
     /// What is wrong with the challenge.
-    pub(super) fn prove(&self, challenge: &[u8], cache: &SaltCache) -> Result<(String, Expected), String> {
+    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
         let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
         if fields.contains_key("m") {
@@ -121,18 +132,19 @@ impl<'a> Scram<'a> {
         }
         let last_bare = format!("c=biws,r={nonce}");
         let signed = format!("{},{challenge},{last_bare}", self.first_bare);
-        let salted = cache.salted(self.hash, self.password, (salt, iterations));
+        let salted = self.credentials.salted((salt, iterations));
         self.signatures(&salted, signed.as_bytes())
             .map(|(proof, expected)| (format!("{last_bare},p={}", BASE64.encode(proof)), expected))
             .ok_or_else(|| "no proof".into())
     }
 
     fn signatures(&self, salted: &[u8], signed: &[u8]) -> Option<(Vec<u8>, Expected)> {
-        let client_key = self.hash.mac(salted, b"Client Key")?;
-        let signature = self.hash.mac(&self.hash.digest(&client_key), signed)?;
+        let hash = self.credentials.hash;
+        let client_key = hash.mac(salted, b"Client Key")?;
+        let signature = hash.mac(&hash.digest(&client_key), signed)?;
         let proof = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let server_key = self.hash.mac(salted, b"Server Key")?;
-        Some((proof, Expected(self.hash.mac(&server_key, signed)?)))
+        let server_key = hash.mac(salted, b"Server Key")?;
+        Some((proof, Expected(hash.mac(&server_key, signed)?)))
     }
 }
 
@@ -164,15 +176,16 @@ fn fields(message: &str) -> HashMap<&str, &str> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{Hash, SaltCache, Scram};
+    use super::{Credentials, Hash, Scram};
 
     /// RFC 7677, section 3.
     #[test]
     fn the_example_of_the_standard_for_sha_256() {
-        let scram = Scram::new(Hash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO".into());
+        let credentials = Credentials::new(Hash::Sha256, "user", "pencil");
+        let scram = Scram::new(&credentials, "rOprNGfwEbeRWgbNEkqO".into());
         assert_eq!(scram.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        let (proof, expected) = scram.prove(challenge, &SaltCache::default()).expect("a challenge");
+        let (proof, expected) = scram.prove(challenge).expect("a challenge");
         assert_eq!(
             proof,
             "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
@@ -195,24 +208,28 @@ mod tests {
 
     #[test]
     fn the_salted_password_is_reused_until_the_salt_or_the_iterations_change() {
-        let (cache, hash) = (SaltCache::default(), Hash::Sha256);
+        let mut credentials = Credentials::new(Hash::Sha256, "user", "");
         for (salt, iterations) in [(b"a", 2), (b"b", 2), (b"b", 3)] {
-            let expected = hash.salted(b"pencil", salt, iterations);
-            assert_eq!(cache.salted(hash, "pencil", (salt.into(), iterations)), expected);
-            assert_eq!(cache.salted(hash, "not read", (salt.into(), iterations)), expected);
+            let expected = credentials.hash.salted(b"pencil", salt, iterations);
+            for password in ["pencil", "not read"] {
+                credentials.password = password.to_owned();
+                assert_eq!(credentials.salted((salt.into(), iterations)), expected);
+            }
         }
     }
 
     #[test]
     fn names_are_escaped_and_passwords_may_be_anything() {
-        let scram = Scram::new(Hash::Sha512, "a=b,c", "p,ä=\"\\ ", "x".into());
+        let credentials = Credentials::new(Hash::Sha512, "a=b,c", "p,ä=\"\\ ");
+        let scram = Scram::new(&credentials, "x".into());
         assert_eq!(scram.first_message(), "n,,n=a=3Db=2Cc,r=x");
-        assert!(scram.prove(b"r=xy,s=AAAA,i=4096", &SaltCache::default()).is_ok());
+        assert!(scram.prove(b"r=xy,s=AAAA,i=4096").is_ok());
     }
 
     #[test]
     fn a_challenge_that_is_not_an_answer_to_ours_or_costs_too_much_is_refused() {
-        let scram = Scram::new(Hash::Sha256, "u", "p", "abc".into());
+        let credentials = Credentials::new(Hash::Sha256, "u", "p");
+        let scram = Scram::new(&credentials, "abc".into());
         for bad in [
             "r=abc,s=AAAA,i=4096",
             "r=xyzabc,s=AAAA,i=4096",
@@ -223,7 +240,7 @@ mod tests {
             "m=x,r=abcd,s=AAAA,i=4096",
             "",
         ] {
-            assert!(scram.prove(bad.as_bytes(), &SaltCache::default()).is_err(), "{bad}");
+            assert!(scram.prove(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 
@@ -231,9 +248,10 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
         #[test]
         fn any_bytes_of_a_broker_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..64), text in "[rsiev=,0-9A]{0,40}") {
-            let scram = Scram::new(Hash::Sha256, "u", "p", "r".into());
+            let credentials = Credentials::new(Hash::Sha256, "u", "p");
+            let scram = Scram::new(&credentials, "r".into());
             for message in [&bytes[..], text.as_bytes()] {
-                if let Ok((_, expected)) = scram.prove(message, &SaltCache::default()) {
+                if let Ok((_, expected)) = scram.prove(message) {
                     assert!(expected.check(message).is_err());
                 }
             }
