@@ -95,7 +95,8 @@ fn remedy(reason: DropReason) -> Option<&'static str> {
     Some(match reason {
         DropReason::Late => {
             "check that timestamps are in milliseconds, and raise the grace period, retention or TTL; after a repartition use \
-             EventTime::ordered(); against future timestamps use Consumed::max_ahead; late(name) keeps late records"
+             EventTime::ordered(); against future timestamps use Consumed::max_ahead; windowed aggregations and \
+             stream joins can keep late records with late(name)"
         }
         DropReason::Null => "filter or replace null keys and values before this operator",
         DropReason::InvalidTimestamp => "correct the producer's timestamps or the timestamp extractor",
