@@ -381,39 +381,6 @@ async fn a_read_only_store_does_not_restore_records_from_the_future() {
     }
 }
 
-/// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
-#[test]
-fn a_source_table_with_standbys_survives_simulated_faults() {
-    let builder = StreamsBuilder::with_config(TopologyConfig {
-        optimizations: Optimizations::ALL,
-        ..TopologyConfig::default()
-    });
-    let times =
-        TimestampExtractor::<String, i64>::custom(|record| if *record.value < 0 { -1 } else { record.timestamp });
-    let table = builder.table_with::<String, i64>(Consumed::topic("prices").timestamps(times), "prices");
-    let totals = table
-        .group_by(|_, price| ("all".to_owned(), *price))
-        .reduce(|sum, n| sum + n, |sum, n| sum - n);
-    totals.to_stream().to("out");
-    // Every third record is dropped for its timestamp.
-    let records = || (0..300_i64).map(|n| (format!("{}", n % 20), if n % 3 == 0 { -7 } else { n }));
-    let rows: BTreeMap<String, i64> = records().filter(|(_, price)| *price >= 0).collect();
-    let config = StreamsConfig::new("app")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .group_protocol(GroupProtocol::Classic)
-        .standby_replicas(1);
-    let simulator = Simulator::new(config, builder.build().unwrap())
-        .instances(3)
-        .standbys(1)
-        .topic("prices", 4)
-        .topic("out", 1);
-    let simulator = simulator.records("prices", StringSerde, I64Serde, records());
-    for seed in 0..25 {
-        let totals = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
-        assert_eq!(totals.last().unwrap().1, rows.values().sum::<i64>(), "seed {seed}");
-    }
-}
-
 #[tokio::test]
 async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
     let (cluster, dirs) = (cluster(), [tempdir().unwrap(), tempdir().unwrap()]);
@@ -441,4 +408,41 @@ async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
     first.close(CloseOptions::default()).await.unwrap();
     assert_eq!(ask(&second, &cluster).await, [4; 40]);
     assert_eq!(second.metrics().records_restored, 0);
+}
+
+mod extended {
+    use super::*;
+
+    /// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
+    #[test]
+    fn a_source_table_with_standbys_survives_simulated_faults() {
+        let builder = StreamsBuilder::with_config(TopologyConfig {
+            optimizations: Optimizations::ALL,
+            ..TopologyConfig::default()
+        });
+        let times =
+            TimestampExtractor::<String, i64>::custom(|record| if *record.value < 0 { -1 } else { record.timestamp });
+        let table = builder.table_with::<String, i64>(Consumed::topic("prices").timestamps(times), "prices");
+        let totals = table
+            .group_by(|_, price| ("all".to_owned(), *price))
+            .reduce(|sum, n| sum + n, |sum, n| sum - n);
+        totals.to_stream().to("out");
+        // Every third record is dropped for its timestamp.
+        let records = || (0..300_i64).map(|n| (format!("{}", n % 20), if n % 3 == 0 { -7 } else { n }));
+        let rows: BTreeMap<String, i64> = records().filter(|(_, price)| *price >= 0).collect();
+        let config = StreamsConfig::new("app")
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .group_protocol(GroupProtocol::Classic)
+            .standby_replicas(1);
+        let simulator = Simulator::new(config, builder.build().unwrap())
+            .instances(3)
+            .standbys(1)
+            .topic("prices", 4)
+            .topic("out", 1);
+        let simulator = simulator.records("prices", StringSerde, I64Serde, records());
+        for seed in 0..25 {
+            let totals = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
+            assert_eq!(totals.last().unwrap().1, rows.values().sum::<i64>(), "seed {seed}");
+        }
+    }
 }

@@ -78,26 +78,30 @@ fn payments() -> Vec<(String, Payment, i64)> {
     payments.collect()
 }
 
-#[test]
-fn each_payment_is_decided_once_whatever_happens() {
-    let config = StreamsConfig::new("decisions").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let simulator = Simulator::new(config, decisions::topology().unwrap())
-        .instances(3)
-        .topic(decisions::CUSTOMERS, 4)
-        .topic(decisions::PAYMENTS, 4)
-        .topic(decisions::CHARGEBACKS, 4)
-        .topic(decisions::DECISIONS, 4)
-        .timed_records(decisions::PAYMENTS, StringSerde, json::<Payment>(), payments());
-    let mut wanted: Vec<String> = payments()
-        .iter()
-        .map(|(_, payment, _)| payment.id.to_string())
-        .collect();
-    wanted.sort();
-    for seed in 0..20 {
-        let run = simulator.run(seed).unwrap();
-        let decisions = run.read(decisions::DECISIONS, StringSerde, json::<Decision>()).unwrap();
-        let mut decided: Vec<String> = decisions.into_iter().map(|(payment, _)| payment).collect();
-        decided.sort();
-        assert_eq!(decided, wanted, "seed {seed}");
+mod extended {
+    use super::*;
+
+    #[test]
+    fn each_payment_is_decided_once_whatever_happens() {
+        let config = StreamsConfig::new("decisions").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+        let simulator = Simulator::new(config, decisions::topology().unwrap())
+            .instances(3)
+            .topic(decisions::CUSTOMERS, 4)
+            .topic(decisions::PAYMENTS, 4)
+            .topic(decisions::CHARGEBACKS, 4)
+            .topic(decisions::DECISIONS, 4)
+            .timed_records(decisions::PAYMENTS, StringSerde, json::<Payment>(), payments());
+        let mut wanted: Vec<String> = payments()
+            .iter()
+            .map(|(_, payment, _)| payment.id.to_string())
+            .collect();
+        wanted.sort();
+        for seed in 0..20 {
+            let run = simulator.run(seed).unwrap();
+            let decisions = run.read(decisions::DECISIONS, StringSerde, json::<Decision>()).unwrap();
+            let mut decided: Vec<String> = decisions.into_iter().map(|(payment, _)| payment).collect();
+            decided.sort();
+            assert_eq!(decided, wanted, "seed {seed}");
+        }
     }
 }

@@ -226,14 +226,14 @@ fn assert_the_same_decisions(instances: usize) {
     }
 }
 
-#[test]
-fn three_instances_decide_the_same_live_from_a_backlog_and_after_a_reset() {
-    assert_the_same_decisions(3);
-}
-
 mod extended {
     #[test]
     fn one_instance_decides_the_same_live_from_a_backlog_and_after_a_reset() {
         super::assert_the_same_decisions(1);
+    }
+
+    #[test]
+    fn three_instances_decide_the_same_live_from_a_backlog_and_after_a_reset() {
+        super::assert_the_same_decisions(3);
     }
 }

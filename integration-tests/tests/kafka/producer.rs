@@ -234,11 +234,6 @@ fn records_stay_exact_while_brokers_are_killed(transactional_id: Option<&str>) {
 }
 
 #[test]
-fn transactions_stay_exact_while_brokers_are_killed() {
-    records_stay_exact_while_brokers_are_killed(Some("writer"));
-}
-
-#[test]
 fn partitions_that_a_topic_has_got_are_known_once_somebody_asks_anew() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
@@ -304,5 +299,10 @@ mod extended {
     #[test]
     fn idempotent_records_stay_exact_while_brokers_are_killed() {
         records_stay_exact_while_brokers_are_killed(None);
+    }
+
+    #[test]
+    fn transactions_stay_exact_while_brokers_are_killed() {
+        records_stay_exact_while_brokers_are_killed(Some("writer"));
     }
 }
