@@ -8,13 +8,23 @@ const CRATES: [&str; 9] = [
     "", "_state", "_dsl", "_schemas", "_record", "_cluster", "_kafka", "_memory", "_core",
 ];
 const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allow";
+const BASELINES: &str = "xtask/api/baseline";
 
 pub(crate) fn check() -> Result {
+    run_on_api(&[BASELINES])
+}
+
+/// Records the current API as that of `release`.
+pub(crate) fn record(release: &str) -> Result {
+    run_on_api(&["--write", &format!("{BASELINES}/{release}")])
+}
+
+fn run_on_api(arguments: &[&str]) -> Result {
     let mut rustdoc = cargo_for_tests("doc");
     rustdoc.env("RUSTDOC", paths::root().join("xtask/api/rustdoc.sh"));
     rustdoc.args(["--features", "millstream/mutants,millstream/failpoints"]);
     run::run(rustdoc.env("RUSTDOCFLAGS", AS_JSON).args(["--lib", "--no-deps"]))?;
     let files = CRATES.map(|name| paths::target().join(format!("doc/millstream{name}.json")));
-    let mut compare = lean::program("millstream-api", "millstream-api", &[]);
-    run::run(compare.arg("xtask/api/baseline").args(files))
+    let mut tool = lean::program("millstream-api", "millstream-api", &[]);
+    run::run(tool.args(arguments).args(files))
 }

@@ -54,6 +54,11 @@ enum Chore {
     Topologies(topologies::Options),
     /// Compare with the recorded behaviour of Kafka Streams.
     Conformance(conformance::Options),
+    /// Record the public API of a release, which later versions must keep.
+    Baseline {
+        /// The version of the release.
+        release: String,
+    },
 }
 
 fn main() -> ExitCode {
@@ -68,6 +73,7 @@ fn main() -> ExitCode {
         Chore::Broker(options) => broker::run(&options),
         Chore::Topologies(options) => topologies::run(&options),
         Chore::Conformance(options) => conformance::run(&options),
+        Chore::Baseline { release } => api::record(&release),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,7 +1,7 @@
 //! `millstream-api BASELINES JSON...` checks that every public item of each release still exists.
 //!
 //! `BASELINES/RELEASE/CRATE.txt` has a line for each item. The JSON files are rustdoc's output for all library crates.
-//! `millstream-api --print JSON...` prints a baseline of the first crate.
+//! `millstream-api --write BASELINES/RELEASE JSON...` records a new release.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 mod link;
@@ -24,14 +24,28 @@ const UNUSABLE: [&str; 2] = [
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let arguments: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
-    let (baselines, files) = arguments
-        .split_first()
-        .ok_or("usage: millstream-api BASELINES JSON...")?;
-    let crates = read(files)?;
-    if baselines == Path::new("--print") {
-        print!("{}", items(&link::link(&crates, 0))?);
-        return Ok(ExitCode::SUCCESS);
+    match arguments.as_slice() {
+        [flag, release, files @ ..] if flag == Path::new("--write") => {
+            write(release, files).map(|()| ExitCode::SUCCESS)
+        }
+        [baselines, files @ ..] => check(baselines, files),
+        [] => Err("usage: millstream-api BASELINES JSON...".into()),
     }
+}
+
+fn write(release: &Path, files: &[PathBuf]) -> Result<(), Box<dyn Error>> {
+    let crates = read(files)?;
+    // Fails for an existing release, whose baseline must never change.
+    fs::create_dir(release).map_err(|error| format!("cannot create {}: {error}", release.display()))?;
+    for (at, file) in files.iter().enumerate() {
+        let baseline = release.join(file.file_name().unwrap_or_default()).with_extension("txt");
+        fs::write(baseline, items(&link::link(&crates, at))?)?;
+    }
+    Ok(())
+}
+
+fn check(baselines: &Path, files: &[PathBuf]) -> Result<ExitCode, Box<dyn Error>> {
+    let crates = read(files)?;
     let (mut count, mut present) = (0, vec![String::new(); crates.len()]);
     for release in fs::read_dir(baselines)? {
         for baseline in fs::read_dir(release?.path())? {
