@@ -21,14 +21,14 @@ use kafka_protocol::{
         delete_topics_request::DeleteTopicState,
         list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     },
-    protocol::{Request, StrBytes},
+    protocol::StrBytes,
 };
 use millstream_cluster::{Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition, codes::*};
 use tokio::sync::Mutex;
 
 use crate::{
     connection::{
-        Shared,
+        Request, Shared,
         codes::warn_of_retry,
         errors::{malformed, retry},
         metadata::topic_name,

@@ -2,11 +2,11 @@
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::{
     messages::RequestHeader,
-    protocol::{Encodable, HeaderVersion, Request, StrBytes},
+    protocol::{Encodable, HeaderVersion, StrBytes},
 };
 use millstream_cluster::Result;
 
-use super::errors::fatal;
+use super::{Request, errors::fatal};
 
 /// How a request is framed.
 #[derive(Clone, Copy)]

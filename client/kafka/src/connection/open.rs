@@ -7,7 +7,7 @@ use std::{
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::{
     messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader},
-    protocol::{Decodable, Request, StrBytes},
+    protocol::{Decodable, StrBytes},
 };
 use millstream_cluster::{
     ClusterError, Result,
@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    Address, ApiVersions, Frame, Settings, Transport, codes, diagnosis,
+    Address, ApiVersions, Frame, Request, Settings, Transport, codes, diagnosis,
     errors::{fatal, malformed, retry},
     frame::{encode, framed},
     sasl,

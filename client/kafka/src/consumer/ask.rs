@@ -1,10 +1,7 @@
 //! What is asked of which broker, and when.
 use std::time::{Duration, Instant};
 
-use kafka_protocol::{
-    messages::FetchRequest,
-    protocol::{Request, StrBytes},
-};
+use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
 use millstream_cluster::{ClusterError, TopicPartition, codes::UNKNOWN_TOPIC_OR_PARTITION};
 
 use super::{
@@ -13,7 +10,10 @@ use super::{
     partition::{Assigned, Next, UNREACHABLE_AFTER},
     requests::{self, COMPARES_LOGS, FetchPosition, LIST_OFFSETS},
 };
-use crate::polled::brokers::{Brokers, Purpose};
+use crate::{
+    connection::Request,
+    polled::brokers::{Brokers, Purpose},
+};
 
 /// Connections to one broker. Partitions at their end make a request wait; others must not wait with them.
 const LANES: u8 = 3;

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use kafka_protocol::{
     messages::ResponseHeader,
-    protocol::{Decodable, HeaderVersion, Request},
+    protocol::{Decodable, HeaderVersion},
 };
 use millstream_cluster::{
     ClusterError, Result,
@@ -24,7 +24,7 @@ use super::{
     incoming::Incoming,
     outgoing::{Body, Outgoing},
 };
-use crate::connection::{ApiVersions, Frame, Parts, errors::retry};
+use crate::connection::{ApiVersions, Frame, Parts, Request, errors::retry};
 
 /// How long before the end of its session a connection takes no new requests; a quarter of short sessions.
 const BEFORE_THE_END: Duration = Duration::from_secs(30);
