@@ -9,13 +9,9 @@
 //! A topology lies in a module of its own, so that tests drive it without a cluster.
 #[cfg(feature = "schemas")]
 pub mod decisions;
-pub mod fraud;
-pub mod log;
 pub mod payment_alerts;
-pub mod random;
 pub mod recommendations;
-pub mod setup;
 pub mod word_count;
 
-/// Error of an example: something to print.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub use millstream_examples_common::{BoxError, log, random, setup};
+pub use millstream_examples_fraud as fraud;

@@ -63,13 +63,16 @@ pub(crate) fn run(options: &Options) -> Result {
     let (store, arguments) = chosen(options.store, &options.arguments)?;
     if store == Store::Memory {
         println!("the first build compiles nothing but Rust: about two minutes on two cores");
-        // This build is not optimised, so it gets a fifth of the input.
+        // This build is not optimised, so it gets a tenth of the input.
         let is_shortened = options.app == App::Fraud && !has(&arguments, PAYMENTS);
         let mut features = Vec::new();
         features.extend(has(&arguments, HTTP).then_some("http"));
         features.extend((options.app == App::Decisions).then_some("schemas"));
-        let mut demo = lean::program("millstream-examples", options.app.program(), &features);
-        demo.args(is_shortened.then_some([PAYMENTS, "40000"]).into_iter().flatten());
+        let mut demo = match options.app {
+            App::Fraud => lean::program(lean::DEMO, "fraud_demo", &features),
+            app => lean::program("millstream-examples", app.program(), &features),
+        };
+        demo.args(is_shortened.then_some([PAYMENTS, "20000"]).into_iter().flatten());
         return run::run(demo.args(arguments));
     }
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;

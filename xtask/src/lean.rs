@@ -11,11 +11,13 @@ use std::sync::OnceLock;
 use crate::paths;
 use crate::run::{Result, default_env, output};
 
+/// The package of the default demo.
+pub(crate) const DEMO: &str = "millstream-examples-fraud";
 /// The demo may compile so many crates, the workspace's own included: each costs every new user time, before they have seen anything.
 const MOST: usize = 132;
 /// Those that the checks begin with. Schemas are not among them: what reads their languages takes a minute to compile, and is the same
 /// in the build with everything.
-const PACKAGES: [&str; 13] = [
+const PACKAGES: [&str; 15] = [
     "millstream-record",
     "millstream-cluster",
     "millstream-kafka",
@@ -27,6 +29,8 @@ const PACKAGES: [&str; 13] = [
     "millstream",
     "millstream-cli",
     "millstream-examples",
+    "millstream-examples-common",
+    "millstream-examples-fraud",
     "millstream-test-broker",
     "xtask",
 ];
@@ -99,7 +103,7 @@ pub(crate) fn program(package: &str, name: &str, features: &[&str]) -> Command {
 
 /// Counts what the demo compiles.
 pub(crate) fn check() -> Result<Vec<String>> {
-    let mut tree = cargo_on("tree", "millstream-examples");
+    let mut tree = cargo_on("tree", DEMO);
     tree.args(["--edges", "normal,build", "--prefix", "none"]);
     Ok(findings(&output(&mut tree)?))
 }

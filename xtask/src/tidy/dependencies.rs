@@ -5,7 +5,7 @@ use super::Finding;
 use crate::run::{Result, cargo, output};
 
 /// Which of our crates each may depend on. One that is not listed may depend on everything but is depended on by none.
-const ALLOWED: [(&str, &[&str]); 12] = [
+const ALLOWED: [(&str, &[&str]); 14] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
     ("millstream-kafka", &["millstream-record", "millstream-cluster"]),
@@ -34,15 +34,22 @@ const ALLOWED: [(&str, &[&str]); 12] = [
     ),
     ("millstream-cli", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
+    ("millstream-examples-common", &["millstream"]),
+    (
+        "millstream-examples-fraud",
+        &["millstream", "millstream-examples-common"],
+    ),
     ("millstream-test-broker", &[]),
     ("xtask", &[]),
 ];
 /// What a crate that is not listed may use.
 const LIBRARY: [&str; 4] = ["millstream-state", "millstream-dsl", "millstream", "millstream-schemas"];
 /// Applications that are tested or measured, and the broker for it.
-const SUBJECTS: [&str; 4] = [
+const SUBJECTS: [&str; 6] = [
     "millstream-cli",
     "millstream-examples",
+    "millstream-examples-common",
+    "millstream-examples-fraud",
     "millstream-integration-tests",
     "millstream-test-broker",
 ];

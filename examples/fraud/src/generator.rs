@@ -1,7 +1,7 @@
 //! Input with fraud planted in it, the same for the same seed.
 use super::model::{CardPresent, Payment, Profile};
 use super::rules::USUAL_COUNT;
-use crate::random::Random;
+use millstream_examples_common::random::Random;
 
 /// First payment, unless it is moved: 2025-01-01T00:00:00Z, in milliseconds.
 const START_MS: i64 = 1_735_689_600_000;

@@ -11,8 +11,8 @@ use super::generator::{Event, Generator, Planted};
 use super::model::{Alert, CardPresent, Payment, Profile};
 use super::summary::Summary;
 use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
-use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
+use millstream_examples_common::BoxError;
+use millstream_examples_common::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
