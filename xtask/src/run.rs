@@ -1,6 +1,7 @@
 //! Running programs: says what runs, how long it took, and fails with the command's text.
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -115,7 +116,12 @@ pub(crate) fn program_for_tests(name: &str) -> Result<Command> {
 
 /// A program that has been built already.
 pub(crate) fn built(name: &str) -> Command {
-    let mut command = Command::new(paths::target().join("release").join(name));
+    runnable(&paths::target().join("release").join(name))
+}
+
+/// Returns a command that runs a program in the repository, with the RocksDB library that it may need.
+pub(crate) fn runnable(program: &Path) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(paths::root());
     rocksdb::find(&mut command);
     command

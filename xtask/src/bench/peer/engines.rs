@@ -2,6 +2,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -9,9 +10,13 @@ use serde_json::Value;
 
 use super::data::Data;
 use super::workload::Measure;
+use crate::bench::binary::Binary;
 use crate::bench::processes::{Broker, Peer, last_json};
 use crate::paths;
-use crate::run::{Result, built, output, text};
+use crate::run::{Result, built, output, runnable, text};
+
+/// The program that runs the workloads on Millstream.
+pub(crate) const APP: &str = "millstream-bench-app";
 
 /// One measurement that every engine makes.
 pub(crate) struct Run<'a> {
@@ -105,6 +110,8 @@ pub(crate) struct Millstream<'a> {
     pub(crate) peer: &'a Peer,
     pub(crate) broker: &'a Broker,
     pub(crate) client: String,
+    /// Runs instead of the build of this tree.
+    pub(crate) build: Option<&'a Binary>,
 }
 
 /// How long an application that was started beside us may take for what is waited for.
@@ -112,14 +119,16 @@ const LIMIT: Duration = Duration::from_secs(1_800);
 
 impl Engine for Millstream<'_> {
     fn name(&self) -> String {
-        if self.client == "native" {
-            "Millstream".to_owned()
-        } else {
-            format!("with {}", self.client)
+        match (self.build, &*self.client) {
+            (None, "native") => "Millstream".to_owned(),
+            (None, client) => format!("with {client}"),
+            (Some(build), "native") => format!("build {}", build.name),
+            (Some(build), client) => format!("{}, {client}", build.name),
         }
     }
 
     fn run(&self, run: &Run<'_>) -> Result<Value> {
+        static RUNS: AtomicU32 = AtomicU32::new(0);
         let directory = fresh_directory()?;
         let file = |name: &str| directory.join(name).display().to_string();
         // One application for all starts of this run, and another one for the next.
@@ -127,11 +136,12 @@ impl Engine for Millstream<'_> {
             "millstream-{}-{}-{}-{}",
             run.data.name,
             run.mode,
-            self.client,
+            RUNS.fetch_add(1, Ordering::Relaxed),
             std::process::id()
         );
         let start = |more: &[&str]| {
-            let mut command = ours(self.broker, "millstream-bench-app", run);
+            let program = self.build.map_or_else(|| built(APP), |build| runnable(&build.path));
+            let mut command = ours(self.broker, program, run);
             command.args(["--client", &self.client, "--id", &id, "--state-dir", &file("state")]);
             command.args(more);
             command
@@ -189,13 +199,12 @@ impl Engine for Bare<'_> {
 
     fn run(&self, run: &Run<'_>) -> Result<Value> {
         run.data.reset(self.peer)?;
-        last_json(&output(&mut ours(self.broker, "bare_relay", run))?)
+        last_json(&output(&mut ours(self.broker, built("bare_relay"), run))?)
     }
 }
 
 /// A program of `bench` on the data of this run.
-fn ours(broker: &Broker, program: &str, run: &Run<'_>) -> Command {
-    let mut command = built(program);
+fn ours(broker: &Broker, mut command: Command, run: &Run<'_>) -> Command {
     command
         .args([run.data.topology, "--mode", run.mode, "--bootstrap", &broker.bootstrap])
         .env("BROKER_PID", &broker.pid);

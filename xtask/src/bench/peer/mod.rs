@@ -4,11 +4,14 @@ mod engines;
 mod report;
 mod workload;
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand, ValueEnum};
 
-use self::engines::{Bare, Engine, KafkaStreams, Millstream, Run};
+use self::engines::{APP, Bare, Engine, KafkaStreams, Millstream, Run};
 use self::report::Round;
 use self::workload::Workload;
+use super::binary::Binary;
 use super::processes::{Broker, Peer};
 use crate::prerequisites::{self, Need};
 use crate::run::{Result, program};
@@ -49,6 +52,12 @@ pub(crate) struct Options {
     /// Also run a bare librdkafka loop that does what `relay` does.
     #[arg(long)]
     bare: bool,
+    /// Runs of each engine, in turns. The report has their medians.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
+    /// Another build of `millstream-bench-app` to alternate with. Pass a copy, because each build replaces the last one.
+    #[arg(long, value_name = "NAME=BINARY", value_parser = Binary::parse)]
+    compare: Vec<Binary>,
 }
 
 #[derive(Subcommand)]
@@ -125,7 +134,13 @@ pub(crate) fn run(options: &Options) -> Result {
 }
 
 fn small_records(options: &Options) -> Result {
-    program("millstream-bench-app")?;
+    let mut names = BTreeSet::new();
+    if let Some(Binary { name, .. }) = options.compare.iter().find(|build| !names.insert(&build.name)) {
+        return Err(format!(
+            "two builds of --compare are named `{name}`; give each its own name"
+        ));
+    }
+    program(APP)?;
     if options.bare {
         program("bare_relay")?;
     }
@@ -168,18 +183,25 @@ fn small_records(options: &Options) -> Result {
 fn one(peer: &Peer, broker: &Broker, run: &Run<'_>, options: &Options) -> Result<Round> {
     let mut engines: Vec<Box<dyn Engine + '_>> = vec![Box::new(KafkaStreams(peer))];
     for client in chosen(&options.client) {
-        engines.push(Box::new(Millstream {
-            peer,
-            broker,
-            client: name(client),
-        }));
+        for build in [None].into_iter().chain(options.compare.iter().map(Some)) {
+            engines.push(Box::new(Millstream {
+                peer,
+                broker,
+                client: name(client),
+                build,
+            }));
+        }
     }
     if options.bare && run.data.name == "relay" {
         engines.push(Box::new(Bare { peer, broker }));
     }
     let mut round = Round::new(run);
-    for engine in engines {
-        round.add(engine.name(), engine.run(run)?, run.data.digest(peer)?);
+    for _ in 0..options.runs {
+        for engine in &engines {
+            round.add(engine.name(), engine.run(run)?, run.data.digest(peer)?);
+        }
+        // So that no build always runs directly after the JVM.
+        engines[1..].reverse();
     }
     Ok(round)
 }

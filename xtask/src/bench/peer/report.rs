@@ -1,22 +1,40 @@
 //! What a comparison says: a small table, and a line of ratios (ours / theirs) for each of our clients.
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
 use super::engines::Run;
 use super::workload::Measure;
+use crate::bench::figures::median;
 
-/// One engine's run.
+/// One engine's runs.
 struct Column {
     engine: String,
-    figures: Value,
-    /// What its output came to.
-    digest: String,
+    runs: Vec<Value>,
+    /// The digests of their outputs; more than one if the runs disagree.
+    digests: BTreeSet<String>,
 }
 
 impl Column {
+    /// Returns the value of each run, or none if a run lacks the field.
+    fn values(&self, field: &str) -> Vec<f64> {
+        let values: Option<_> = self.runs.iter().map(|run| run[field].as_f64()).collect();
+        values.unwrap_or_default()
+    }
+
     fn get(&self, field: &str) -> f64 {
-        self.figures[field].as_f64().unwrap_or(f64::NAN)
+        median(&self.values(field)).unwrap_or(f64::NAN)
+    }
+
+    fn range(&self, field: &str) -> String {
+        let extreme = |pick| self.values(field).into_iter().fold(f64::NAN, pick);
+        let [low, high] = [f64::min, f64::max].map(extreme);
+        format!("{low:.2}–{high:.2}")
+    }
+
+    fn digest(&self) -> String {
+        Vec::from_iter(self.digests.iter().cloned()).join(" or ")
     }
 }
 
@@ -104,15 +122,24 @@ impl Round {
     }
 
     pub(crate) fn add(&mut self, engine: String, figures: Value, digest: String) {
-        self.columns.push(Column {
-            engine,
-            figures,
-            digest,
-        });
+        if let Some(column) = self.columns.iter_mut().find(|column| column.engine == engine) {
+            column.runs.push(figures);
+            column.digests.insert(digest);
+        } else {
+            self.columns.push(Column {
+                engine,
+                runs: vec![figures],
+                digests: [digest].into(),
+            });
+        }
     }
 
     fn equals_first(&self, column: &Column) -> bool {
-        self.columns.first().is_some_and(|first| first.digest == column.digest)
+        column.digests.len() == 1
+            && self
+                .columns
+                .first()
+                .is_some_and(|first| first.digests == column.digests)
     }
 
     pub(crate) fn is_equal(&self) -> bool {
@@ -129,12 +156,18 @@ impl Round {
             for column in &self.columns {
                 let _ = write!(text, "{:>16.2}", column.get(field));
             }
+            if *field == self.measure.figures()[0].field && self.columns.iter().any(|column| column.runs.len() > 1) {
+                let _ = write!(text, "\n{:<28}", "  range");
+                for column in &self.columns {
+                    let _ = write!(text, "{:>16}", column.range(field));
+                }
+            }
         }
         for column in self.columns.iter().filter(|column| !self.equals_first(column)) {
-            let _ = write!(text, "\nthe output of {} differs: {}", column.engine, column.digest);
+            let _ = write!(text, "\nthe output of {} differs: {}", column.engine, column.digest());
         }
         if let Some(first) = self.columns.first().filter(|_| !self.is_equal()) {
-            let _ = write!(text, "\nthat of {} is {}", first.engine, first.digest);
+            let _ = write!(text, "\nthat of {} is {}", first.engine, first.digest());
         }
         text
     }
@@ -192,6 +225,18 @@ mod tests {
         let lines = "relay eos cpu_ratio=0.41 rate_ratio=1.9 memory_ratio=0.05 startup_ratio=0.10 equal=yes\n\
             relay eos (with rdkafka) cpu_ratio=0.50 rate_ratio=1.0 memory_ratio=0.10 startup_ratio=0.10 equal=yes";
         assert_eq!(round("1 a").lines(), lines);
+    }
+
+    #[test]
+    fn several_runs_give_medians_and_every_output_must_be_equal() {
+        let mut round = round("1 a");
+        for cpu in [0.5, 9.0] {
+            round.add("Millstream".into(), figures(cpu, 190.0, 20.0, 100.0), "1 a".into());
+        }
+        assert!(round.lines().starts_with("relay eos cpu_ratio=0.41 "));
+        assert!(round.table().contains("0.50–9.00") && round.is_equal());
+        round.add("Millstream".into(), figures(1.0, 190.0, 20.0, 100.0), "1 b".into());
+        assert!(!round.is_equal() && round.table().contains("Millstream differs: 1 a or 1 b"));
     }
 
     #[test]
