@@ -1,4 +1,5 @@
 //! `cargo xtask test`: the steps, and the tiers that they belong to.
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
@@ -193,7 +194,7 @@ impl Options {
         }
     }
 
-    /// The one unoptimised build of the default tier. Clippy compiles it, so that lints need no pass of their own.
+    /// The one build of the default tier. Clippy compiles it, so that lints need no pass of their own.
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);
@@ -204,7 +205,7 @@ impl Options {
                 .then_some("--features=millstream-integration-tests/containers"),
         );
         cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
-        cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", compiler());
         for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
             run::default_env(&mut cargo, name, "0");
         }
@@ -233,11 +234,16 @@ impl Options {
     }
 }
 
+fn compiler() -> PathBuf {
+    match cfg!(unix) {
+        true => paths::root().join("xtask/compile-for-tests"),
+        false => "clippy-driver".into(),
+    }
+}
+
 fn pure_rust() -> Command {
     let mut build = lean::cargo_on_all("build");
-    build
-        .arg("--all-targets")
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    build.arg("--all-targets").env("RUSTC_WORKSPACE_WRAPPER", compiler());
     build
 }
 
