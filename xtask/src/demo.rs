@@ -14,7 +14,8 @@ pub(crate) struct Options {
     /// Where the example keeps its state.
     #[arg(long, value_enum, default_value_t = Store::Memory)]
     store: Store,
-    /// Passed on to the example; see `cargo xtask demo -- --help`. `--state-dir` implies `--store rocksdb`.
+    /// Passed on to the example; see `cargo xtask demo -- --help`. `--state-dir` implies `--store rocksdb`, and
+    /// `--http PORT` adds the web UI. In memory, the fraud example defaults to 20,000 payments.
     #[arg(last = true)]
     arguments: Vec<String>,
 }

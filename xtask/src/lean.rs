@@ -3,10 +3,8 @@
 //! It is the first thing that a new user waits for. Its output goes to where `cargo xtask` itself was compiled, because most of
 //! what that needs is needed here, too.
 use std::collections::BTreeSet;
-use std::fs::{self, DirEntry};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use crate::paths;
 use crate::run::{Result, default_env, output};
@@ -53,23 +51,11 @@ pub(crate) fn target() -> PathBuf {
     paths::root().join(told.unwrap_or_else(|| "target".into()))
 }
 
-/// Whether nothing of ours has been compiled there when this process began.
-fn is_first_build() -> bool {
-    static IS_FIRST: OnceLock<bool> = OnceLock::new();
-    let is_ours = |file: DirEntry| file.file_name().to_string_lossy().starts_with("libmillstream");
-    *IS_FIRST.get_or_init(|| {
-        let files = fs::read_dir(target().join("debug/deps"));
-        !files.is_ok_and(|mut files| files.any(|file| file.is_ok_and(is_ours)))
-    })
-}
-
 /// A subcommand of cargo, without default features.
 fn cargo(subcommand: &str) -> Command {
     let mut cargo = plain_cargo();
-    if is_first_build() {
-        // Notes for compiling changed crates sooner take a third of the time themselves, and whoever only looks never needs them.
-        default_env(&mut cargo, "CARGO_INCREMENTAL", "0");
-    }
+    // Incremental state makes the first build a third slower, and enabling it later would compile everything again.
+    default_env(&mut cargo, "CARGO_INCREMENTAL", "0");
     default_env(&mut cargo, "CARGO_PROFILE_DEV_DEBUG", "0");
     cargo.args([subcommand, "--locked", "--no-default-features"]);
     cargo
