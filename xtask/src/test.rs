@@ -112,8 +112,9 @@ fn needs(steps: &[Step]) -> Vec<Need> {
         needs.extend([Need::Java, Need::Maven]);
     }
     if has(&[Step::Extended]) {
-        needs.extend([Need::Browser, Need::Kerberos, Need::Sqlite]);
+        needs.extend([Need::Kerberos, Need::Sqlite]);
     }
+    needs.extend(has(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
     needs.extend(has(&[Step::Features]).then_some(Need::LibrdkafkaOptions));
     needs
 }
