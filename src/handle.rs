@@ -181,19 +181,30 @@ impl StreamsHandle {
             }
             tokio::time::sleep(BETWEEN_LOOKS).await;
         }
+        // Fixed when the lag is first zero, because live input would keep the clock behind the newest record for ever.
+        let mut target = None;
         loop {
             self.until_running(timeout.saturating_sub(start.elapsed())).await?;
             if self.state().is_final() {
                 return Err(Error::new(ErrorKind::IllegalState, "the application has been closed"));
             }
-            let left = self.lag().await?;
-            if left == 0 {
+            let progress = self.running()?.progress.clone();
+            let remaining = blocking(move || progress.remaining()).await?;
+            let left = remaining.records;
+            target = target.or(remaining.seen.filter(|_| left == 0));
+            if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
                 self.until_seen().await?;
                 return self.until_readable().await;
             }
             if start.elapsed() > timeout {
-                let said = format!("{left} records are not processed after {timeout:?}");
-                return Err(Error::new(ErrorKind::Timeout, said));
+                let message = match left {
+                    0 => format!(
+                        "the clock has not reached the newest record after {timeout:?}; it waits EventTime::max_delay for an \
+                         idle partition"
+                    ),
+                    _ => format!("{left} records are not processed after {timeout:?}"),
+                };
+                return Err(Error::new(ErrorKind::Timeout, message));
             }
             self.running()?.reins.request_commit();
             tokio::time::sleep(BETWEEN_LOOKS).await;

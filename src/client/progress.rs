@@ -18,7 +18,10 @@ use crate::{
         topology::repartition_topics,
         wake::{Park, ThreadWaker},
     },
-    task::{KnownCounts, Lineage, LogId, Pending, held_records, order::processed_below},
+    task::{
+        KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,
+        order::{processed_below, time_seen},
+    },
 };
 
 /// Asks the cluster about the application's input topics, the repartition topics among them.
@@ -153,8 +156,8 @@ impl Progress {
         Ok(lags.collect())
     }
 
-    /// Also returns the number of records that async operators hold.
-    fn uncommitted(&self, clients: &mut Clients) -> Result<(Vec<Uncommitted>, Vec<Pending>, u64)> {
+    /// Also returns the committed offsets.
+    fn uncommitted(&self, clients: &mut Clients) -> Result<(Vec<Uncommitted>, Vec<OffsetToCommit>)> {
         let mut topics: Vec<String> = self.topics.keys().cloned().collect();
         if !self.patterns.is_empty() {
             let all = clients.admin.topics(PATIENCE)?.into_iter();
@@ -164,9 +167,7 @@ impl Progress {
         // In this order: what the application had written when it committed is then part of the ends, so that a lag of zero
         // over a topic and the repartition topic behind it means that both are worked off.
         let offsets = clients.committed(&partitions)?;
-        let pending: Vec<Pending> = offsets.iter().filter_map(|offset| self.pending(offset)).collect();
-        let held = held_records(&offsets);
-        let committed = clients.positions(offsets)?;
+        let committed = clients.positions(offsets.clone())?;
         // Brokers mark the end of a transaction in one partition after the other, and the offsets may be first. What is in
         // repartition topics counts without its mark; elsewhere strangers may have written it, and may take it back.
         let (own, others): (Vec<_>, Vec<_>) = partitions
@@ -181,11 +182,13 @@ impl Progress {
                 uncommitted.push((partition.clone(), done..end));
             }
         }
-        Ok((uncommitted, pending, held))
+        Ok((uncommitted, offsets))
     }
 
     fn lag_by(&self, clients: &mut Clients) -> Result<Remaining> {
-        let (mut unread, pending, held) = self.uncommitted(clients)?;
+        let (mut unread, offsets) = self.uncommitted(clients)?;
+        let pending: Vec<Pending> = offsets.iter().filter_map(|offset| self.pending(offset)).collect();
+        let held = held_records(&offsets);
         unread.retain(|(_, offsets)| !offsets.is_empty());
         let mut lag: u64 = unread.iter().map(|(_, offsets)| length(offsets)).sum();
         let may_be_markers =
@@ -198,6 +201,8 @@ impl Progress {
             lag = 0;
         }
         Ok(Remaining {
+            seen: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
+            next_due: offsets.iter().filter_map(|o| next_due_time(&o.metadata)).min(),
             records: (lag + held).max(pending.iter().any(|pending| pending.is_due).into()),
             open_stage: pending
                 .iter()
@@ -242,6 +247,10 @@ pub(crate) struct Remaining {
     pub(crate) records: u64,
     /// The first stage that has an open window, or `u32::MAX`.
     pub(crate) open_stage: u32,
+    /// With ordering, the highest timestamp of the input.
+    pub(crate) seen: Option<i64>,
+    /// With ordering, a lower bound for the time of the next timer, expiry or closing window.
+    pub(crate) next_due: Option<i64>,
 }
 
 /// See [`Progress::results`].

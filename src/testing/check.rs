@@ -17,8 +17,8 @@ use crate::{
     dsl::engine::TopicRef,
     runtime::topology::repartition_topics,
     task::{
-        held_records,
-        order::{is_marker, processed_below},
+        held_records, next_due_time,
+        order::{is_marker, processed_below, time_seen},
     },
 };
 
@@ -41,6 +41,9 @@ pub(super) struct Checker {
     purged: BTreeMap<TopicPartition, i64>,
     /// The highest offsets that were committed while no record was held and no timer due. None: neither can happen.
     drained: Option<BTreeMap<TopicPartition, i64>>,
+    /// With ordering, the highest timestamp of the input, and the last offset and next due time of each input.
+    seen: i64,
+    due: BTreeMap<TopicPartition, (i64, i64)>,
 }
 
 pub(super) struct Watched {
@@ -82,6 +85,8 @@ impl Checker {
             world: world.clone(),
             repartitions: repartition_topics(&plan.topology, &plan.config.application_id).collect(),
             purged: BTreeMap::new(),
+            seen: -1,
+            due: BTreeMap::new(),
             drained: (plan.topology.has_async() || plan.topology.has_deadlines()).then(BTreeMap::new),
         })
     }
@@ -141,6 +146,13 @@ impl Checker {
                     place(),
                     committed.offset
                 ));
+            }
+            self.seen = self.seen.max(time_seen(&committed.metadata).unwrap_or(-1));
+            let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
+            let known = self.due.entry(committed.partition.clone()).or_insert(due);
+            // Under at-least-once, this may be an earlier commit that arrived late.
+            if due > *known || self.isolation == Isolation::ReadCommitted {
+                *known = due;
             }
             if let Some(drained) = &mut self.drained {
                 let is_due = crate::task::Pending::of_offset(&committed.metadata).is_some_and(|pending| pending.is_due);
@@ -207,6 +219,12 @@ impl Checker {
         self.offsets_only_grow()?;
         if to_the_end && self.drained.as_ref().is_some_and(|drained| *drained != self.committed) {
             return Ok(Some("async operators hold records, or timers are due".into()));
+        }
+        if to_the_end && let Some((place, _)) = self.due.iter().find(|(_, (_, due))| *due <= self.seen) {
+            return Ok(Some(format!(
+                "the task of {}-{} has due work",
+                place.topic, place.partition
+            )));
         }
         let committed = self.committed.clone();
         for subtopology in plan.topology.subtopologies() {

@@ -8,6 +8,7 @@ mod client;
 mod closing;
 mod commit_overlap;
 mod decoded_aggregates;
+mod due_work;
 mod early_queries;
 mod failures;
 mod final_results;

@@ -76,6 +76,71 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
     }
 }
 
+/// An amount opens a payment and zero confirms it. Emits the amounts that are unconfirmed after 15 minutes.
+fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
+    payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {
+        KeyedEvent::Record(0) => {
+            *open = 0;
+            out.cancel_timer("timeout");
+        }
+        KeyedEvent::Record(amount) => {
+            *open += amount;
+            out.timer_in("timeout", minutes(15));
+        }
+        KeyedEvent::Timer(_) => out.emit(std::mem::take(open)),
+    })
+}
+
+const MINUTE: i64 = 60_000;
+const HOUR: i64 = 60 * MINUTE;
+
+/// The next version adds timers on a new topic with history, and joins their output with a table that it has already.
+/// Every payment was confirmed within a minute.
+#[tokio::test]
+async fn timers_on_a_new_source_follow_the_time_of_that_source() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    cluster.create_topics(&["customers", "payments"], 1).unwrap();
+    let version = |has_payments: bool| {
+        let builder = StreamsBuilder::new();
+        let customers = builder.table_with::<String, i64>("customers", "customers");
+        if has_payments {
+            unconfirmed(&builder.stream("payments"))
+                .left_join(&customers, |amount, _| *amount)
+                .to("out");
+        }
+        builder.build().unwrap()
+    };
+    write(&cluster, "customers", [("ann", 10 * HOUR)]);
+    run(app(&dir), &cluster, &version(false)).await;
+    let mut payments = cluster.writer("payments", StringSerde, I64Serde).unwrap();
+    for hour in 0..10 {
+        payments.send_at("ann", 70, hour * HOUR).unwrap();
+        payments.send_at("ann", 0, hour * HOUR + MINUTE).unwrap();
+    }
+    payments.flush().unwrap();
+    run(app(&dir), &cluster, &version(true)).await;
+    assert_eq!(values(&cluster, "ann"), [0; 0], "payments reported as unconfirmed");
+}
+
+/// A filter precedes the call, and the source continues with records that it drops.
+#[test]
+fn timers_after_an_async_call_fire_when_the_source_has_passed_them() {
+    for event_time in [EventTime::default(), EventTime::ordered()] {
+        let topology = topology(|builder, input| {
+            builder.event_time(event_time);
+            let echo = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
+            let large = input.filter(|_, amount| *amount >= 1_000);
+            unconfirmed(&large.map_values_async(echo, Async::named("echo"))).to("out");
+        });
+        let driver = TopologyTestDriver::new(&topology).unwrap();
+        driver.pipe_at("in", "ann".to_owned(), 5_000_i64, 0).unwrap();
+        for hour in 1..=48 {
+            driver.pipe_at("in", "bob".to_owned(), 5_i64, hour * HOUR).unwrap();
+        }
+        assert_eq!(driver.read::<String, i64>("out").unwrap(), [("ann".to_owned(), 5_000)]);
+    }
+}
+
 #[tokio::test]
 async fn timers_fire_on_idle_input() {
     let (cluster, dir) = (cluster(3), tempdir().unwrap());

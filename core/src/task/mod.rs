@@ -50,4 +50,4 @@ pub use placement::Placement;
 pub use size_limits::{LimitLookup, SizeLimits};
 pub use table_marker::TableMarker;
 pub use task_impl::{CommittedInput, Task, TaskParts, at_record, task_name};
-pub use time::Pending;
+pub use time::{Pending, next_due_time};

@@ -109,7 +109,13 @@ impl Task {
         let known = known.filter_map(|(name, _)| Some((CommittedMetadata::value_of(&remembered, &name)?, name)));
         let known: Vec<(String, i64)> = known.map(|(value, name)| (name, value)).collect();
         parts.graph.restore_processor_metadata(&known);
-        parts.graph.restore_times(&remembered);
+        let mut source_times = vec![-1; sources.len()];
+        for input in &inputs {
+            if let Some(time) = source_times.get_mut(input.source.0 as usize) {
+                *time = input.partition_time.max(*time);
+            }
+        }
+        parts.graph.restore_times(&remembered, &source_times);
         Self {
             id: parts.id,
             name: task_name(parts.id).into(),
@@ -391,13 +397,7 @@ impl Task {
 
     /// Names the task, and the input record if the error belongs to a cached or held one.
     pub fn failure(&self, error: ProcessError) -> Error {
-        let input = error.input_record();
-        let input = input.map(|(topic, partition, offset)| (topic.to_owned(), partition, offset));
-        let error = process_error(error).task(self.name.clone());
-        match input {
-            Some((topic, partition, offset)) => error.at(topic, partition).offset(offset),
-            None => error,
-        }
+        failure(error, &self.name)
     }
 
     /// Whether anything has happened since the last commit.
@@ -550,6 +550,16 @@ pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc
     match graph.punctuate_stream_time() {
         Ok(_) => Ok(true),
         Err(e) => Err(process_error(*e).task(task.clone())),
+    }
+}
+
+pub(super) fn failure(error: ProcessError, task: &Arc<str>) -> Error {
+    let input = error.input_record();
+    let input = input.map(|(topic, partition, offset)| (topic.to_owned(), partition, offset));
+    let error = process_error(error).task(task.clone());
+    match input {
+        Some((topic, partition, offset)) => error.at(topic, partition).offset(offset),
+        None => error,
     }
 }
 

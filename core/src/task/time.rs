@@ -11,6 +11,7 @@ use crate::{
 
 /// Names in the offset metadata.
 const PENDING: &str = "#pending";
+const DUE: &str = "#due";
 const REWOUND: &str = "#went-back";
 /// A task that is ahead of the wall clock by no more than this is not rewound.
 const CLOCK_SKEW_MS: i64 = 60_000;
@@ -37,6 +38,11 @@ impl Pending {
     }
 }
 
+/// Returns a lower bound for the clock time of the next due work of the task that committed an offset. None: it has none.
+pub fn next_due_time(metadata: &str) -> Option<i64> {
+    CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, DUE)
+}
+
 /// The end offsets that the source partitions had at a wall-clock time.
 struct Ends {
     wall_ms: i64,
@@ -56,11 +62,22 @@ pub struct TaskTime {
     pub look_at: Duration,
     /// What the offsets of all inputs say.
     reported: Option<Pending>,
+    /// The lowest [`next_due_time`] of those offsets.
+    reported_due: Option<i64>,
     /// The value of `rewind_stream_time` that has been dealt with.
     rewound: Option<i64>,
 }
 
 impl TaskTime {
+    pub(super) fn is_rewound(&self) -> bool {
+        self.rewound.is_some()
+    }
+
+    /// Idle time then comes from the promises, which account for the other partitions and for due work.
+    pub(super) fn follow_lanes(&mut self) {
+        self.external.clear();
+    }
+
     /// States that a source of an ordered topology has reached `time`, from which the idle delay is already subtracted.
     pub(super) fn reach(&mut self, source: SourceIndex, time: i64) {
         if let Some(reached) = self.sources.get_mut(source.0 as usize) {
@@ -79,6 +96,8 @@ impl Task {
         if self.inputs.iter().filter_map(reported).any(|pending| pending.is_due) {
             self.require_commit();
         }
+        let committed = self.inputs.iter().filter_map(|input| input.committed.as_ref());
+        self.time.reported_due = committed.filter_map(|(_, metadata)| next_due_time(metadata)).min();
         let Some(delay) = idle_delay else { return };
         let topics = self.graph().sources();
         let is_external = |n: &usize| {
@@ -146,6 +165,11 @@ impl Task {
             self.time.reported = pending;
         }
         values.extend(pending.map(|p| (PENDING.to_owned(), (i64::from(p.open_stage) << 1) | i64::from(p.is_due))));
+        let due = self.graph().next_due_time();
+        // The offsets of a task without changes may stay as they are.
+        let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
+        self.time.reported_due = due.into_iter().chain(unchanged).min();
+        values.extend(due.map(|time| (DUE.to_owned(), time)));
         values.extend(self.time.rewound.map(|to| (REWOUND.to_owned(), to)));
         values
     }
@@ -182,7 +206,12 @@ impl Task {
         let times: Vec<i64> = self.time.sources.iter().map(|time| latest.min(*time)).collect();
         let worked = self.graph().advance_time(&times, finished, &mut has_time);
         let is_awaited = finished > 0 || self.time.reported.is_some_and(|pending| pending.is_due);
-        if worked.map_err(|e| self.failure(*e))? || (is_awaited && self.time.reported != self.pending()) {
+        // `until_caught_up` waits for the reported time, even if the clock has passed it without finding work.
+        let has_passed = self
+            .time
+            .reported_due
+            .is_some_and(|reported| self.graph().next_due_time().is_none_or(|due| due > reported));
+        if worked.map_err(|e| self.failure(*e))? || has_passed || (is_awaited && self.time.reported != self.pending()) {
             self.require_commit();
         }
         Ok(())

@@ -71,6 +71,7 @@ pub(super) struct Capture {
     done: Cell<Option<Box<QueuedRecord>>>,
     /// Length of the log at the last completed step: what a failed step wrote is cut off there.
     completed: Cell<usize>,
+    stamp: Cell<(u128, usize)>,
 }
 
 impl Capture {
@@ -88,6 +89,7 @@ impl Capture {
             changelogs,
             log: RefCell::default(),
             looped: RefCell::default(),
+            stamp: Cell::default(),
             done: Cell::default(),
             completed: Cell::new(0),
         }
@@ -123,6 +125,7 @@ impl Capture {
                     timestamp: record.timestamp,
                     headers,
                 });
+                looped.stamp = self.stamp.get().0;
                 self.looped.borrow_mut().push_back((feed.source, looped));
                 // Captured records look as in Kafka Streams.
                 if !headers.is_empty() {
@@ -265,6 +268,14 @@ impl Collector for Capture {
 
     fn partition_count(&self, _topic: SinkTopic<'_>) -> Result<i32, CollectorError> {
         Ok(1)
+    }
+
+    fn stamp(&self, _is_new: bool) -> (u128, usize) {
+        self.stamp.get()
+    }
+
+    fn set_stamp(&self, stamp: (u128, usize)) {
+        self.stamp.set(stamp);
     }
 }
 

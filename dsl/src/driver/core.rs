@@ -10,12 +10,16 @@ use millstream_state::{Headers, STATE_MEMORY_BYTES, StateEngine, StoreSpec, Task
 use super::{
     calls::Calls,
     capture::Capture,
+    clock::DriverClock,
     error::{DriverError, Result},
     feeds::{Feed, Feeds},
     queues::{Piped, QueuedRecord, SourceQueue, order_of_waiting},
 };
 use crate::{
-    engine::{Handlers, HeaderSource, RawHeaders, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    engine::{
+        Collector, Handlers, HeaderSource, RawHeaders, RawRecord, SourceIndex, TaskEnvironment, TaskGraph,
+        heap::TimeHeap,
+    },
     topology::{StoreDefinition, Topology},
 };
 
@@ -52,6 +56,7 @@ struct Inputs {
 pub(super) struct Core {
     pub(super) graph: TaskGraph,
     calls: Option<Calls>,
+    clock: Option<DriverClock>,
     pub(super) capture: Rc<Capture>,
     inputs: RefCell<Inputs>,
     feeds: Rc<Feeds>,
@@ -139,7 +144,11 @@ impl Core {
         let feeds = Rc::new(Feeds::new(graph.sources(), id)?);
         capture.connect(feeds.clone());
         capture.complete();
+        let clock = DriverClock::of(topology, &graph);
         Ok(Self {
+            // As in an application, ordering replaces `max_task_idle`.
+            max_task_idle_ms: if clock.is_some() { 0 } else { settings.max_task_idle_ms },
+            clock,
             calls: Calls::of(&graph, settings.manual_calls),
             capture,
             inputs: RefCell::new(Inputs {
@@ -154,7 +163,6 @@ impl Core {
             stores: stores.into_iter().map(|s| s.spec.clone()).collect(),
             feeds,
             wall_clock_ms: Cell::new(settings.wall_clock_ms),
-            max_task_idle_ms: settings.max_task_idle_ms,
             records_since_commit: Cell::new(0),
             topology: topology.clone(),
             busy: Cell::new(false),
@@ -231,16 +239,46 @@ impl Core {
 
     fn pipe_inner(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
-            self.process_at_once(source, record)?;
+            self.process_at_once(source, record, None)?;
         } else {
             let mut queued = QueuedRecord::default();
             queued.set(&record);
             self.enqueue(source, queued)?;
         }
-        self.complete_work()
+        self.follow_clock()
     }
 
-    fn process_at_once(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
+    /// Processes what is queued, and runs the work that is due by the clock, each step with all its consequences.
+    fn follow_clock(&self) -> Result<()> {
+        self.complete_work()?;
+        let Some(clock) = &self.clock else { return Ok(()) };
+        while self.graph.run_due(None, clock.stamp(), &mut || true)? {
+            self.commit()?;
+            self.complete_work()?;
+        }
+        Ok(())
+    }
+
+    /// `stamp` is that of a record which the topology has written. A piped record advances the clock instead.
+    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
+        if let Some(clock) = &self.clock
+            && let Some(lane) = clock.lane(source)
+        {
+            if stamp.is_none() {
+                clock.advance(timestamp);
+                self.follow_clock()?;
+            }
+            let stamp = stamp.unwrap_or(clock.stamp());
+            while self.graph.run_due(Some(lane), stamp, &mut || true)? {
+                self.commit()?;
+            }
+            self.graph.enter_stamp(lane, stamp);
+            self.capture.set_stamp((stamp, lane));
+        }
+        Ok(self.graph.process(source, raw, timestamp)?)
+    }
+
+    fn process_at_once(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
         let lent = LentHeaders(record.headers);
         let mut raw = RawRecord {
             topic: record.topic.map(AsRef::as_ref),
@@ -264,7 +302,7 @@ impl Core {
         if timestamp > partition_time {
             self.inputs.borrow_mut().sources[source.0 as usize].partition_time = timestamp;
         }
-        self.graph.process(source, raw, timestamp)?;
+        self.process(source, raw, timestamp, stamp)?;
         self.after_step()
     }
 
@@ -277,7 +315,7 @@ impl Core {
             calls.advance(std::time::Duration::from_millis(by_ms.unsigned_abs()));
         }
         let result = self.graph.advance_wall_clock(now).map_err(DriverError::from);
-        let result = result.and_then(|_| self.commit()).and_then(|()| self.complete_work());
+        let result = result.and_then(|_| self.commit()).and_then(|()| self.follow_clock());
         if result.is_err() {
             self.capture.abandon();
         }
@@ -296,13 +334,16 @@ impl Core {
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
         let finished = if time.is_some() { 0 } else { u32::MAX };
         self.drains.set(true);
-        let result = self.complete_work().and_then(|()| {
+        if let Some((clock, time)) = self.clock.as_ref().zip(time) {
+            clock.advance(time);
+        }
+        let result = self.follow_clock().and_then(|()| {
             // Time passes an async operator only after the results that it has made due upstream.
             let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
                 self.graph.advance_stages(stages, &times, finished, &mut || true)?;
                 self.commit()?;
-                self.complete_work()
+                self.follow_clock()
             })
         });
         self.drains.set(false);
@@ -312,7 +353,7 @@ impl Core {
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue: their updates are there before whatever comes next.
         if self.graph.is_global(source) {
-            return self.process_at_once(source, Piped::of(&record));
+            return self.process_at_once(source, Piped::of(&record), None);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -371,7 +412,7 @@ impl Core {
             };
             self.update_head(source)?;
             if timestamp != SKIPPED {
-                with_raw(&record, |raw| self.graph.process(source, raw, timestamp))?;
+                with_raw(&record, |raw| self.process(source, raw, timestamp, Some(record.stamp)))?;
             }
             self.after_step()?;
             self.loop_back()?;
@@ -441,7 +482,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((feed, record)) = self.capture.only_looped()
         {
-            self.process_at_once(feed, Piped::of(&record))?;
+            self.process_at_once(feed, Piped::of(&record), Some(record.stamp))?;
             self.capture.done(record);
         }
         while let Some((feed, record)) = self.capture.next_looped() {

@@ -10,6 +10,7 @@ use millstream_state::{Header, Headers, StoreKind, StoreSpec, TaskState};
 mod builder;
 mod calls;
 mod capture;
+mod clock;
 mod core;
 mod error;
 mod feeds;

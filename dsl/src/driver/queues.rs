@@ -41,6 +41,8 @@ pub(super) struct QueuedRecord {
     pub(super) timestamp: i64,
     pub(super) offset: i64,
     pub(super) headers: Headers,
+    /// In an ordered topology, the stamp of the event that wrote it to a topic that is read again.
+    pub(super) stamp: u128,
 }
 
 impl QueuedRecord {

@@ -25,6 +25,7 @@ mod raw;
 pub(crate) mod receiver;
 mod record;
 mod saved_time;
+pub(crate) mod schedule;
 mod shared;
 mod source;
 pub(crate) mod time;

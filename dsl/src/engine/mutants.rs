@@ -13,7 +13,8 @@ pub fn plant(name: Option<&'static str>) {
     PLANTED.set(name);
 }
 
+/// Whether the bug of this name is active on the current thread.
 #[inline]
-pub(crate) fn planted(name: &str) -> bool {
+pub fn planted(name: &str) -> bool {
     AVAILABLE && PLANTED.get() == Some(name)
 }

@@ -11,7 +11,9 @@ use std::{
 use super::{
     ProcessError, ProcessResult, SourceIndex, TaskContext, TaskGraph,
     calls::{CallRuntime, Notify},
+    deadlines::Gate,
     punctuation::PunctuationQueue,
+    schedule::Feed,
 };
 
 /// The stamp and the lane of a record under ordered repartition.
@@ -42,6 +44,8 @@ pub(crate) struct HolderNode {
     pub(crate) operator: Rc<dyn Holder>,
     /// The number of timed operators before it in topology order.
     pub(crate) timed_before: usize,
+    /// The timers and TTLs that its results advance.
+    pub(crate) gate: Option<Gate>,
 }
 
 /// The properties of an async operator that `build` checks.
@@ -143,7 +147,7 @@ impl TaskGraph {
         let node = &self.holders[index];
         let mut timed = self.timed.iter().skip(node.timed_before);
         let is_blocked = self.holders().skip(index + 1).any(|later| later.is_full())
-            || (self.is_emitting() && timed.any(|later| later.operator.is_due() && !later.operator.follows_sources()));
+            || (self.is_emitting() && timed.any(|later| later.awaits_time_hook() && !later.operator.follows_sources()));
         !is_blocked && node.operator.has_result()
     }
 
@@ -176,12 +180,26 @@ impl TaskGraph {
             while self.can_release(index) {
                 // For the caches before a table join, each async operator is another source.
                 self.switch_to(SourceIndex(u32::MAX - index as u32))?;
-                holder.release(&self.context)?;
-                self.punctuate_delayed()?;
+                let (feed, stamp) = (Feed::Results(index), holder.oldest_stamp().unwrap_or_default().0);
+                let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());
+                if !self.run_first(feed, stamp, &mut || has_time() && is_free())? {
+                    self.enter_feed(feed, stamp);
+                    holder.release(&self.context)?;
+                    self.punctuate_delayed()?;
+                }
                 worked = true;
                 if !has_time() {
                     break;
                 }
+            }
+            if let Some(gate) = &self.holders[index].gate
+                && !self.is_emitting()
+                && self
+                    .holders()
+                    .take(index + 1)
+                    .all(|holder| holder.oldest_stamp().is_none())
+            {
+                worked |= gate.catch_up(&self.context)?;
             }
         }
         Ok(self.punctuate_delayed()? || worked)

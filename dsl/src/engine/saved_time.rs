@@ -1,5 +1,5 @@
 //! The clocks of a task in its offset metadata, so that a closed window stays closed, and how they are rewound.
-use super::{ProcessResult, TaskGraph, time::TimedNode};
+use super::{ProcessResult, TaskGraph, mutants::planted, time::TimedNode};
 
 const STREAM_TIME: &str = "#time";
 
@@ -16,6 +16,16 @@ impl TimedNode {
 
     fn now_name(&self) -> String {
         name("#n", &self.id)
+    }
+
+    /// Names a clock that is behind its newest record. Without this entry it is at that record, as in earlier versions.
+    fn behind_name(&self) -> String {
+        name("#b", &self.id)
+    }
+
+    /// Names the two halves of the stamp of unfinished work.
+    fn stamp_names(&self) -> [String; 2] {
+        [name("#t", &self.id), name("#p", &self.id)]
     }
 
     /// Includes the position, so that the metadata of two different commits cannot combine to skip rows.
@@ -45,6 +55,16 @@ impl TaskGraph {
             saved.push((node.newest_name(), clock.newest.get()));
             if clock.is_ahead() {
                 saved.push((node.now_name(), clock.now()));
+            } else if clock.now() < clock.newest.get() {
+                saved.push((node.behind_name(), clock.now()));
+            }
+            if let Some(scheduled) = node
+                .scheduled
+                .as_ref()
+                .filter(|_| node.is_due() && !planted("StampNotCommitted"))
+            {
+                let stamp = scheduled.current.get();
+                saved.extend(node.stamp_names().into_iter().zip([(stamp >> 64) as i64, stamp as i64]));
             }
             if let Some(emitted) = node.operator.emitted().filter(|emitted| emitted.rows.get() > 0) {
                 saved.push((node.rows_name(emitted.next.get()), emitted.rows.get()));
@@ -54,19 +74,35 @@ impl TaskGraph {
     }
 
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
+    /// `source_times` has the highest timestamp that each source has delivered.
     #[doc(hidden)]
-    pub fn restore_times(&self, saved: &[(String, i64)]) {
+    pub fn restore_times(&self, saved: &[(String, i64)], source_times: &[i64]) {
         let value = |name: &str| saved.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
-        let stream_time = self.stream_time();
         for node in &self.timed {
-            // Earlier versions and Kafka Streams commit only the time of the task, which may be far ahead of an operator.
+            let source_time = node
+                .sources
+                .iter()
+                .filter_map(|n| source_times.get(*n))
+                .fold(-1, |a, b| a.max(*b));
+            node.operator.resume(source_time);
+            // A new operator has no entry, and neither has one of Kafka Streams. Its sources may be far ahead of its stores.
             let estimate = match node.operator.stored_time() {
                 (..0, _) => -1,
-                (_, highest) => highest.min(stream_time),
+                (_, i64::MAX) => source_time,
+                (_, highest) => highest.min(self.stream_time()),
             };
             let clock = node.operator.clock();
-            clock.observe(value(&node.newest_name()).unwrap_or(estimate));
-            clock.now.set(clock.now().max(value(&node.now_name()).unwrap_or(-1)));
+            let newest = value(&node.newest_name()).unwrap_or(estimate);
+            clock.newest.update(|known| known.max(newest));
+            clock.advance(value(&node.behind_name()).unwrap_or(newest));
+            clock.advance(value(&node.now_name()).unwrap_or(-1));
+            if let (Some(scheduled), [Some(time), Some(place)]) =
+                (&node.scheduled, node.stamp_names().map(|name| value(&name)))
+            {
+                scheduled
+                    .current
+                    .set((u128::from(time as u64) << 64) | u128::from(place as u64));
+            }
             if let Some(emitted) = node.operator.emitted() {
                 emitted
                     .rows
@@ -77,7 +113,7 @@ impl TaskGraph {
         self.context
             .time
             .interrupted
-            .set(self.timed.iter().any(|node| node.operator.is_due()));
+            .set(self.timed.iter().any(TimedNode::awaits_time_hook));
         self.context.time.advanced.set(value(STREAM_TIME));
         self.set_stream_time(value(STREAM_TIME).unwrap_or(-1));
     }
@@ -85,18 +121,23 @@ impl TaskGraph {
     /// Returns whether results are due, and the first stage with an open window (`u32::MAX`: none). None: no operator has a clock.
     #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
-        let stage = |node: &TimedNode| match node.operator.clock().now() < node.end() {
+        let stage = |node: &TimedNode| match node.operator.clock().now() < node.end()
+            || (node.scheduled.is_some() && node.is_due())
+        {
             true => node.stage,
             false => u32::MAX,
         };
-        let is_due = self.timed.iter().any(|node| node.operator.is_due());
+        let is_due = self.timed.iter().any(TimedNode::awaits_time_hook);
         Some((is_due, self.timed.iter().map(stage).min()?))
     }
 
     /// Returns the highest time that the task or one of its operators has seen.
     #[doc(hidden)]
     pub fn highest_time(&self) -> i64 {
-        let times = self.timed.iter().map(|node| node.operator.clock().newest.get());
+        let times = self.timed.iter().map(|node| match node.scheduled {
+            Some(_) => node.operator.clock().newest.get().max(node.input_time()),
+            None => node.operator.clock().newest.get(),
+        });
         times.fold(self.stream_time(), i64::max)
     }
 
@@ -111,12 +152,19 @@ impl TaskGraph {
             cx.rewind_stream_time(to);
             cx.time.advanced.set(None);
         }
-        for node in self.timed.iter().filter(|node| node.operator.clock().now() > limit) {
+        for node in &self.timed {
+            let clock = node.operator.clock();
+            if let Some(scheduled) = &node.scheduled {
+                scheduled.current.set(0);
+            }
+            let lag_ms = if node.scheduled.is_some() { node.lag_ms } else { 0 };
+            if clock.now().saturating_add(lag_ms).max(clock.newest.get()) <= limit {
+                continue;
+            }
             // A window that its store has expired must not be open.
             let (stored, _) = node.operator.stored_time();
             let time = if stored <= limit { stored.max(to) } else { to };
-            let clock = node.operator.clock();
-            clock.now.set(time);
+            clock.now.set(time.saturating_sub(lag_ms).min(clock.now()));
             clock.newest.set(time);
             let open_from = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
             if let Some(emitted) = node

@@ -3,7 +3,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
     AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
-    TaskContext, TaskGraph, TopicRef, Upcoming,
+    TaskContext, TaskGraph, Upcoming, mutants::planted, schedule::Scheduled,
 };
 
 /// How long a record may spend on the results that it makes due. The rest is emitted between commits.
@@ -12,11 +12,18 @@ const INLINE_MS: u64 = 200;
 /// Called after each emitted result. False: stop, and keep the rest for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
 
-/// The event time of one operator. Both times are -1 at first.
+/// The event time of one operator. The times are -1 at first.
 pub(crate) struct Clock {
     pub(super) now: Cell<i64>,
     /// The highest timestamp of a record.
     pub(super) newest: Cell<i64>,
+    /// The time of the current stamp, if the [schedule](super::schedule) advances it.
+    pub(super) shared: Cell<i64>,
+    /// How far it stays behind its records in an ordered topology.
+    lag_ms: Cell<i64>,
+    is_scheduled: Cell<bool>,
+    /// The results that its operator holds go to another clock, where a later result would make them late.
+    pub(crate) feeds_time: Cell<bool>,
 }
 
 impl Default for Clock {
@@ -24,21 +31,48 @@ impl Default for Clock {
         Self {
             now: Cell::new(-1),
             newest: Cell::new(-1),
+            shared: Cell::new(-1),
+            lag_ms: Cell::new(0),
+            is_scheduled: Cell::new(false),
+            feeds_time: Cell::new(false),
         }
     }
 }
 
 impl Clock {
+    pub(crate) fn configure(&self, lag_ms: i64, is_scheduled: bool) {
+        self.lag_ms.set(lag_ms);
+        self.is_scheduled.set(is_scheduled);
+    }
+
     #[inline]
     pub(crate) fn now(&self) -> i64 {
         self.now.get()
     }
 
+    pub(crate) fn newest(&self) -> i64 {
+        self.newest.get()
+    }
+
+    /// Whether the schedule runs its operator's due work, which a record then must not emit.
+    #[inline]
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.is_scheduled.get()
+    }
+
+    #[inline]
+    pub(crate) fn advance(&self, time: i64) {
+        self.now.set(self.now().max(time));
+    }
+
+    /// A record that is ahead of its stamp advances even a scheduled clock, because it expires rows of the operator's stores.
     #[inline]
     pub(crate) fn observe(&self, timestamp: i64) {
         if timestamp > self.newest.get() {
             self.newest.set(timestamp);
-            self.now.set(self.now().max(timestamp));
+            if timestamp > self.shared.get() {
+                self.advance(timestamp.saturating_sub(self.lag_ms.get()));
+            }
         }
     }
 
@@ -65,6 +99,20 @@ pub(crate) trait TimedOperator {
     /// Whether results may be waiting although their time has come.
     fn is_due(&self) -> bool;
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult;
+    /// A lower bound for the time at which its next result is due, or `i64::MAX`. Emitting at that time raises it.
+    fn next_due(&self) -> i64 {
+        i64::MAX
+    }
+    /// States that no input will arrive before `time`, for an operator that needs a scan to find [`next_due`](Self::next_due).
+    fn settle(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
+        Ok(())
+    }
+    /// Emits the results of [`next_due`](Self::next_due). The clock has reached that time, and only `settle` moves it further.
+    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.emit_due(cx, has_time)
+    }
+    /// Gives it the highest timestamp that its sources had delivered before a restart.
+    fn resume(&self, _source_time: i64) {}
     fn emitted(&self) -> Option<&Emitted> {
         None
     }
@@ -86,6 +134,8 @@ pub struct Timing {
     pub(crate) holds: bool,
     /// It is a windowed aggregation.
     pub(crate) is_window: bool,
+    /// Its windows take a record at the time of their end.
+    pub(crate) has_inclusive_end: bool,
 }
 
 impl Timing {
@@ -139,6 +189,8 @@ impl NodeScope<'_> {
 /// A timed operator with its place in the topology.
 pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
+    /// Present if it follows the clock of an ordered topology.
+    pub(crate) scheduled: Option<Scheduled>,
     /// Its index among the nodes of the topology.
     pub(crate) node: usize,
     /// Names its clock in the offset metadata.
@@ -165,8 +217,20 @@ impl TimedNode {
         }
     }
 
+    pub(super) fn is_due(&self) -> bool {
+        match self.scheduled {
+            Some(_) => self.operator.next_due() <= self.operator.clock().now().min(i64::MAX - 1),
+            None => self.operator.is_due(),
+        }
+    }
+
+    /// Whether it has due results that the schedule does not emit.
+    pub(super) fn awaits_time_hook(&self) -> bool {
+        self.scheduled.is_none() && self.operator.is_due()
+    }
+
     /// The time of the input that its clock corresponds to.
-    fn input_time(&self) -> i64 {
+    pub(super) fn input_time(&self) -> i64 {
         self.operator.clock().now().saturating_add(self.lag_ms)
     }
 }
@@ -241,7 +305,11 @@ impl TaskGraph {
 
         for (index, node) in self.timed.iter().enumerate().filter(|(_, node)| node.stage < stages) {
             let (clock, finishes) = (node.operator.clock(), node.stage < finished);
+            if node.scheduled.is_some() && !finishes {
+                continue;
+            }
             let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
+            let reached = reached.filter(|_| node.scheduled.is_none());
             let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
             if (time > clock.now() || finishes) && !is_blocked {
                 let caches = self.hooks.caches.iter().take(node.caches);
@@ -254,18 +322,17 @@ impl TaskGraph {
                 worked |= end > clock.now();
                 clock.now.set(clock.now().max(time).max(end));
             }
-            if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.operator.is_due()
-            {
+            if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.is_due() {
                 // Later operators still emit, because the async operator may be waiting for them.
                 is_blocked = true;
                 cx.time.interrupted.set(true);
-            } else if node.operator.is_due() {
+            } else if node.is_due() {
                 let after_result = &mut || {
                     worked = true;
                     has_time() && !self.is_full_after(index + 1)
                 };
                 cx.punctuating(clock.now(), || node.operator.emit_due(cx, after_result))?;
-                if node.operator.is_due() {
+                if node.is_due() {
                     cx.time.interrupted.set(true);
                     break;
                 }
@@ -274,11 +341,10 @@ impl TaskGraph {
         Ok(worked)
     }
 
-    /// Ignores the emit interval if held results go to a repartition topic, where other tasks would overtake them.
+    /// Ignores the emit interval if held results go to a repartition topic or another clock, where they would be overtaken.
     #[doc(hidden)]
-    pub fn emit_promptly_to_repartitions(&self) {
-        let mut sinks = self.timed.iter().flat_map(|node| &node.sinks);
-        if sinks.any(|sink| matches!(self.sink_topics.get(*sink), Some(TopicRef::Internal(_)))) {
+    pub fn emit_promptly_before_clocks(&self) {
+        if self.timed.iter().any(|node| node.operator.clock().feeds_time.get()) && !planted("HeldResultsThrottled") {
             self.context.time.prompt.set(true);
         }
     }
@@ -309,13 +375,7 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn emitted_until(&self, sink: SinkIndex) -> i64 {
         let holders = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));
-        let times = holders.map(|node| {
-            if node.operator.is_due() {
-                i64::MIN
-            } else {
-                node.input_time()
-            }
-        });
+        let times = holders.map(|node| if node.is_due() { i64::MIN } else { node.input_time() });
         times.min().unwrap_or(i64::MAX)
     }
 }

@@ -35,12 +35,13 @@ pub(crate) trait ClosedRows {
 }
 
 /// Describes an aggregation whose rows close `span_ms` after their time.
-pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission) -> Timing {
+pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission, has_inclusive_end: bool) -> Timing {
     Timing {
         store: store.clone(),
         span_ms: Some(span_ms),
         holds: emission.strategy == EmitStrategy::OnWindowClose,
         is_window: true,
+        has_inclusive_end,
     }
 }
 
@@ -124,7 +125,7 @@ impl ClosedWindows {
 
     /// Emits the closed windows after a record, at most once per emit interval.
     pub(crate) fn after_record(&self, cx: &TaskContext, rows: &dyn ClosedRows, headers: &Headers) -> ProcessResult {
-        if !self.on_close || cx.wall_clock_ms() < self.throttled_until.get() {
+        if !self.on_close || self.clock.is_scheduled() || cx.wall_clock_ms() < self.throttled_until.get() {
             return Ok(());
         }
         self.throttled_until
@@ -134,6 +135,53 @@ impl ClosedWindows {
 
     pub(crate) fn emit_due(&self, cx: &TaskContext, rows: &dyn ClosedRows, has_time: HasTime<'_>) -> ProcessResult {
         self.emit_until(cx, rows, self.last_closed(), cx.no_headers(), has_time)
+    }
+
+    pub(crate) fn next_due(&self) -> i64 {
+        match self.emitted.next.get() {
+            next if self.on_close && next <= self.clock.newest() => next.saturating_add(self.span_ms.max(1)),
+            _ => i64::MAX,
+        }
+    }
+
+    /// Closes the windows up to `time`, so that they cannot change between this fetch and their emission.
+    pub(crate) fn settle(&self, cx: &TaskContext, rows: &dyn ClosedRows, time: i64) -> ProcessResult {
+        self.clock.advance(time);
+        if self.next_due() <= self.clock.now() && self.fetched.borrow().is_empty() {
+            let fetched = self.fetch(cx, rows, self.last_closed())?;
+            self.move_to_first(&fetched);
+            self.fetched.replace(fetched);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn emit_next(&self, cx: &TaskContext, rows: &dyn ClosedRows, has_time: HasTime<'_>) -> ProcessResult {
+        self.emit_until(cx, rows, self.emitted.next.get(), cx.no_headers(), has_time)
+    }
+
+    /// Returns the rows up to `to` that have not been emitted.
+    fn fetch(
+        &self,
+        cx: &TaskContext,
+        rows: &dyn ClosedRows,
+        to: i64,
+    ) -> Result<VecDeque<ClosedRow>, Box<ProcessError>> {
+        let Emitted { next, rows: count } = &*self.emitted;
+        let mut fetched: VecDeque<_> = rows.fetch(cx, next.get(), to)?.into();
+        self.fetched_to.set(to);
+        let emitted = fetched.iter().zip(0..count.get());
+        let emitted = emitted.take_while(|(row, _)| row.time == next.get()).count();
+        fetched.drain(..emitted);
+        Ok(fetched)
+    }
+
+    fn move_to_first(&self, fetched: &VecDeque<ClosedRow>) {
+        let first = fetched
+            .front()
+            .map_or(self.fetched_to.get().saturating_add(1), |row| row.time);
+        if self.emitted.next.replace(first) != first {
+            self.emitted.rows.set(0);
+        }
     }
 
     fn emit_until(
@@ -157,18 +205,9 @@ impl ClosedWindows {
                 count.set(count.get() + 1);
                 goes_on = has_time();
             } else {
-                fetched = rows.fetch(cx, next.get(), to)?.into();
-                self.fetched_to.set(to);
-                let emitted = fetched.iter().zip(0..count.get());
-                let emitted = emitted.take_while(|(row, _)| row.time == next.get()).count();
-                fetched.drain(..emitted);
+                fetched = self.fetch(cx, rows, to)?;
             }
-            let following = fetched
-                .front()
-                .map_or(self.fetched_to.get().saturating_add(1), |row| row.time);
-            if next.replace(following) != following {
-                count.set(0);
-            }
+            self.move_to_first(&fetched);
         }
         if !fetched.is_empty() {
             self.fetched.replace(fetched);

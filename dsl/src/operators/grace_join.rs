@@ -87,6 +87,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             span_ms: Some(self.grace_ms),
             holds: true,
             is_window: false,
+            has_inclusive_end: false,
         }
     }
     /// Adds the buffer, and checks that the rows a record waits for are kept as long. `tables`: stores that are read.
@@ -168,6 +169,9 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             return self.join.answer(cx, record);
         }
         self.clock.observe(record.timestamp);
+        if self.clock.is_scheduled() {
+            return Ok(());
+        }
         self.release(|row| self.emit(cx, row), &mut cx.inline_budget())
     }
     fn due(&self) -> i64 {
@@ -232,6 +236,12 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
     }
     fn is_due(&self) -> bool {
         self.released_at.get() < self.clock.now()
+    }
+    fn next_due(&self) -> i64 {
+        // If the store cannot be read, emitting reports that.
+        self.buffer
+            .earliest()
+            .map_or(0, |time| time.saturating_add(self.waiting.grace_ms))
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let emit = |row: &Waited<'_>| {

@@ -1,12 +1,13 @@
 //! The processor API: `process`.
-use std::{any::TypeId, sync::Arc};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use crate::{
     engine::NodeFactory,
     processor::{Processor, process_node},
     store::{Store, timers::timer_store},
     stream::{Derived, KStream, Named},
-    topology::{Builder, GraphNode, StoreBuilder, TopologyWriter},
+    topology::{Builder, GraphNode, StoreBuilder, TopologyWriter, node::Role},
+    window::whole_millis,
 };
 
 type AddStore = Box<dyn AnyStore>;
@@ -30,6 +31,9 @@ pub struct Processing {
     pub(crate) added: Vec<AddStore>,
     resolved: Vec<StoreBuilder>,
     timers: Option<Arc<str>>,
+    hold: Option<Duration>,
+    /// The processor is the user's, so it can change timestamps.
+    is_custom: bool,
 }
 impl Processing {
     /// Creates options with a generated name and no stores.
@@ -198,6 +202,26 @@ impl Processing {
         self.timers = Some(name.into());
         self
     }
+    /// Declares that the processor forwards no record whose timestamp is more than `hold` behind the record, timer or
+    /// punctuation that causes it. With [`EventTime::ordered`](crate::topology::EventTime::ordered), operators downstream
+    /// then follow the clock of the whole input, `hold` behind it. Otherwise they follow only their own records, and
+    /// `build` warns if that affects a result. Use `Duration::ZERO` if the processor keeps the timestamps.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let keeps_timestamps = Processing::new().hold(std::time::Duration::ZERO);
+    /// ```
+    #[must_use]
+    pub fn hold(mut self, hold: Duration) -> Self {
+        self.hold = Some(hold);
+        self
+    }
+
+    pub(super) fn custom(mut self) -> Self {
+        self.is_custom = true;
+        self
+    }
 
     /// Adds and connects a store whose serdes are known.
     pub(super) fn add(&mut self, store: StoreBuilder) {
@@ -299,7 +323,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             name,
             Self::new_both(),
             process_node::<K, V, K2, V2, P>(supplier),
-            processing,
+            processing.custom(),
         )
     }
 
@@ -317,6 +341,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         {
             processing.add(store);
         }
+        let role = match processing.is_custom {
+            true => Role::Processor(processing.hold.map(whole_millis)),
+            false => Role::Other,
+        };
         let (stores, added) = processing.resolve(&mut builder);
         let is_rekeyed = self.repartition_required;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -328,6 +356,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 ));
             }
             writer.add_processor(name, parents, factory.clone());
+            writer.set_role(name, role);
             for store in &added {
                 writer.add_store(store.clone(), &[]);
             }

@@ -60,7 +60,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
     let span_ms = windows.gap_ms.saturating_add(windows.grace_ms).saturating_add(1);
-    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+    timing(&plan.store, span_ms, emission, true).of(factory(move |scope| {
         let late = scope.take_late();
         let (store, output) = plan.open_session(scope, emission.send_old)?;
         if emission.strategy == EmitStrategy::OnWindowUpdate && store.is_cached() && !store.keeps_headers() {
@@ -291,6 +291,15 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for SessionAggregate<K, V
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.closed.emit_due(cx, self, has_time)
+    }
+    fn next_due(&self) -> i64 {
+        self.closed.next_due()
+    }
+    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
+        self.closed.settle(cx, self, time)
+    }
+    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.closed.emit_next(cx, self, has_time)
     }
     fn emitted(&self) -> Option<&Emitted> {
         Some(&self.closed.emitted)

@@ -43,7 +43,7 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
     let span_ms = windows.difference_ms.saturating_add(windows.grace_ms).saturating_add(1);
-    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+    timing(&plan.store, span_ms, emission, true).of(factory(move |scope| {
         let operator = SlidingAggregate {
             windows,
             value: value.clone(),
@@ -295,6 +295,15 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for SlidingAggregate<K, V
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.results.closed.emit_due(cx, &self.results, has_time)
+    }
+    fn next_due(&self) -> i64 {
+        self.results.closed.next_due()
+    }
+    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
+        self.results.closed.settle(cx, &self.results, time)
+    }
+    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.results.closed.emit_next(cx, &self.results, has_time)
     }
     fn emitted(&self) -> Option<&Emitted> {
         Some(&self.results.closed.emitted)

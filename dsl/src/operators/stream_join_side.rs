@@ -58,6 +58,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
         span_ms: Some(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
         holds: plan.waiting_store.is_some(),
         is_window: false,
+        has_inclusive_end: false,
     };
     timing.of(factory(move |scope| {
         let waiting = match &plan.waiting_store {
@@ -228,9 +229,13 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         record: &Record<'_, K, V>,
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
-        let Some(waiting) = &self.waiting else { return Ok(()) };
+        let Some(waiting) = self.waiting.as_ref().filter(|_| !self.time.clock.is_scheduled()) else {
+            return Ok(());
+        };
         if cx.time.prompt.get() {
-            return self.emit_closed(cx, record.headers, buffers, &mut cx.inline_budget());
+            // The results of this record would make the rest late downstream.
+            let (cannot_stop, mut has_time) = (self.time.clock.feeds_time.get(), cx.inline_budget());
+            return self.emit_closed(cx, record.headers, buffers, &mut || cannot_stop || has_time());
         }
         // What follows chooses the moment as Kafka Streams does. The time hook emits what that leaves behind.
         if record.timestamp < self.time.clock.now()
@@ -432,6 +437,11 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
     }
     fn is_due(&self) -> bool {
         self.waiting.is_some() && self.time.open_until.get() < self.time.clock.now()
+    }
+    fn next_due(&self) -> i64 {
+        self.waiting
+            .as_ref()
+            .map_or(i64::MAX, |_| self.time.open_until.get().saturating_add(1))
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let mut buffers = self.buffers.take().unwrap_or_default();

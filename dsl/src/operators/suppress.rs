@@ -129,10 +129,12 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
 
     /// Forwards what is due, and what is too much.
     fn release(&self, cx: &TaskContext) -> ProcessResult {
-        self.emit_due(cx, &mut cx.inline_budget())?;
+        if !self.clock.is_scheduled() {
+            self.emit_due(cx, &mut cx.inline_budget())?;
+        }
         let count = || self.buffer.totals().map_err(|e| faults::store(&self.node, e));
         let mut totals = count()?;
-        if self.is_due() && self.rule.is_over(totals) {
+        if (self.is_due() || self.clock.is_scheduled()) && self.rule.is_over(totals) {
             self.emit_due(cx, &mut || count().is_ok_and(|totals| self.rule.is_over(totals)))?;
             totals = count()?;
         }
@@ -203,6 +205,12 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
     }
     fn is_due(&self) -> bool {
         self.released_at.get() < self.clock.now()
+    }
+    fn next_due(&self) -> i64 {
+        // If the store cannot be read, emitting reports that.
+        self.buffer
+            .earliest()
+            .map_or(0, |time| time.saturating_add(self.rule.wait_ms))
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let (due, goes_on) = (self.clock.now().saturating_sub(self.rule.wait_ms), Cell::new(true));
@@ -395,6 +403,7 @@ fn suppress_factory<K: 'static, V: 'static>(
         span_ms,
         holds: true,
         is_window: false,
+        has_inclusive_end: false,
     };
     timing.of(factory(move |scope| {
         let buffer = getter::suppress(scope, &store)?;

@@ -6,7 +6,7 @@ use crate::{
     serde::{OptionSerde, SharedSerde},
     stream::{KStream, Named, factory},
     table::KTable,
-    topology::{GraphNode, TopologyWriter},
+    topology::{GraphNode, TopologyWriter, node::Role},
 };
 
 struct ToStream<K, V> {
@@ -82,6 +82,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());
+            writer.set_role(name, Role::ToStream);
         };
         let node = self
             .builder

@@ -40,7 +40,7 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     } else {
         0
     };
-    timing(&plan.store, span_ms, emission).of(factory(move |scope| {
+    timing(&plan.store, span_ms, emission, false).of(factory(move |scope| {
         let operator = WindowAggregate {
             windows: windows.clone(),
             results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, size_ms.saturating_sub(1)))?
@@ -155,6 +155,15 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for WindowAggregate<K, V,
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.results.closed.emit_due(cx, self, has_time)
+    }
+    fn next_due(&self) -> i64 {
+        self.results.closed.next_due()
+    }
+    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
+        self.results.closed.settle(cx, self, time)
+    }
+    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.results.closed.emit_next(cx, self, has_time)
     }
     fn emitted(&self) -> Option<&Emitted> {
         Some(&self.results.closed.emitted)

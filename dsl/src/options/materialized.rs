@@ -42,7 +42,8 @@ pub struct Materialized<K, V> {
     /// None: the default of the application.
     backend: Option<StoreBackend>,
     max_entries: Option<usize>,
-    caching: bool,
+    /// None: enabled, unless ordering needs every update.
+    caching: Option<bool>,
     logging: bool,
     topic_config: Vec<(String, String)>,
     retention_ms: Option<i64>,
@@ -60,7 +61,7 @@ impl<K, V> Default for Materialized<K, V> {
             value: None,
             backend: None,
             max_entries: None,
-            caching: true,
+            caching: None,
             logging: true,
             topic_config: Vec::new(),
             retention_ms: None,
@@ -203,7 +204,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.max_entries = Some(max_entries);
         self.in_memory()
     }
-    /// Enables the record cache, which holds updates until the commit and forwards the last one per key. Default: true.
+    /// Enables the record cache, which holds updates until the commit and forwards the last one per key. Default: true,
+    /// but with [`EventTime::ordered`](crate::topology::EventTime::ordered) only for a table that goes straight to a topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -218,7 +220,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     #[doc(alias = "withCachingDisabled")]
     #[must_use]
     pub fn caching(mut self, caching: bool) -> Self {
-        self.caching = caching;
+        self.caching = Some(caching);
         self
     }
     /// Makes the table versioned, retaining history for this long before its newest row. Stream joins then use the row
@@ -377,7 +379,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         };
         check_segments(builder, store, &kind);
         // An update that is history must be told apart from the newest one, so none waits for another.
-        let caching = self.caching && !self.is_versioned();
+        let caching = self.caching.unwrap_or(true) && !self.is_versioned();
         Some(Planned {
             store: self.builder(store, kind, key.clone(), value.clone(), caching),
             plan: RowsPlan {
@@ -460,7 +462,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 retain_duplicates: false,
             }
         };
-        let caching = self.caching && (!on_close || extent.cached_on_close);
+        let caching = self.caching.unwrap_or(true) && (!on_close || extent.cached_on_close);
         let mut store = self.builder(store_name, kind, key.clone(), value.clone(), caching);
         store.holds_aggregates();
         if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
@@ -514,6 +516,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             .with_keys(keys)
             .with_serdes(StoreSerdes { key, value });
         store.default_backend = self.backend.is_none();
+        store.default_caching = self.caching.is_none();
         (store.ttl, store.retracts) = (self.ttl, true);
         for (key, value) in &self.topic_config {
             store = store.topic_config(key.clone(), value.clone());

@@ -161,6 +161,16 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             site.sources.clone()
         };
         let (ttl, clock) = (site.store.ttl, Rc::<Clock>::default());
+        let follows_clock = data.clocks.get(&site.owner).is_some_and(|clock| clock.lane.is_some());
+        let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_clock);
+        let mut upstream = site
+            .ancestors
+            .iter()
+            .map(|n| &nodes[*n])
+            .filter(|node| holds_records(node));
+        let waits_only_for_calls = has_gates && is_delayed && upstream.all(|node| holding(node).is_some());
+        let names =
+            |of: &[usize], is_used: bool| of.iter().filter(|_| is_used).map(|n| nodes[*n].name.clone()).collect();
         for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_clock]) {
             cx.deadlines.add(Expiry {
                 rows: rows.clone(),
@@ -169,10 +179,11 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
                 after_ms: ttl.map_or(0, |ttl| ttl.ms),
                 by_wall_clock,
                 clock: clock.clone(),
-                driven_by: drivers.iter().map(|n| nodes[*n].name.clone()).collect(),
+                driven_by: names(&drivers, has_gates),
+                passed_by: names(&site.sources, waits_only_for_calls),
                 is_delayed,
                 released_by: last_holder
-                    .filter(|node| holding(node).is_some())
+                    .filter(|node| has_gates && holding(node).is_some())
                     .map(|node| node.name.clone()),
                 run: Run::default(),
             });

@@ -26,12 +26,18 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     }
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
+    let order_plan = super::ordering::plan(&mut writer, &subtopologies);
+    let clocks = super::clocks::plan(&mut writer, &subtopologies, &order_plan);
+    if writer.event_time != super::EventTime::default() {
+        super::clocks::extend_retention(&writer.nodes, &clocks, &mut subtopologies);
+    }
     Topology {
         merges: Arc::default(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),
-            order_plan: super::ordering::plan(&mut writer, &subtopologies),
+            order_plan,
+            clocks,
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
             stores: writer.stores,

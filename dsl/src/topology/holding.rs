@@ -7,7 +7,7 @@ use super::{
     ordering::{internal_sink, reachable},
     time_flow::timing,
 };
-use crate::engine::{Holding, factory::Hooks, poll::HolderNode, time::TimedNode};
+use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::HolderNode, time::TimedNode};
 
 pub(super) fn holding(node: &Node) -> Option<Holding> {
     match &node.kind {
@@ -29,7 +29,7 @@ fn below(nodes: &[Node], index: usize) -> BTreeSet<usize> {
 }
 
 /// Returns the nodes downstream, also through repartition topics.
-fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+pub(super) fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
     let reads = |node: &Node, topic: &TopicRef| matches!(&node.kind, NodeKind::Source { topics, .. } if topics.refs().contains(topic));
     reachable(index, |n| match internal_sink(&nodes[n]) {
         Some(topic) => (0..nodes.len()).filter(|other| reads(&nodes[*other], &topic)).collect(),
@@ -61,11 +61,12 @@ pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
 }
 
 /// Returns the async operators of a task in topology order. `hooks` has an entry for each node of the topology.
-pub(super) fn holder_nodes(hooks: &[Hooks], timed: &[TimedNode]) -> Vec<HolderNode> {
+pub(super) fn holder_nodes(nodes: &[Node], cx: &TaskContext, hooks: &[Hooks], timed: &[TimedNode]) -> Vec<HolderNode> {
     let node = |index: usize| {
         Some(HolderNode {
             operator: hooks[index].holder.clone()?,
             timed_before: timed.partition_point(|timed| timed.node < index),
+            gate: Gate::after(cx, &nodes[index].name),
         })
     };
     (0..hooks.len()).filter_map(node).collect()

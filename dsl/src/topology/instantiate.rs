@@ -123,7 +123,7 @@ pub(super) fn build(
     }
 
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
-    let holders = super::holding::holder_nodes(&hooks, &timed);
+    let holders = super::holding::holder_nodes(&data.nodes, &context, &hooks, &timed);
     let mut all = in_order(hooks);
     let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
     let entries = entries.collect();

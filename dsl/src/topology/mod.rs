@@ -2,6 +2,7 @@
 mod assemble;
 mod build;
 mod call_site;
+mod clocks;
 mod config;
 mod deadlines;
 mod describe;
@@ -19,7 +20,7 @@ pub(crate) mod java_hash;
 mod java_tree;
 pub(crate) mod keys;
 mod naming;
-mod node;
+pub(crate) mod node;
 mod optimize;
 mod ordering;
 mod origin;
@@ -96,6 +97,7 @@ pub(crate) struct TopologyData {
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
+    pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }

@@ -69,6 +69,7 @@ pub(crate) struct Node {
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: Vec<Arc<str>>,
+    pub(crate) role: Role,
 }
 impl Node {
     pub(crate) fn is_dynamic_sink(&self) -> bool {
@@ -86,4 +87,14 @@ impl Node {
     pub(crate) fn is_global_source(&self) -> bool {
         matches!(&self.kind, NodeKind::Source { global: true, .. })
     }
+}
+
+/// What the planning of an ordered topology must know about a node beyond its factory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Other,
+    /// Passes the updates of a table on unchanged.
+    ToStream,
+    /// A processor of the user, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
+    Processor(Option<i64>),
 }

@@ -10,7 +10,8 @@ use std::{
 
 use super::{
     SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, Role},
+    time_flow::timing,
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -51,6 +52,11 @@ impl OrderPlan {
             .filter(|t| is_internal(t))
             .filter_map(|t| t.name().strip_prefix(PREFIX));
         names.map(|name| format!("{application_id}-{name}")).collect()
+    }
+
+    /// Returns the index of the lane that reads a topic.
+    pub fn lane_of(&self, topic: &TopicRef) -> Option<usize> {
+        self.lanes.iter().position(|lane| lane.topics.contains(topic))
     }
 
     /// Returns the writers of a topic, each with the number that its records carry.
@@ -98,6 +104,11 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
             "EventTime::ordered() must know every input, so it cannot read a pattern: name the topics",
         );
     }
+    disable_caches(writer);
+}
+
+/// A record cache forwards the last update of a key at each commit, so commits would decide what downstream operators see.
+fn disable_caches(writer: &mut TopologyWriter) {
     let nodes = &writer.nodes;
     for store in &mut writer.stores {
         let Some(owner) = nodes.iter().position(|node| node.stores.contains(&store.spec.name)) else {
@@ -107,6 +118,24 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
         store.spec.caching &= below
             .iter()
             .all(|n| nodes[*n].stores.is_empty() && internal_sink(&nodes[*n]).is_none());
+        let emits_updates = store.retracts && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
+        let only_writes = |node: &Node| match &node.kind {
+            NodeKind::Sink { .. } => !node.is_dynamic_sink(),
+            _ => node.role == Role::ToStream,
+        };
+        let observer = below.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
+        let Some(observer) = observer.filter(|_| store.spec.caching && emits_updates) else {
+            continue;
+        };
+        if store.default_caching {
+            store.spec.caching = crate::engine::mutants::planted("CacheBeforeFilter");
+        } else {
+            writer.warnings.push(format!(
+                "commits decide which updates of {} reach {}, so results can differ on a backlog; remove caching(true) to \
+                 forward every update",
+                store.spec.name, observer.name
+            ));
+        }
     }
 }
 
@@ -152,7 +181,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
     if !writer.event_time.ordered {
         return plan;
     }
-    let sources = sources(&writer.nodes, subtopologies);
+    let sources = sources(&writer.nodes, subtopologies, &super::clocks::with_due_work(writer));
     let labels = lane_labels(&sources, &mut writer.warnings);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
@@ -195,8 +224,12 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
 }
 
 /// Leaves out sub-topologies that have nothing to order.
-fn sources(nodes: &[Node], subtopologies: &[Subtopology]) -> Vec<Source> {
-    let takes_part = |s: &&Subtopology| s.sources.len() > 1 || s.sources.iter().chain(&s.sinks).any(is_internal);
+fn sources(nodes: &[Node], subtopologies: &[Subtopology], due: &BTreeSet<usize>) -> Vec<Source> {
+    let takes_part = |s: &&Subtopology| {
+        s.sources.len() > 1
+            || s.sources.iter().chain(&s.sinks).any(is_internal)
+            || s.nodes.iter().any(|n| due.contains(n))
+    };
     let source = |(index, node): (usize, &Node)| {
         let NodeKind::Source { topics, .. } = &node.kind else {
             return None;

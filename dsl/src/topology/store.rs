@@ -32,6 +32,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) table_source: Option<StoreSource>,
     /// Whether the rows live where the application keeps them by default, and not where `spec` says.
     pub(crate) default_backend: bool,
+    /// The user has not chosen `spec.caching`.
+    pub(crate) default_caching: bool,
     /// None: the store has one row per key.
     pub(crate) assembler: Option<Arc<dyn super::Assemble>>,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
@@ -56,6 +58,7 @@ impl StoreBuilder {
             source_changelog: None,
             table_source: None,
             default_backend: false,
+            default_caching: false,
             assembler: None,
             serdes: None,
             text: None,

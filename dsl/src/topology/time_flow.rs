@@ -4,26 +4,30 @@ use std::collections::BTreeSet;
 use super::{
     Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
     deadlines::{Site, sites},
-    node::{Node, NodeKind},
+    holding::beyond,
+    node::{Node, NodeKind, Role},
+    ordering::{internal_sink, reachable},
 };
-use crate::engine::{TaskContext, Timing, factory::Hooks, time::TimedNode};
+use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::planted, schedule::Scheduled, time::TimedNode};
 
 /// What is known about the records on an edge.
 #[derive(Clone, Default)]
-struct Flow {
-    lag_ms: i64,
+pub(super) struct Flow {
+    pub(super) lag_ms: i64,
     stage: u32,
-    /// The span of the nearest windowed aggregation.
+    /// The nearest windowed aggregations, their span, and whether their windows include their end.
+    pub(super) windows: BTreeSet<usize>,
     span_ms: i64,
+    pub(super) has_inclusive_end: bool,
     /// Source nodes of this sub-topology.
-    sources: BTreeSet<usize>,
+    pub(super) sources: BTreeSet<usize>,
     /// Nodes of this sub-topology that hold records back.
     holders: BTreeSet<usize>,
     /// Source nodes, of any sub-topology, whose topics the application writes itself.
     hops: BTreeSet<usize>,
 }
 
-struct Flows<'a> {
+pub(super) struct Flows<'a> {
     nodes: &'a [Node],
     /// What enters each node.
     known: Vec<Option<Flow>>,
@@ -50,7 +54,7 @@ fn is_sink(node: &Node) -> bool {
 }
 
 impl<'a> Flows<'a> {
-    fn of(nodes: &'a [Node]) -> Vec<Flow> {
+    pub(super) fn of(nodes: &'a [Node]) -> Vec<Flow> {
         let mut flows = Self {
             nodes,
             known: vec![None; nodes.len()],
@@ -90,6 +94,8 @@ impl<'a> Flows<'a> {
             flow.span_ms = flow.span_ms.max(from.span_ms);
             flow.stage = flow.stage.max(from.stage + u32::from(is_source));
             flow.hops.extend(from.hops);
+            flow.windows.extend(from.windows);
+            flow.has_inclusive_end |= from.has_inclusive_end;
             if is_source {
                 flow.hops.insert(index);
             } else {
@@ -104,10 +110,14 @@ impl<'a> Flows<'a> {
 
     fn leaving(&mut self, index: usize) -> Flow {
         let mut flow = self.entering(index);
+        if let Role::Processor(Some(hold_ms)) = self.nodes[index].role {
+            flow.lag_ms = flow.lag_ms.saturating_add(hold_ms);
+        }
         if let Some(timing) = timing(&self.nodes[index]) {
             let span_ms = timing.span_ms.unwrap_or(flow.span_ms);
             if timing.is_window {
-                flow.span_ms = span_ms;
+                (flow.windows, flow.span_ms, flow.has_inclusive_end) =
+                    ([index].into(), span_ms, timing.has_inclusive_end);
             }
             if timing.holds {
                 flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
@@ -144,7 +154,12 @@ pub(super) fn timed_nodes(
             .filter_map(timing)
             .filter(|t| t.store == own.store);
         let mut fed = (0..nodes.len()).filter(|n| is_sink(&nodes[*n]) && flows[*n].holders.contains(&index));
+        operator
+            .clock()
+            .feeds_time
+            .set(own.holds && feeds_time(nodes, &sites, index));
         Some(TimedNode {
+            scheduled: schedule(data, cx, hooks, (index, 0)),
             operator,
             node: index,
             id: format!("{}/{}", own.store, earlier_parts.count()),
@@ -157,8 +172,11 @@ pub(super) fn timed_nodes(
         })
     };
     let with_deadlines = |site: &Site<'_>| {
+        let by_event_time = site.store.ttl.is_none_or(|ttl| !ttl.by_clock);
         Some(TimedNode {
             operator: site.connect(cx, hooks)?,
+            scheduled: schedule(data, cx, hooks, (site.owner, usize::from(site.store.ttl.is_some())))
+                .filter(|_| by_event_time),
             node: site.owner,
             id: format!("{}/deadlines", site.store.spec.name),
             span_ms: 0,
@@ -179,7 +197,41 @@ pub(super) fn timed_nodes(
         );
         all.extend(timed((index, flow)));
     }
+    for node in &mut all {
+        if let Some(plan) = data.clocks.get(&node.node) {
+            node.lag_ms = if planted("HoldIgnored") { 0 } else { plan.lag_ms };
+            node.operator.clock().configure(node.lag_ms, node.scheduled.is_some());
+        }
+    }
     all
+}
+
+/// Whether another clock or a repartition topic is downstream in the same task.
+fn feeds_time(nodes: &[Node], sites: &[Site<'_>], index: usize) -> bool {
+    let downstream = reachable(index, |n| nodes[n].children.clone());
+    let is_timed = |n: &usize| timing(&nodes[*n]).is_some() || internal_sink(&nodes[*n]).is_some();
+    downstream.iter().any(is_timed) || sites.iter().any(|site| downstream.contains(&site.owner))
+}
+
+/// Returns the place of a node's due work, if it follows the clock. `part` orders an operator's timers before its TTL.
+fn schedule(
+    data: &TopologyData,
+    cx: &TaskContext,
+    hooks: &[Hooks],
+    (index, part): (usize, usize),
+) -> Option<Scheduled> {
+    let (nodes, lane) = (&data.nodes, data.clocks.get(&index)?.lane?);
+    let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
+    let is_own = |n: &usize| *n == index || (store(index).is_some() && store(*n) == store(index));
+    let holders = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
+    let calls = holders().filter(|(_, holder)| beyond(nodes, *holder).iter().any(is_own));
+    let in_task = holders().filter(|(_, holder)| reachable(*holder, |n| nodes[n].children.clone()).iter().any(is_own));
+    Some(Scheduled::new(
+        lane,
+        (2 * index + part, cx.task_partition()),
+        calls.map(|(number, _)| number).collect(),
+        in_task.map(|(number, _)| number).max(),
+    ))
 }
 
 impl TopologyWriter {

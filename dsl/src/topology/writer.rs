@@ -156,7 +156,13 @@ impl TopologyWriter {
             parents: parent_indices,
             children: vec![],
             stores: vec![],
+            role: super::node::Role::Other,
         });
+    }
+    pub(crate) fn set_role(&mut self, name: &Arc<str>, role: super::node::Role) {
+        if let Some(node) = self.nodes.iter_mut().rfind(|node| node.name == *name) {
+            node.role = role;
+        }
     }
     /// A store, connected to `processors`. The same store may be added again by the same builder value.
     #[track_caller]

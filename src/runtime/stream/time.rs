@@ -23,7 +23,7 @@ pub(super) fn start(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()>
         std::sync::Arc::new(move || waker.wake()),
         cx.config.exactly_once(),
     );
-    task.graph().emit_promptly_to_repartitions();
+    task.graph().emit_promptly_before_clocks();
     let parts = cx.topology.subtopologies();
     task.start_time(cx.topology.event_time().idle_delay(), |topic| {
         parts.iter().any(|s| s.sinks.contains(topic))

@@ -177,8 +177,12 @@ impl RecordBuffer {
         time.zip(key).ok_or_else(|| self.core.malformed())
     }
 
-    /// Looked up anew when the overlay was dropped meanwhile.
-    fn earliest(&self) -> Result<i64> {
+    /// Returns a lower bound for the times of the records, or `i64::MAX`.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    #[doc(hidden)]
+    pub fn earliest(&self) -> Result<i64> {
         let life = self.core.life();
         if let Some(earliest) = self.earliest.get()
             && earliest.life == life

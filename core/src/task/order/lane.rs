@@ -7,7 +7,7 @@ use super::{
     stamp::{Stamp, WriterId},
 };
 use crate::{
-    dsl::engine::TaskGraph,
+    dsl::engine::{TaskGraph, mutants::planted as planted_in_operators},
     error::Result,
     failpoint::fail_point,
     mutants::{Mutant, planted},
@@ -43,7 +43,9 @@ pub(super) struct Lane {
     pub(super) number: usize,
     /// Indices of the task's inputs, in declaration order.
     pub(super) inputs: Vec<usize>,
-    /// No record that is still to be processed has a lower stamp.
+    /// Some of its operators follow the clock.
+    pub(super) has_due_work: bool,
+    /// No record or due work that is still to be processed has a lower stamp.
     pub(super) promise: Stamp,
     /// The time that all inputs have reached through `close_when_idle`, or -1.
     pub(super) idle_time: i64,
@@ -62,6 +64,18 @@ impl Outlook {
     pub(super) fn may_proceed(&self, slack_ms: i64) -> bool {
         self.head != Turn::NEVER
             && (self.head <= self.bound || self.head.stamp.time() - self.bound.stamp.time() < slack_ms)
+    }
+
+    /// Returns the stamp that the clock may advance to.
+    #[inline]
+    pub(super) fn limit(&self, slack_ms: i64) -> Stamp {
+        match self.may_proceed(slack_ms) {
+            true => self.head.stamp,
+            false if self.bound.stamp == Stamp::MAX || planted_in_operators("DueWorkWaitsForRecord") => {
+                Stamp::default()
+            }
+            false => self.bound.stamp,
+        }
     }
 
     pub(super) fn promise(&self) -> Stamp {
@@ -100,6 +114,14 @@ impl Lane {
             }
         }
         Ok(Outlook { head, bound })
+    }
+}
+
+/// Returns the timestamp of the record that [`process`] would take.
+pub(super) fn next_timestamp(input: &Input) -> Option<i64> {
+    match &input.order {
+        InputOrder::Merge(merge) => Some(merge.head()?.record().timestamp),
+        _ => input.head_timestamp,
     }
 }
 

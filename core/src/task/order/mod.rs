@@ -24,13 +24,13 @@ pub use stamp::is_marker;
 pub use stamper::Stamper;
 use {
     checkpoint::{Checkpoint, STAMPED},
-    lane::Lane,
+    lane::{Lane, Outlook},
     merge::Merge,
     source::Source,
     stamp::Stamp,
 };
 
-use super::{CommittedMetadata, Task, TaskCollector};
+use super::{CommittedMetadata, Task, TaskCollector, input::Input, task_impl::failure};
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{TaskGraph, TopicRef, Topology},
@@ -55,6 +55,27 @@ pub(super) struct TaskOrder {
     collector: Rc<TaskCollector>,
     /// The highest time seen for which a commit has been requested.
     published: i64,
+    /// The wall-clock time, if `rewind_stream_time` is set.
+    distrusted_after: Option<i64>,
+}
+
+impl TaskOrder {
+    /// Returns the stamp that the clock of a lane may advance to.
+    ///
+    /// Stamps never go back. After a rewind they are still in the future, so the records' timestamps replace them.
+    #[inline]
+    fn clock_limit(&self, lane: &Lane, outlook: &Outlook, inputs: &[Input]) -> u128 {
+        let limit = outlook.limit(self.slack_ms);
+        let Some(wall_ms) = self.distrusted_after.filter(|wall_ms| limit.time() > *wall_ms) else {
+            return limit.0;
+        };
+        let head = lane
+            .inputs
+            .get(outlook.head.input)
+            .filter(|_| outlook.may_proceed(self.slack_ms));
+        let timestamp = head.and_then(|n| lane::next_timestamp(&inputs[*n]));
+        timestamp.map_or(0, |timestamp| Stamp::after(timestamp.min(wall_ms)).0)
+    }
 }
 
 impl Task {
@@ -84,6 +105,7 @@ impl Task {
                 lanes.push(Lane {
                     number,
                     inputs,
+                    has_due_work: self.graph.has_schedule(Some(number)),
                     promise: Stamp::default(),
                     idle_time: -1,
                     blocked: None,
@@ -93,6 +115,7 @@ impl Task {
         let Some(slack) = topology.event_time().ordering_slack().filter(|_| !lanes.is_empty()) else {
             return;
         };
+        self.time.follow_lanes();
         for input in &mut self.inputs {
             let entries =
                 CommittedMetadata::decode(input.committed.as_ref().map_or("", |(_, metadata)| metadata)).processors;
@@ -118,6 +141,7 @@ impl Task {
             slack_ms: i64::try_from(slack.as_millis()).unwrap_or(i64::MAX),
             collector: collector.clone(),
             published: -1,
+            distrusted_after: self.time.is_rewound().then_some(wall_ms),
         }));
     }
 
@@ -131,10 +155,29 @@ impl Task {
         // Lanes take turns at going first, so that a backlog in one does not starve the others.
         order.lanes.rotate_left(1);
         'lanes: for lane in &order.lanes {
-            while done < max {
+            // Due work is not counted: a task that is interleaved with others gets a batch only if it has a record.
+            while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
-                if !outlook.may_proceed(order.slack_ms) {
+                let limit = lane
+                    .has_due_work
+                    .then(|| order.clock_limit(lane, &outlook, &self.inputs));
+                if let Some(limit) = limit {
+                    let has_run = self
+                        .graph
+                        .run_due(Some(lane.number), limit, &mut || goes_on(&self.graph));
+                    if has_run.map_err(|e| failure(*e, &self.name))? {
+                        self.dirty = true;
+                        match goes_on(&self.graph) {
+                            true => continue,
+                            false => break 'lanes,
+                        }
+                    }
+                }
+                if done >= max || !outlook.may_proceed(order.slack_ms) {
                     break;
+                }
+                if let Some(limit) = limit {
+                    self.graph.enter_stamp(lane.number, limit);
                 }
                 let (stamp, input) = (outlook.head.stamp, &mut self.inputs[lane.inputs[outlook.head.input]]);
                 order.collector.stamper.current.set((lane.number, stamp));
@@ -146,7 +189,7 @@ impl Task {
             }
         }
         if done > 0 {
-            self.inputs.iter_mut().for_each(super::input::Input::follow_merge);
+            self.inputs.iter_mut().for_each(Input::follow_merge);
         }
         Ok(done)
     }

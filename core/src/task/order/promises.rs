@@ -10,14 +10,15 @@ use super::{
 use crate::{
     clock::{Now, before},
     cluster::{Consumer, TaskId},
-    dsl::engine::SinkIndex,
+    dsl::engine::{SinkIndex, mutants::planted},
     error::Result,
     repeated,
-    task::{Task, input::Input, task_name},
+    task::{Task, input::Input, task_impl::failure, task_name},
 };
 
 const LATE: &str = "records were written after newer records of other partitions had been processed, and are processed out of \
-    order; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay";
+    order, possibly after their windows have closed; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay \
+    by delay_ms";
 const IMPLAUSIBLE: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
     in milliseconds, or reject them with Consumed::max_ahead";
 const FOREIGN: &str =
@@ -31,13 +32,26 @@ impl Task {
             input.follow(horizon, now.wall_ms);
             input.warn(&self.name);
         }
+        order.distrusted_after = order.distrusted_after.and(Some(now.wall_ms));
         let mut is_ready = false;
-        for lane in &mut order.lanes {
-            let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
+        for index in 0..order.lanes.len() {
+            let outlook = order.lanes[index].outlook(&mut self.inputs, &self.graph, &self.name)?;
+            let limit = order.clock_limit(&order.lanes[index], &outlook, &self.inputs);
+            let lane = &mut order.lanes[index];
             lane.promise = outlook.promise();
+            if lane.has_due_work {
+                let due = self.graph.due_outlook(lane.number, limit);
+                let (is_due, due) = due.map_err(|e| failure(*e, &self.name))?;
+                is_ready |= is_due && !self.graph.is_full();
+                if !planted("PromisePassesDueWork")
+                    && order.distrusted_after.is_none_or(|wall| lane.promise.time() <= wall)
+                {
+                    lane.promise = lane.promise.min(Stamp(due));
+                }
+            }
             if let Some(delay) = order.topology.event_time().idle_delay() {
                 let times = lane.inputs.iter().map(|n| self.inputs[*n].order.idle_time());
-                lane.idle_time = times.fold(before(now.wall_ms, delay), i64::min);
+                lane.idle_time = times.fold(before(now.wall_ms, delay).min(lane.promise.time() - 1), i64::min);
                 for n in &lane.inputs {
                     self.time.reach(self.inputs[*n].source, lane.idle_time);
                 }
@@ -65,6 +79,16 @@ impl Task {
         if !self.graph.is_emitting() {
             let promise = order.lanes.iter().map(|lane| lane.promise).min();
             order.collector.stamper.promise.set(promise.unwrap_or_default());
+            // Output without a cause, such as that of a wall-clock timer, belongs right before the promise. At the promise
+            // itself, readers would wait for the other writers to pass it.
+            if let ([lane], None) = (&order.lanes[..], self.graph.held_stamp()) {
+                let earliest = Stamp(lane.promise.0.saturating_sub(1));
+                order
+                    .collector
+                    .stamper
+                    .current
+                    .update(|(_, stamp)| (lane.number, stamp.max(earliest)));
+            }
         }
         Ok(is_ready)
     }
@@ -191,19 +215,19 @@ impl Input {
 
     fn warn(&mut self, task: &Arc<str>) {
         let (topic, partition) = (&*self.partition.topic, self.partition.partition);
-        let warn = |count: &mut u64, offset: Option<i64>, message: &str| {
+        let warn = |count: &mut u64, offset: Option<i64>, delay_ms: Option<i64>, message: &str| {
             if *count > 0 && repeated::left_out(&format!("{topic} {message}")).is_some() {
                 let records = std::mem::take(count);
-                tracing::warn!(task = &**task, topic, partition, offset, records, "{message}");
+                tracing::warn!(task = &**task, topic, partition, offset, records, delay_ms, "{message}");
             }
         };
         match &mut self.order {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
-                warn(&mut source.late.0, Some(source.late.1), LATE);
-                warn(&mut source.implausible.0, Some(source.implausible.1), IMPLAUSIBLE);
+                warn(&mut source.late.0, Some(source.late.1), Some(source.delay_ms), LATE);
+                warn(&mut source.implausible.0, Some(source.implausible.1), None, IMPLAUSIBLE);
             }
-            InputOrder::Merge(merge) => warn(&mut merge.foreign, None, FOREIGN),
+            InputOrder::Merge(merge) => warn(&mut merge.foreign, None, None, FOREIGN),
         }
     }
 }

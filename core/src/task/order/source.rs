@@ -23,7 +23,9 @@ pub(in crate::task) struct Source {
     pub(super) scan: Scan,
     /// Records since the last warning that were older than `complete` by more than the slack, and the last offset.
     pub(super) late: (u64, i64),
-    /// The same for timestamps that are too far ahead.
+    /// The longest time by which one of them was older.
+    pub(super) delay_ms: i64,
+    /// Like `late`, for timestamps that are too far ahead.
     pub(super) implausible: (u64, i64),
 }
 
@@ -84,6 +86,8 @@ impl Source {
         if timestamp > self.time {
             self.implausible = (self.implausible.0 + 1, offset);
         } else if timestamp >= 0 && self.time.saturating_add(slack_ms) < self.complete.reached {
+            let earlier = if self.late.0 == 0 { 0 } else { self.delay_ms };
+            self.delay_ms = earlier.max(self.complete.reached - self.time);
             self.late = (self.late.0 + 1, offset);
         }
     }

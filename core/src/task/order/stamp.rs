@@ -10,7 +10,7 @@ const TRAILER: usize = 24;
 const OFFSET_BITS: u32 = 38;
 
 /// The place of a source record in the order of all input: `time(64) topic(10) partition(16) offset(38)` bits. Whatever the
-/// record causes downstream has the same stamp.
+/// record causes downstream has the same stamp. Topic zero is reserved for due work, such as timers and closed windows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(pub(super) u128);
 
@@ -19,7 +19,7 @@ impl Stamp {
 
     /// Returns the bits that name a source partition.
     pub(super) fn origin(topic: usize, partition: i32) -> u64 {
-        (((topic.min(1023) as u64) << 16) | u64::from(partition as u16)) << OFFSET_BITS
+        ((((topic + 1).min(1023) as u64) << 16) | u64::from(partition as u16)) << OFFSET_BITS
     }
 
     #[inline]

@@ -21,6 +21,7 @@ impl ProcessError {
 }
 
 /// The positions of the stores whose clocks one node advances.
+#[derive(Default)]
 pub(crate) struct Gate(Vec<usize>);
 
 impl Gate {
@@ -60,6 +61,30 @@ impl Gate {
         }
     }
 
+    /// Takes the time of the sources. The async operators upstream must hold nothing. Returns whether something was due.
+    pub(crate) fn catch_up(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
+        let mut is_due = false;
+        for expiry in self.0.iter().filter_map(|n| cx.deadlines.all.borrow().get(*n).cloned()) {
+            // A cached update has not reached the async operator yet.
+            let is_drained = expiry.run.caches.borrow().iter().all(|cache| cache.updates() == 0);
+            if let Some(time) = expiry.run.source_time.get().filter(|_| is_drained) {
+                expiry.clock.observe(time);
+                is_due |= expiry.is_due();
+            }
+        }
+        if is_due {
+            Self::fire(cx)?;
+        }
+        Ok(is_due)
+    }
+
+    fn note_source_time(&self, cx: &TaskContext, timestamp: i64) {
+        let all = cx.deadlines.all.borrow();
+        for expiry in self.0.iter().filter_map(|n| all.get(*n)) {
+            expiry.run.source_time.update(|time| time.max(Some(timestamp)));
+        }
+    }
+
     #[inline(never)]
     fn fire(cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let (may_defer, mut has_time, mut steps) = (cx.deadlines.may_defer.get(), cx.inline_budget(), 0);
@@ -89,6 +114,8 @@ impl Around for Gate {
 struct SourceGate<K, V> {
     source: Arc<str>,
     gate: Gate,
+    /// The stores downstream of async operators.
+    delayed: Gate,
     children: Children<K, V>,
 }
 
@@ -109,6 +136,7 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
         self.children
             .forward(cx, record)
             .map_err(|error| marked(error, Asked::Yes))?;
+        self.delayed.note_source_time(cx, record.timestamp);
         // The record may have set timers in the past.
         self.gate.open(cx, record.timestamp).map(drop)
     }
@@ -122,13 +150,15 @@ impl NodeScope<'_> {
     /// Returns the children of a source, behind a gate if it advances timers or a TTL.
     pub(crate) fn source_children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         let children = self.children()?;
-        Ok(match Gate::of(self.context, self.name) {
-            Some(gate) => Children::One(Rc::new(SourceGate {
+        let delayed = Gate::select(self.context, |expiry| expiry.passed_by.contains(self.name));
+        Ok(match (Gate::of(self.context, self.name), delayed) {
+            (None, None) => children,
+            (gate, delayed) => Children::One(Rc::new(SourceGate {
                 source: self.name.clone(),
-                gate,
+                gate: gate.unwrap_or_default(),
+                delayed: delayed.unwrap_or_default(),
                 children,
             })),
-            None => children,
         })
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct Expiry {
     pub(crate) clock: Rc<Clock>,
     /// The nodes whose records advance the clock: the sources, or the store's own operators if it `is_delayed`.
     pub(crate) driven_by: Vec<Arc<str>>,
+    /// The sources whose time it takes while the async operators upstream hold nothing.
+    pub(crate) passed_by: Vec<Arc<str>>,
     /// An operator upstream holds records back, so the time of the sources would overtake them.
     pub(crate) is_delayed: bool,
     /// The async operator that holds them last. Like a source, it lets a record wait for the time hook.
@@ -51,6 +53,8 @@ pub(crate) struct Run {
     handler: RefCell<Option<Handler>>,
     /// Shared with [`Deadlines`].
     firing_at: Rc<Cell<Option<i64>>>,
+    /// The highest timestamp of the sources in `passed_by`.
+    source_time: Cell<Option<i64>>,
     is_busy: Cell<bool>,
     key: Cell<Vec<u8>>,
 }
@@ -155,10 +159,33 @@ impl TimedOperator for Expiry {
         !self.by_wall_clock && self.next().is_some_and(|due| due <= self.clock.now())
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        cx.fire(Scope::EventTime, has_time).map(drop)
+        if !self.clock.is_scheduled() {
+            return cx.fire(Scope::EventTime, has_time).map(drop);
+        }
+        let outer = self.run.firing_at.get();
+        let result = cx.effects.apart(|| {
+            while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
+                self.run.firing_at.set(Some(due));
+                self.step(cx, due)?;
+                if !has_time() {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        self.run.firing_at.set(outer);
+        result
+    }
+    fn next_due(&self) -> i64 {
+        self.next().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)
     }
     fn follows_sources(&self) -> bool {
-        !self.is_delayed
+        !self.is_delayed && !self.clock.is_scheduled()
+    }
+    fn resume(&self, source_time: i64) {
+        self.run
+            .source_time
+            .set(Some(source_time).filter(|_| !self.passed_by.is_empty()));
     }
 }
 
@@ -241,6 +268,7 @@ impl TaskContext {
         let due = |(n, expiry): (usize, &Rc<Expiry>)| {
             let now = match (scope, expiry.by_wall_clock) {
                 (Scope::WallClock | Scope::EventTime, _) if expiry.is_blocked() => return None,
+                (_, false) if expiry.clock.is_scheduled() => return None,
                 (Scope::WallClock, true) => self.wall_clock_ms(),
                 (Scope::EventTime, false) => expiry.clock.now(),
                 (Scope::Nested(own), false) if own.contains(&n) && !expiry.run.is_busy.get() => expiry.clock.now(),
@@ -259,7 +287,9 @@ impl TaskContext {
         let fire = || self.punctuating(-1, || self.fire_in_order(&all, scope, has_time));
         let result = if is_due { self.effects.apart(fire) } else { Ok(()) };
         self.deadlines.firing_at.set(outer);
-        let is_unfinished = scope == Scope::EventTime && result.is_ok() && all.iter().any(|expiry| expiry.is_due());
+        let is_unfinished = scope == Scope::EventTime
+            && result.is_ok()
+            && all.iter().any(|expiry| expiry.is_due() && !expiry.clock.is_scheduled());
         self.time
             .interrupted
             .update(|by_window| by_window || was_interrupted || is_unfinished);

@@ -80,6 +80,7 @@ impl<V: 'static> Rolling<V> {
             span_ms: Some(0),
             holds: false,
             is_window: false,
+            has_inclusive_end: false,
         };
         let definition = Arc::new(Definition {
             plan,

@@ -316,6 +316,15 @@ impl SuppressBuffer {
         }
     }
 
+    /// Returns a lower bound for the times of the buffered updates, or `i64::MAX`.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    #[doc(hidden)]
+    pub fn earliest(&self) -> Result<i64> {
+        Ok(self.counted()?.earliest)
+    }
+
     /// Returns the timestamp of the update that is due last, or -1.
     ///
     /// # Errors

@@ -1,0 +1,44 @@
+//! The clock of an ordered topology in the driver: the order of piping is the order of the input.
+use std::cell::Cell;
+
+use crate::{
+    engine::{SourceIndex, TaskGraph},
+    topology::Topology,
+};
+
+/// Above the place of any due work.
+const FIRST_PLACE: u64 = 1 << 63;
+
+pub(super) struct DriverClock {
+    /// The lane of each source, if it has one.
+    lanes: Vec<Option<usize>>,
+    time: Cell<i64>,
+    events: Cell<u64>,
+}
+
+impl DriverClock {
+    /// None: no operator follows the clock.
+    pub(super) fn of(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
+        let lanes = graph.sources().iter().map(|topic| topology.order_plan().lane_of(topic));
+        graph.has_schedule(None).then(|| Self {
+            lanes: lanes.collect(),
+            time: Cell::new(-1),
+            events: Cell::new(0),
+        })
+    }
+
+    pub(super) fn lane(&self, source: SourceIndex) -> Option<usize> {
+        *self.lanes.get(source.0 as usize)?
+    }
+
+    /// Returns the stamp of the last event.
+    pub(super) fn stamp(&self) -> u128 {
+        u128::try_from(self.time.get()).map_or(0, |time| (time << 64) | u128::from(FIRST_PLACE | self.events.get()))
+    }
+
+    /// Counts an event at this time.
+    pub(super) fn advance(&self, time: i64) {
+        self.time.update(|known| known.max(time));
+        self.events.update(|events| events + 1);
+    }
+}

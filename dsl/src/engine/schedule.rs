@@ -1,0 +1,189 @@
+//! The clock of an ordered topology: due work is one more input, merged with the records by stamp.
+//!
+//! A stamp is `time(64) place(64)`. The place of due work is below that of any source record, so work that is due at a time
+//! precedes the records of that time. It is derived from the operator and its rows, so a restart finds the same stamps.
+use std::cell::Cell;
+
+use super::{
+    ProcessError, TaskGraph,
+    mutants::planted,
+    time::{HasTime, TimedNode},
+};
+
+/// The place of due work is `0(10) operator(16) partition(38)`.
+const PARTITION_BITS: u32 = 38;
+
+fn time_of(stamp: u128) -> i64 {
+    i64::try_from(stamp >> 64).unwrap_or(i64::MAX)
+}
+
+/// The place of an operator with due work in the order of its task.
+pub(crate) struct Scheduled {
+    /// An index into the lanes of the order plan.
+    lane: usize,
+    place: u64,
+    /// Indices of the async operators upstream. Its work waits for the records that they hold.
+    calls: Vec<usize>,
+    /// The one whose results are its input, unless a repartition topic lies between them.
+    released_by: Option<usize>,
+    /// The stamp of its last input. Work that this input has created in the past gets the same stamp.
+    pub(super) current: Cell<u128>,
+}
+
+impl Scheduled {
+    /// `rank` is the operator's position in topology order, over all sub-topologies.
+    pub(crate) fn new(
+        lane: usize,
+        (rank, partition): (usize, i32),
+        calls: Vec<usize>,
+        released_by: Option<usize>,
+    ) -> Self {
+        let operator = u64::from(u16::try_from(rank + 1).unwrap_or(u16::MAX));
+        Self {
+            lane,
+            place: (operator << PARTITION_BITS) | u64::from(partition.unsigned_abs()),
+            calls,
+            released_by,
+            current: Cell::new(0),
+        }
+    }
+}
+
+impl TimedNode {
+    /// Returns a lower bound for the clock time of its next work, or `i64::MAX`.
+    fn due_time(&self) -> i64 {
+        self.operator.next_due().saturating_add(self.lag_ms)
+    }
+
+    fn due_stamp(&self, scheduled: &Scheduled) -> u128 {
+        match self.due_time() {
+            i64::MAX => u128::MAX,
+            time => ((u128::from(time.max(0).unsigned_abs()) << 64) | u128::from(scheduled.place))
+                .max(scheduled.current.get()),
+        }
+    }
+
+    /// Returns the operator's own time when all work up to `stamp` has run.
+    fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
+        let is_before_its_turn = (stamp as u64) < scheduled.place;
+        (time_of(stamp) - i64::from(is_before_its_turn)).saturating_sub(self.lag_ms)
+    }
+
+    fn enter(&self, scheduled: &Scheduled, stamp: u128) {
+        scheduled.current.set(stamp);
+        self.operator.clock().shared.set(time_of(stamp));
+    }
+}
+
+/// Selects operators by the source of their input.
+#[derive(Clone, Copy)]
+pub(super) enum Feed {
+    /// One lane, or all in the test driver.
+    Lane(Option<usize>),
+    /// The results of the async operator with this index.
+    Results(usize),
+}
+
+impl TaskGraph {
+    fn scheduled(&self, feed: Feed) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
+        let all = self
+            .timed
+            .iter()
+            .filter_map(|node| Some((node, node.scheduled.as_ref()?)));
+        all.filter(move |(_, scheduled)| match feed {
+            Feed::Lane(lane) => lane.is_none_or(|lane| lane == scheduled.lane),
+            Feed::Results(holder) => scheduled.released_by == Some(holder),
+        })
+    }
+
+    /// Finds the first work up to `limit`, and advances the operators as far as that work allows.
+    ///
+    /// Operators are visited in topology order, so none passes work whose output may still reach it.
+    fn first_due(&self, feed: Feed, limit: u128) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
+        let mut first: Option<(u128, _, _)> = None;
+        for (node, scheduled) in self.scheduled(feed) {
+            let held = scheduled
+                .calls
+                .iter()
+                .filter_map(|n| self.holders[*n].operator.oldest_stamp());
+            let held = held.filter(|_| !planted("DueWorkOvertakesCalls"));
+            let until = held
+                .fold(limit, |until, (stamp, _)| until.min(stamp))
+                .max(scheduled.current.get());
+            let until = first.map_or(until, |(stamp, ..)| until.min(stamp));
+            let time = node.time_at(scheduled, until);
+            node.operator.settle(&self.context, time)?;
+            let stamp = node.due_stamp(scheduled);
+            if stamp > until {
+                node.operator.clock().advance(time);
+            } else if first.is_none_or(|(earliest, ..)| stamp < earliest) {
+                first = Some((stamp, node, scheduled));
+            }
+        }
+        Ok(first)
+    }
+
+    pub(super) fn run_first(&self, feed: Feed, limit: u128, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
+        let Some((stamp, node, scheduled)) = self.first_due(feed, limit)? else {
+            return Ok(false);
+        };
+        let mates = self.scheduled(Feed::Lane(Some(scheduled.lane)));
+        for (mate, place) in mates.filter(|(_, mate)| mate.released_by == scheduled.released_by) {
+            mate.enter(place, stamp.max(place.current.get()));
+        }
+        let cx = &*self.context;
+        node.operator.clock().advance(node.time_at(scheduled, stamp));
+        cx.leave_global();
+        if !planted("DueWorkKeepsLastStamp") {
+            cx.collector().set_stamp((stamp, scheduled.lane));
+        }
+        let emit = || cx.punctuating(-1, || node.operator.emit_next(cx, has_time));
+        cx.at_stream_time(time_of(stamp), emit).map(|()| true)
+    }
+
+    /// States that a record with this stamp is next. The work that precedes it must have run.
+    pub(super) fn enter_feed(&self, feed: Feed, stamp: u128) {
+        let is_direct = |scheduled: &Scheduled| matches!(feed, Feed::Results(_)) || scheduled.released_by.is_none();
+        for (node, scheduled) in self.scheduled(feed).filter(|(_, scheduled)| is_direct(scheduled)) {
+            node.enter(scheduled, stamp);
+        }
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Whether an operator of the lane has due work that follows the clock.
+    pub fn has_schedule(&self, lane: Option<usize>) -> bool {
+        self.scheduled(Feed::Lane(lane)).next().is_some()
+    }
+
+    /// Runs the first work of a lane, as long as `has_time`. No record that is still to come has a stamp below `limit`.
+    /// Returns false if nothing is due up to that stamp.
+    pub fn run_due(
+        &self,
+        lane: Option<usize>,
+        limit: u128,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
+        self.run_first(Feed::Lane(lane), limit, has_time)
+    }
+
+    /// Returns whether [`run_due`](Self::run_due) would find work, and a lower bound for the stamps of the lane's work.
+    pub fn due_outlook(&self, lane: usize, limit: u128) -> Result<(bool, u128), Box<ProcessError>> {
+        let feed = Feed::Lane(Some(lane));
+        let is_due = self.first_due(feed, limit)?.is_some();
+        let stamps = self.scheduled(feed).map(|(node, scheduled)| node.due_stamp(scheduled));
+        Ok((is_due, stamps.min().unwrap_or(u128::MAX)))
+    }
+
+    /// States that the next record of a lane has this stamp. [`run_due`](Self::run_due) must have returned false for it.
+    pub fn enter_stamp(&self, lane: usize, stamp: u128) {
+        self.enter_feed(Feed::Lane(Some(lane)), stamp);
+    }
+
+    /// Returns a lower bound for the clock time of the task's next work. None: it has none.
+    pub fn next_due_time(&self) -> Option<i64> {
+        let times = self.scheduled(Feed::Lane(None)).map(|(node, _)| node.due_time());
+        times.min().filter(|time| *time < i64::MAX)
+    }
+}

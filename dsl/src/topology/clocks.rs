@@ -1,0 +1,150 @@
+//! Decides which operators of an ordered topology follow the clock, and how far behind it they stay.
+use std::collections::{BTreeMap, BTreeSet};
+
+use millstream_state::StoreKind;
+
+use super::{
+    Subtopology, TopicRef, TopologyWriter,
+    deadlines::sites,
+    holding::beyond,
+    node::{Node, NodeKind, Role},
+    ordering::OrderPlan,
+    time_flow::{Flow, Flows, timing},
+};
+
+/// How time reaches one operator.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeClock {
+    /// How long operators upstream hold results. Its time stays behind by as much.
+    pub(super) lag_ms: i64,
+    /// The lane whose clock it follows. None: it has no due work, so only its own records advance its time.
+    pub(super) lane: Option<usize>,
+}
+
+/// By node. An operator without an entry keeps the time rules of an unordered topology.
+pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
+
+fn is_window_suppression(node: &Node) -> bool {
+    timing(node).is_some_and(|timing| timing.span_ms.is_none())
+}
+
+/// Returns the nodes that produce results when time passes.
+pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
+    let (nodes, flows) = (&writer.nodes, Flows::of(&writer.nodes));
+    let mut found = BTreeSet::new();
+    for (index, node) in nodes.iter().enumerate() {
+        found.extend(timing(node).filter(|timing| timing.holds).map(|_| index));
+        // A window must close with its `suppress`, or a late record would cause a second final result.
+        if is_window_suppression(node) {
+            found.extend(&flows[index].windows);
+        }
+    }
+    let sites = sites(nodes, &writer.stores);
+    let by_event_time = sites
+        .iter()
+        .filter(|site| site.store.ttl.is_none_or(|ttl| !ttl.by_clock));
+    found.extend(by_event_time.map(|site| site.owner));
+    found
+}
+
+/// Returns the nodes that share a clock with this one: the sides of a join or the parts of a cogroup.
+fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+    let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
+    (0..nodes.len()).filter(move |n| *n == index || (store(index).is_some() && store(*n) == store(index)))
+}
+
+fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
+    let sources = parts(nodes, index).flat_map(|part| &flows[part].sources);
+    let topics = sources.flat_map(|source| match &nodes[*source].kind {
+        NodeKind::Source { topics, .. } => topics.refs(),
+        _ => Vec::new(),
+    });
+    topics.filter_map(|topic| order.lane_of(&topic)).collect()
+}
+
+/// Returns the nodes whose records can be any time behind the clock, and warns about those with due work.
+fn detached(
+    writer: &mut TopologyWriter,
+    subtopologies: &[Subtopology],
+    due: &BTreeSet<usize>,
+    has_one_lane: impl Fn(usize) -> bool,
+) -> BTreeSet<usize> {
+    let nodes = &writer.nodes;
+    let is_written = |topic: &TopicRef| subtopologies.iter().any(|part| part.sinks.contains(topic));
+    let mut all = BTreeSet::new();
+    for (index, node) in nodes.iter().enumerate() {
+        let reads_own_output = matches!(&node.kind, NodeKind::Source { topics, .. }
+            if topics.refs().iter().any(|topic| matches!(topic, TopicRef::External(_)) && is_written(topic)));
+        let is_in_cycle = due.contains(&index) && !has_one_lane(index);
+        if !(reads_own_output || is_in_cycle || node.role == Role::Processor(None)) {
+            continue;
+        }
+        let mut affected = beyond(nodes, index);
+        affected.extend(is_in_cycle.then_some(index));
+        // The order plan warns about the other two causes.
+        if let Some(target) = affected
+            .intersection(due)
+            .next()
+            .filter(|_| node.role == Role::Processor(None))
+        {
+            writer.warnings.push(format!(
+                "{} may forward records with earlier timestamps, so {} follows only the records of its own partition and its \
+                 results can differ on a backlog; declare how old they can be with Processing::hold, which is \
+                 .hold(Duration::ZERO) if the processor keeps the timestamps",
+                node.name, nodes[*target].name
+            ));
+        }
+        all.extend(affected);
+    }
+    all
+}
+
+pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], order: &OrderPlan) -> ClockPlan {
+    if !writer.event_time.ordered {
+        return ClockPlan::new();
+    }
+    let (flows, due) = (Flows::of(&writer.nodes), with_due_work(writer));
+    let lanes: Vec<_> = (0..flows.len())
+        .map(|n| lanes(&writer.nodes, &flows, order, n))
+        .collect();
+    let detached = detached(writer, subtopologies, &due, |n| lanes[n].len() == 1);
+    let nodes = &writer.nodes;
+    let clock = |index: usize| {
+        let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
+        // `suppress` goes by the end of a window, and a sliding or session window still takes a record at that time.
+        let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
+        let has_due_work = parts(nodes, index).any(|part| due.contains(&part));
+        let clock = NodeClock {
+            lag_ms: lag_ms.saturating_add(inclusive_end),
+            lane: lanes[index].first().copied().filter(|_| has_due_work),
+        };
+        parts(nodes, index)
+            .all(|part| !detached.contains(&part))
+            .then_some((index, clock))
+    };
+    (0..nodes.len()).filter_map(clock).collect()
+}
+
+/// Keeps rows for as long as their operator can need them. A store goes by the newest timestamp that it was given, which is
+/// ahead of a lagging operator, and hides a session or a join candidate one millisecond early, as in Kafka Streams.
+///
+/// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
+pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
+    for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
+        let users = (0..nodes.len()).filter(|n| nodes[*n].stores.contains(&store.spec.name));
+        // The first user writes it. The others are readers, or the other side of a join.
+        let lag_ms = users
+            .clone()
+            .next()
+            .and_then(|n| clocks.get(&n))
+            .map_or(0, |clock| clock.lag_ms);
+        let timed = users.filter(|n| timing(&nodes[*n]).is_some());
+        let extra = timed.map(|n| clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(1));
+        let extra = extra
+            .filter(|_| !crate::engine::mutants::planted("RetentionHidesOpenRows"))
+            .max();
+        if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut store.spec.kind {
+            *retention_ms = retention_ms.saturating_add(extra.unwrap_or(lag_ms));
+        }
+    }
+}
