@@ -5,6 +5,7 @@ mod backlogs;
 mod bad_state;
 mod cached_joins;
 mod client;
+mod clock_input;
 mod closing;
 mod commit_overlap;
 mod decoded_aggregates;

@@ -8,7 +8,7 @@ use millstream::{prelude::*, testing::TopologyTestDriver};
 const NOW: i64 = 1_800_000_000_000;
 
 /// Returns the warnings that `run` logs on this thread.
-fn warnings(run: impl FnOnce()) -> Vec<String> {
+pub(crate) fn warnings(run: impl FnOnce()) -> Vec<String> {
     crate::support::logging();
     let file = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt()

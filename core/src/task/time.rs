@@ -165,7 +165,8 @@ impl Task {
             self.time.reported = pending;
         }
         values.extend(pending.map(|p| (PENDING.to_owned(), (i64::from(p.open_stage) << 1) | i64::from(p.is_due))));
-        let due = self.graph().next_due_time();
+        // After a rewind the highest timestamp seen is in the future, and the clock must not be expected to reach it.
+        let due = self.graph().next_due_time().filter(|_| !self.time.is_rewound());
         // The offsets of a task without changes may stay as they are.
         let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(unchanged).min();

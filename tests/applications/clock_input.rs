@@ -1,0 +1,183 @@
+//! The clock of an ordered topology under bad input, and the warnings about what it cannot order.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+use std::time::{Duration, UNIX_EPOCH};
+
+use millstream::{
+    partition_of,
+    prelude::*,
+    testing::{Faults, Simulator},
+};
+use tempfile::tempdir;
+
+use crate::{
+    final_results::{FINALS, Input, app, cluster, named, run, topology, values, write},
+    time_warnings::warnings,
+};
+
+const MINUTE: i64 = 60_000;
+
+fn ordered() -> EventTime {
+    EventTime::ordered().max_delay(millis(100))
+}
+
+/// Returns a key of this one of three partitions.
+fn key(prefix: &str, partition: i32) -> String {
+    let mut keys = (0..).map(|n| format!("{prefix}{n}"));
+    keys.find(|key| partition_of(key.as_bytes(), 3) == partition).unwrap()
+}
+
+fn final_counts(input: &Input) -> Input {
+    let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
+    named(&windows.emit(EmitStrategy::OnWindowClose).count())
+}
+
+/// Partition 2 never gets a record.
+#[tokio::test]
+async fn a_quiet_partition_emits_its_results_when_another_passes_them() {
+    for (n, finals) in FINALS.into_iter().enumerate() {
+        let (cluster, dir) = (cluster(3), tempdir().unwrap());
+        let topology = topology(|builder, input| {
+            builder.event_time(ordered());
+            finals(builder, input).to("out");
+        });
+        write(&cluster, "in", [(key("quiet", 0), 1_000), (key("busy", 1), 5 * MINUTE)]);
+        run(app(&dir), &cluster, &topology).await;
+        assert_eq!(
+            (values(&cluster, "quiet"), values(&cluster, "busy")),
+            (vec![1], vec![]),
+            "operator {n}"
+        );
+    }
+}
+
+#[test]
+fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
+    let builder = StreamsBuilder::new();
+    builder.event_time(ordered());
+    let grouped = builder.stream::<String, i64>("slow-in").group_by_key();
+    grouped.late("late").to("late");
+    let windows = grouped.windowed_by(TimeWindows::of(minutes(1)));
+    named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+    // The last record is written long after the first.
+    let fast = (0..50).map(|_| (key("fast", 0), 1, 20 * MINUTE));
+    let records = fast.chain([(key("slow", 1), 7_i64, 10 * MINUTE)]);
+    let simulator = Simulator::new(StreamsConfig::new("app"), builder.build().unwrap())
+        .topic("slow-in", 3)
+        .topic("out", 1)
+        .topic("late", 1)
+        .timed_records("slow-in", StringSerde, I64Serde, records)
+        .faults(Faults::none())
+        .lasting(seconds(30));
+    let lines = warnings(|| {
+        let late = simulator.run(1).unwrap().read("late", StringSerde, I64Serde).unwrap();
+        assert_eq!(late, [(key("slow", 1), 7)]);
+    });
+    let is_about_the_delay = |line: &String| line.contains("max_delay") && line.contains("delay_ms=600000");
+    assert!(lines.iter().any(is_about_the_delay), "{lines:#?}");
+}
+
+#[tokio::test]
+async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition() {
+    let past = (i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() / MINUTE - 30) * MINUTE;
+    for rekeys in [false, true] {
+        let (cluster, dir) = (cluster(3), tempdir().unwrap());
+        let topology = topology(|builder, input| {
+            builder.event_time(ordered());
+            final_counts(&if rekeys { input.repartition() } else { input }).to("out");
+        });
+        let first = [
+            (key("before", 0), past - 5 * MINUTE),
+            (key("fast clock", 1), past + 80 * MINUTE),
+        ];
+        write(&cluster, "in", first);
+        run(app(&dir), &cluster, &topology).await;
+        assert_eq!(values(&cluster, "before"), [1]);
+
+        for time in [past + 1_000, past + 2_000, past + 5 * MINUTE] {
+            write(&cluster, "in", (0..3).map(|partition| (key("after", partition), time)));
+            run(app(&dir).rewind_stream_time(past), &cluster, &topology).await;
+        }
+        assert_eq!(values(&cluster, "after"), [2, 2, 2], "rekeys: {rekeys}");
+    }
+}
+
+/// Moves each record ten minutes into the past.
+struct Backdate;
+
+impl Processor<String, i64, String, i64> for Backdate {
+    fn process(
+        &mut self,
+        cx: &ProcessorContext<'_, String, i64>,
+        record: Record<'_, String, i64>,
+    ) -> Result<(), BoxError> {
+        Ok(cx.forward(record.with_timestamp(record.timestamp - 10 * MINUTE))?)
+    }
+}
+
+#[test]
+fn records_that_a_processor_backdates_are_not_late() {
+    for hold in [None, Some(minutes(10))] {
+        let topology = topology(|builder, input| {
+            builder.event_time(ordered());
+            let processing = Processing::new().named("backdate");
+            let processing = hold.into_iter().fold(processing, Processing::hold);
+            final_counts(&input.process_with(|| Backdate, processing)).to("out");
+        });
+        let is_warned = topology
+            .warnings()
+            .iter()
+            .any(|w| w.contains("backdate") && w.contains("Processing::hold"));
+        assert_eq!(is_warned, hold.is_none());
+        let driver = TopologyTestDriver::new(&topology).unwrap();
+        for time in [20 * MINUTE, 20 * MINUTE + 1, 21 * MINUTE] {
+            driver.pipe_at("in", "ann".to_owned(), 1_i64, time).unwrap();
+        }
+        assert_eq!(
+            driver.read::<String, i64>("out").unwrap(),
+            [("ann@600000".to_owned(), 2)]
+        );
+    }
+}
+
+#[test]
+fn a_record_cache_stays_only_before_a_topic_or_on_request() {
+    let cached = |store: Materialized<String, i64>, filters: bool| {
+        let topology = topology(|builder, input| {
+            builder.event_time(EventTime::ordered());
+            let updates = input.group_by_key().count_with(store).to_stream();
+            if filters { updates.filter(|_, _| true) } else { updates }.to("out");
+        });
+        (
+            topology.subtopologies()[0].stores[0].spec.caching,
+            topology.warnings().len(),
+        )
+    };
+    assert_eq!(cached(Materialized::new(), false), (true, 0));
+    assert_eq!(cached(Materialized::new(), true), (false, 0));
+    assert_eq!(cached(Materialized::new().caching(true), true), (true, 1));
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_million_timers_of_a_quiet_partition_fire_over_many_commits() {
+        let (cluster, dir) = (cluster(3), tempdir().unwrap());
+        let topology = topology(|builder, input| {
+            builder.event_time(ordered());
+            let fired = final_counts(&input).process_keyed("timers", |fired: &mut i64, event, out| match event {
+                KeyedEvent::Record(_) => (0..1_000).for_each(|n| out.timer_in(&n.to_string(), minutes(5))),
+                KeyedEvent::Timer(_) if *fired == 999 => out.emit(std::mem::take(fired) + 1),
+                KeyedEvent::Timer(_) => *fired += 1,
+            });
+            fired.to("out");
+        });
+        write(&cluster, "in", (0..1_000).map(|n| (key(&format!("{n}-"), 0), 0)));
+        write(&cluster, "in", [(key("later", 1), 60 * MINUTE)]);
+        let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+        app.until_caught_up(Duration::from_secs(900)).await.unwrap();
+        let metrics = app.metrics();
+        assert_eq!((metrics.timers_fired, metrics.aborts), (1_000_000, 0));
+        assert_eq!(values(&cluster, ""), [1_000; 1_000]);
+    }
+}
