@@ -4,7 +4,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 pub(crate) use millstream_core::clock::{Now, before};
 
-/// The machine's clock.
+/// The system's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: Instant,

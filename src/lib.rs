@@ -43,7 +43,7 @@ pub mod testing;
 
 #[doc(hidden)]
 pub use application_scope::current_application_id;
-/// For other crates of this project that speak TLS.
+/// For other crates of this project that use TLS.
 #[doc(hidden)]
 pub use cluster::connection::crypto_provider;
 pub use cluster::kafka::Client;

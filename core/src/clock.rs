@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-/// A moment, on both clocks.
+/// A reading of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Since the clock was made; never goes back.
+    /// The monotonic time since the clock was created.
     pub elapsed: Duration,
     /// Milliseconds since the epoch.
     pub wall_ms: i64,
 }
 
-/// The time of the wall clock that was `age` before `wall_ms`.
+/// Returns the wall-clock time that is `age` before `wall_ms`.
 pub fn before(wall_ms: i64, age: Duration) -> i64 {
     wall_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
 }

@@ -139,7 +139,7 @@ pub struct Error {
     message: String,
     context: Box<ErrorContext>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
-    /// Where more is known than the kind says.
+    /// Overrides the advice of `kind`.
     advice: Option<&'static str>,
 }
 
@@ -226,14 +226,14 @@ impl Error {
         self
     }
 
-    /// What led to it, in front of the message.
+    /// Prefixes the message with the event that led to the error.
     #[doc(hidden)]
     pub fn after(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
         self
     }
 
-    /// Nobody tries again any more: what is advised while somebody does is no help.
+    /// Marks the error as final, replacing advice that assumes an automatic retry.
     #[doc(hidden)]
     pub fn that_ends(self) -> Self {
         match self.kind {
@@ -255,7 +255,7 @@ impl Error {
 }
 
 impl Error {
-    /// The error of a store behind it, however deep.
+    /// Returns the first state error in the chain of causes.
     #[doc(hidden)]
     pub fn state_error(&self) -> Option<&StateError> {
         let mut cause = std::error::Error::source(self);
@@ -294,7 +294,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// What a program prints that returns the error from `main`: the kind, the sentence with what to do, and what is behind it.
+/// Prints the kind, the message, the advice and the causes, because `main` shows a returned error with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}: {self}", self.kind)?;
@@ -302,7 +302,7 @@ impl fmt::Debug for Error {
         let mut cause = std::error::Error::source(self);
         while let Some(error) = cause {
             let text = error.to_string();
-            // Many a message repeats that of its cause.
+            // Many messages already include their cause.
             if !said.contains(&text) {
                 write!(f, "\n  because: {text}")?;
                 said = text;
@@ -319,7 +319,7 @@ impl std::error::Error for Error {
     }
 }
 
-/// Kafka's codes for missing rights on a topic, a group, the cluster and a transactional id.
+/// The authorization error codes for a topic, a group, the cluster and a transactional ID.
 const NOT_ALLOWED: [i32; 4] = [29, 30, 31, 53];
 
 impl From<ClusterError> for Error {
@@ -328,7 +328,7 @@ impl From<ClusterError> for Error {
             ErrorClass::Retry => ErrorKind::Retry,
             ErrorClass::Migrated => ErrorKind::Migrated,
             ErrorClass::Corrupted => ErrorKind::State,
-            // Kafka's UNSUPPORTED_VERSION: the group coordinator has no streams groups.
+            // The group coordinator does not support streams groups.
             ErrorClass::Fatal if error.code == UNSUPPORTED_VERSION => ErrorKind::UnsupportedBroker,
             ErrorClass::Refused => ErrorKind::Production,
             _ => ErrorKind::Fatal,

@@ -1,4 +1,5 @@
-//! Tells markers from records at the end of ordered topics. Markers may never stop coming, and are not lag.
+//! Distinguishes markers from records at the end of ordered topics. Markers can arrive indefinitely and do not count as
+//! lag.
 
 use std::{
     ops::Range,
@@ -17,7 +18,7 @@ use crate::{
 /// Offsets that cannot be read within this time count as lag.
 const READ_LIMIT: Duration = Duration::from_secs(2);
 
-/// A longer range is taken for a backlog without being read.
+/// A longer range counts as a backlog without being read.
 const MOST_MARKERS: i64 = 100_000;
 
 /// Connects when it is first needed.

@@ -36,9 +36,9 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// How long the cluster may be silent.
+/// The timeout of each call.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Longest sleep before another look, in case a client forgets to wake us.
+/// The longest wait between polls, in case a client misses a wake-up.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Topics and typed records, for every [`Cluster`].
@@ -65,7 +65,7 @@ pub trait ClusterExt: Cluster {
             })
             .collect();
         admin.create_topics(&topics, PATIENCE)?;
-        // Brokers hear of a topic a moment after the controller has made it.
+        // Brokers learn of a topic shortly after the controller has created it.
         let start = Instant::now();
         while !self::missing(admin.as_mut(), &wanted)?.is_empty() {
             if start.elapsed() > PATIENCE {
@@ -148,7 +148,7 @@ fn silent(what: &str) -> Error {
     Error::new(ErrorKind::Timeout, format!("after {PATIENCE:?} the cluster {what}"))
 }
 
-/// Reads bytes that may be null.
+/// Deserializes a nullable key or value.
 pub(crate) fn decode<T>(serde: &dyn Serde<T>, bytes: Option<&[u8]>, at: &SerdeContext<'_>) -> Result<T> {
     let failed = |what: String| Error::new(ErrorKind::Processing, what);
     let mut value = None;

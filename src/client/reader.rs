@@ -1,4 +1,4 @@
-//! Typed records out of one topic.
+//! Reads typed records from one topic.
 use std::{
     collections::VecDeque,
     sync::Arc,
@@ -17,7 +17,7 @@ use crate::{
     runtime::wake::{Park, ThreadWaker},
 };
 
-/// Records taken from a partition at once.
+/// The maximum number of records per fetch and partition.
 const BATCH: usize = 500;
 
 /// A record that was read.
@@ -46,7 +46,7 @@ pub struct Reader<K, V> {
     admin: Box<dyn Admin>,
     waker: Arc<ThreadWaker>,
     partitions: Vec<TopicPartition>,
-    /// Next offset of each partition; -1 while nothing is known.
+    /// The next offset of each partition, or -1 if unknown.
     positions: Vec<i64>,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
@@ -74,7 +74,7 @@ impl<K, V> Reader<K, V> {
             return Err(no_topic(topic));
         }
         let mut positions = vec![-1; partitions.len()];
-        // Decided here: what is written after this call is read, however late the consumer looks.
+        // Resolve the end offsets now, so that later records are read however late the consumer starts fetching.
         if start == StartOffset::Latest {
             let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, PATIENCE)?;
             positions = bounds.into_iter().map(|(_, end)| end).collect();
@@ -158,7 +158,7 @@ impl<K, V> Reader<K, V> {
         }
     }
 
-    /// Takes what has arrived of one partition, a batch at most.
+    /// Buffers at most one fetched batch of a partition.
     fn fetch(&mut self, index: usize) -> Result<()> {
         let (Some(partition), Some(next)) = (self.partitions.get(index), self.positions.get_mut(index)) else {
             return Ok(());

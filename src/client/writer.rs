@@ -1,4 +1,4 @@
-//! Typed records into one topic.
+//! Writes typed records to one topic.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -47,7 +47,7 @@ impl<K, V> Writer<K, V> {
         };
         let waker = Arc::new(ThreadWaker::default());
         let mut producer = cluster.producer(&config, waker.clone())?;
-        // What the client has to arrange with the cluster begins here, not with the first record.
+        // Start initializing the producer now instead of at the first record.
         producer.serve()?;
         let found = producer.topic(topic).and_then(|handle| {
             let partitions = producer.partition_count(handle)?;
@@ -107,7 +107,7 @@ impl<K, V> Writer<K, V> {
     /// # Errors
     /// Fails if a record could not be delivered, or with `Timeout` after 30 s.
     pub fn flush(&mut self) -> Result<()> {
-        // One try: what cannot be delivered is said once.
+        // Clear this first, so that `Drop` does not report the same failure again.
         self.under_way = false;
         let start = Instant::now();
         while let Step::Pending = self.producer.poll_flush()? {
@@ -120,7 +120,7 @@ impl<K, V> Writer<K, V> {
     }
 
     fn put(&mut self, key: &K, value: &V, timestamp: Option<i64>, headers: Option<&Headers>) -> Result<()> {
-        // Serdes may add some.
+        // Serdes may add headers.
         let headers = headers.cloned().unwrap_or_default();
         let (key_bytes, value_bytes) = &mut self.buffers;
         let key_bytes = encode(&*self.key, key, &SerdeContext::key(&self.topic, &headers), key_bytes)?;
@@ -167,7 +167,7 @@ impl<K, V> Drop for Writer<K, V> {
     }
 }
 
-/// None: the value is null.
+/// Serializes a key or value. Returns `None` for null.
 fn encode<'a, T>(
     serde: &dyn Serde<T>,
     value: &T,

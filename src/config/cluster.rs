@@ -1,4 +1,4 @@
-//! Which cluster do the settings name?
+//! Creates a cluster client from the settings.
 use super::{StreamsConfig, rules};
 use crate::{
     cluster::kafka::KafkaCluster,

@@ -1,4 +1,4 @@
-//! How instances of an application share its tasks.
+//! The settings for group membership and task assignment.
 use std::time::Duration;
 
 use super::StreamsConfig;
@@ -15,7 +15,7 @@ pub enum GroupProtocol {
     Classic,
 }
 
-/// Settings of the group. None: what its protocol has by default.
+/// The group settings. `None` selects the protocol's default.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {
     pub(crate) protocol: GroupProtocol,
@@ -53,7 +53,7 @@ impl GroupSettings {
         self.protocol == GroupProtocol::Classic
     }
 
-    /// Reports the settings that only classic groups use.
+    /// Warns about settings that only classic groups use.
     pub(super) fn warn_of_unused(&self) {
         let default = Self::default();
         for (name, is_set) in [
@@ -72,7 +72,7 @@ impl GroupSettings {
         }
     }
 
-    /// What was chosen, under the names that brokers have for it.
+    /// Returns the explicit settings as broker-side group configs.
     pub(crate) fn of_streams_group(&self) -> Vec<(String, String)> {
         let standbys = self
             .standby_replicas

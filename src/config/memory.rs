@@ -12,7 +12,7 @@ pub(super) const MIN_BYTES: usize = 64 * MIB;
 const FETCH: &str = "queued.max.messages.kbytes";
 const PRODUCE: &str = "queue.buffering.max.kbytes";
 
-/// The memory settings, as far as they were given.
+/// The explicit memory settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {
     pub(super) total: Option<usize>,
@@ -22,7 +22,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Half of the rest stays free for what grows with the number of tasks, and for the allocator.
+    /// Returns the bytes to divide among the budgets. The other half is for per-task memory and allocator overhead.
     fn divisible(&self) -> Option<usize> {
         self.total.map(|total| total.saturating_sub(BASE_BYTES) / 2)
     }
@@ -38,7 +38,7 @@ impl StreamsConfig {
         self.memory.record_cache.or_else(share).unwrap_or(10 * MIB)
     }
 
-    /// For each stream thread.
+    /// Returns the limit per stream thread.
     pub(crate) fn uncommitted_limit(&self) -> usize {
         let share = || self.share(self.stream_threads.saturating_mul(8), (64 << 10, 256 * MIB));
         self.memory.uncommitted.or_else(share).unwrap_or(16 * MIB)
@@ -52,7 +52,7 @@ impl StreamsConfig {
             .unwrap_or(crate::state::STATE_MEMORY_BYTES)
     }
 
-    /// The stream threads, and the restoration of state.
+    /// Returns the number of consumers: one per stream thread, and one for restoration.
     fn consumers(&self) -> usize {
         self.stream_threads.saturating_add(1)
     }
@@ -83,7 +83,7 @@ impl StreamsConfig {
         })
     }
 
-    /// All budgets but that of the stores.
+    /// Returns the sum of all budgets except that of the stores.
     fn other_budgets(&self) -> usize {
         let buffer = |name| self.buffer(name).map_or(0, |(bytes, _)| bytes);
         let of_thread = self.uncommitted_limit().saturating_add(buffer(PRODUCE));
@@ -113,7 +113,7 @@ impl StreamsConfig {
         ))
     }
 
-    /// Returns the `memory_bytes` that so many tasks need, if the setting is lower.
+    /// Returns the `memory_bytes` that this many tasks need, if the setting is lower.
     pub(crate) fn memory_needed_for(&self, tasks: usize) -> Option<usize> {
         let needed = BASE_BYTES + 2 * tasks * TASK_BYTES;
         self.memory.total.filter(|total| *total < needed).map(|_| needed)

@@ -1,4 +1,4 @@
-//! Properties that are handed to the Kafka clients, and which of them are secrets.
+//! Kafka client properties, and the redaction of secret ones.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Property {
     /// The librdkafka property name.
     pub key: String,
-    /// Value.
+    /// The property value.
     pub value: String,
 }
 
@@ -21,7 +21,8 @@ impl fmt::Debug for Property {
     }
 }
 
-/// A superset of what librdkafka marks as sensitive: better one value too many hidden than one shown.
+/// Returns whether a property may be secret. This errs on the safe side, with a superset of librdkafka's sensitive
+/// properties.
 pub(crate) fn is_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     [

@@ -1,13 +1,14 @@
-//! Which properties cannot be set as such, what there is instead, and what a file of a Java application may say under their names.
+//! Properties that cannot be set directly, their alternatives, and the values that a Java application's file may still
+//! have.
 use super::{StreamsConfig, outside::SETTINGS};
 
-/// A property that Millstream sets itself, or that its design leaves nothing to set for.
+/// A property that Millstream sets itself, or that does not apply to its design.
 pub(crate) struct Reserved {
     /// Separated by spaces.
     pub(crate) names: &'static str,
-    /// What to use, or `nothing: ` and why.
+    /// The alternative, or `nothing: ` followed by the reason.
     pub(crate) instead: &'static str,
-    /// Whether a file may say this: it is what is done anyway, or no result depends on it.
+    /// Whether a loaded value is acceptable, because it matches Millstream's behaviour or cannot affect results.
     pub(crate) fits: Fits,
 }
 
@@ -26,13 +27,13 @@ const fn row(names: &'static str, instead: &'static str, fits: Fits) -> Reserved
     Reserved { names, instead, fits }
 }
 
-/// Whether it is this class of Kafka Streams, or this word.
+/// Compares a value with a word or an unqualified Java class name, ignoring case.
 fn is(value: &str, default: &str) -> bool {
     let class = value.rsplit(['.', '$']).next().unwrap_or(value);
     class.eq_ignore_ascii_case(default)
 }
 
-/// Without what is in [`SETTINGS`].
+/// The reserved properties, other than the names in [`SETTINGS`].
 #[rustfmt::skip]
 pub(crate) const RESERVED: &[Reserved] = &[
     row("group.id", "the application id, which is the group id", ANYTHING),
@@ -86,7 +87,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("topology.description.push.enabled", "nothing: the group has the topology anyway", ANYTHING),
 ];
 
-/// What Kafka Streams puts in front of a client's property: the most special one is last.
+/// The client prefixes of Kafka Streams, in increasing order of precedence.
 pub(crate) const PREFIXES: [&str; 6] = [
     "admin.",
     "producer.",
@@ -96,10 +97,10 @@ pub(crate) const PREFIXES: [&str; 6] = [
     "main.consumer.",
 ];
 
-/// What to use instead of a property that cannot be set as such; the prefixes of Kafka Streams do not help.
+/// Returns the alternative to a reserved property, with or without a client prefix.
 pub(crate) fn instead_of(key: &str) -> Option<&'static str> {
     let bare = PREFIXES.iter().find_map(|p| key.strip_prefix(p)).unwrap_or(key);
-    // The clients have one of their own, which may differ.
+    // The clients have a separate property of this name.
     if bare == "metadata.max.age.ms" {
         return None;
     }

@@ -1,11 +1,11 @@
-//! The one table of rules a configuration must obey. All violated rules are reported at once.
+//! The validation rules of a configuration. All violations are reported together.
 
 use std::time::Duration;
 
 use super::{StreamsConfig, reserved};
 use crate::error::{Error, ErrorKind, Result};
 
-/// A rule: the setting it is about, what must hold, and the check.
+/// A requirement on a setting, and its check.
 struct Rule {
     setting: &'static str,
     must: &'static str,
@@ -180,7 +180,7 @@ const RULES: &[Rule] = &[
     },
 ];
 
-/// What must hold and does not, of the rules about this setting that need no other one to be right.
+/// Returns the first violated rule of one setting, skipping the rule that needs client tags to be set.
 pub(super) fn broken_by(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
     let mut rules = RULES
         .iter()
@@ -194,7 +194,7 @@ pub(super) fn names_brokers(servers: &str) -> bool {
     servers.split(',').all(|address| is_address(address.trim()))
 }
 
-/// `needs_bootstrap`: false when the cluster is given, so that there is nobody to connect to.
+/// Validates all settings. `needs_bootstrap` is false if the caller supplies the cluster.
 pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()> {
     let mut violated: Vec<String> = RULES
         .iter()

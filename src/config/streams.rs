@@ -74,7 +74,7 @@ pub struct StreamsConfig {
     /// Contains secrets.
     pub(crate) registry: Vec<(String, String)>,
     pub(crate) http_token: Option<String>,
-    /// What was read from outside without effect.
+    /// The loaded entries that had no effect.
     pub(crate) notes: Vec<String>,
 }
 
@@ -388,7 +388,7 @@ impl StreamsConfig {
         rules::check(self, true)
     }
 
-    /// The interval in force.
+    /// Returns the configured commit interval, or the default for the processing guarantee.
     pub(crate) fn effective_commit_interval(&self) -> Duration {
         self.commit_interval.unwrap_or(match self.guarantee {
             ProcessingGuarantee::AtLeastOnce => Duration::from_secs(30),

@@ -53,7 +53,7 @@ pub(crate) struct Assignment {
     members: BTreeMap<u64, TaskLists>,
     confirmed_ms: Vec<(u64, i64)>,
     phase: Phase,
-    /// The current change involves more than one member.
+    /// Whether the current change involves more than one member.
     several_members: bool,
 }
 
@@ -85,7 +85,7 @@ impl Assignment {
         self.phase == Phase::Stable
     }
 
-    /// Whether the group has accepted a request that the member sent at this time or later.
+    /// Returns whether the group has accepted a request that the member sent at this time or later.
     pub(crate) fn is_confirmed_since(&self, member: u64, since_ms: i64) -> bool {
         self.confirmed_ms
             .iter()
@@ -98,7 +98,7 @@ impl Assignment {
             .is_some_and(|tasks| tasks.active.contains(&task))
     }
 
-    /// The partitions of a sub-topology with an active task here or, if requested, a standby task.
+    /// Returns the partitions of a sub-topology with an active task here or, if requested, a standby task.
     pub(crate) fn partitions(&self, subtopology: u32, standbys: bool) -> impl Iterator<Item = i32> {
         self.members
             .values()

@@ -1,4 +1,4 @@
-//! Which instance has a partition? As the group last said.
+//! Maps partitions to the instances that host them, as last reported by the group.
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use super::assignment::{Assignment, MemberStatus};
@@ -10,7 +10,7 @@ use crate::cluster::TopicPartition;
 #[cfg(any(feature = "http", test))]
 pub(crate) type Address = (String, u16);
 
-/// Written by whoever hears from the group, read by whoever asks other instances.
+/// Written by the control thread and read by queries.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
     endpoints: RwLock<Vec<QueryEndpoint>>,
@@ -31,7 +31,7 @@ impl Places {
         self.assignment.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The highest partition of these topics that any instance is known to process.
+    /// Returns the highest partition of these topics that any instance is known to process.
     pub(crate) fn last_partition(&self, topics: &[String]) -> Option<i32> {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let active = endpoints.iter().flat_map(|endpoint| &endpoint.active);
@@ -43,14 +43,14 @@ impl Places {
         *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
     }
 
-    /// All that the group has said.
+    /// Returns all known endpoints.
     #[cfg(feature = "http")]
     pub(crate) fn all(&self) -> Vec<QueryEndpoint> {
         self.endpoints.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Who runs the task that reads this partition of one of the topics, and, if wanted, who keeps copies of its state; the first
-    /// are to be asked first.
+    /// Returns the hosts of a partition of any of `topics`: that of the active task first, then, if requested, the
+    /// standbys.
     #[cfg(any(feature = "http", test))]
     pub(crate) fn of(&self, topics: &[String], partition: i32, copies: bool) -> Vec<Address> {
         let is_it = |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);

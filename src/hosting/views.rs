@@ -1,4 +1,4 @@
-//! Whose committed rows can be read in this process? Those of the tasks that run here, and of those it keeps copies for.
+//! The committed state that this process can read: that of its active and standby tasks.
 use std::{
     collections::BTreeMap,
     sync::{OnceLock, PoisonError, RwLock},
@@ -32,17 +32,17 @@ pub(crate) struct TaskRows {
 pub(crate) struct Views {
     tasks: RwLock<BTreeMap<TaskId, TaskRows>>,
     globals: OnceLock<CommittedView>,
-    /// Partitions of the topics that tasks of this instance read.
+    /// The partition counts of the topics that this instance's tasks read.
     counts: RwLock<BTreeMap<String, i32>>,
 }
 
 impl Views {
-    /// The task is restored and runs on the stream thread of this group member.
+    /// Publishes a restored task that runs on the stream thread of this group member.
     pub(crate) fn show(&self, task: TaskId, member: u64, view: CommittedView) {
         self.put(task, Role::Active(member), view);
     }
 
-    /// The member no longer runs the task. Its database may stay open for a while, but falls behind.
+    /// Withdraws a task that the member no longer runs. Its database may stay open for a while, but becomes stale.
     pub(crate) fn hide(&self, task: TaskId, member: u64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         if tasks.get(&task).is_some_and(|rows| rows.role == Role::Active(member)) {
@@ -50,7 +50,7 @@ impl Views {
         }
     }
 
-    /// A standby replica of the task is kept here.
+    /// Publishes a standby replica.
     pub(crate) fn show_copy(&self, task: TaskId, view: CommittedView) {
         self.put(task, Role::Standby(None), view);
     }
@@ -59,7 +59,7 @@ impl Views {
         let wipes = view.wipes();
         let rows = TaskRows { view, role, wipes };
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
-        // Those of tasks that have left meanwhile.
+        // Drop the views of closed tasks.
         tasks.retain(|_, rows| rows.view.is_open());
         tasks.insert(task, rows);
     }
@@ -88,7 +88,7 @@ impl Views {
         tasks.get(&task).filter(|rows| rows.view.is_open()).cloned()
     }
 
-    /// How much the stores of each task hold here.
+    /// Returns the store sizes of each local task.
     pub(crate) fn sizes(&self) -> Vec<(TaskId, Vec<StoreSize>)> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner).clone();
         // A task that closes meanwhile has no sizes.
@@ -96,19 +96,19 @@ impl Views {
         tasks.into_iter().filter_map(sizes).collect()
     }
 
-    /// What the brokers say of topics.
+    /// Records partition counts from the brokers' metadata.
     pub(crate) fn learn_counts(&self, counts: &[(String, i32)]) {
         let mut known = self.counts.write().unwrap_or_else(PoisonError::into_inner);
         known.extend(counts.iter().cloned());
     }
 
-    /// The topics whose partition counts queries depend on.
+    /// Returns the topics whose partition counts queries depend on.
     pub(crate) fn counted_topics(&self) -> Vec<String> {
         let known = self.counts.read().unwrap_or_else(PoisonError::into_inner);
         known.keys().cloned().collect()
     }
 
-    /// The partitions of the largest of these topics, if all of them are known.
+    /// Returns the highest partition count of these topics, if all are known.
     pub(crate) fn partitions(&self, topics: &[String]) -> Option<i32> {
         let known = self.counts.read().unwrap_or_else(PoisonError::into_inner);
         let counts: Option<Vec<i32>> = topics.iter().map(|topic| known.get(topic).copied()).collect();

@@ -1,4 +1,4 @@
-//! Probes of a supervisor, metrics, the topology.
+//! Health probes, metrics and the topology description.
 use axum::{
     extract::State,
     http::{HeaderMap, StatusCode, header},
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::metrics::MetricsReport;
 
-/// 200, unless there is a reason to start the process anew.
+/// Responds with 200 unless the process needs a restart.
 pub(super) async fn live(State(shared): State<Shared>) -> Response {
     match shared.handle.what_is_wrong() {
         None => "live\n".into_response(),
@@ -19,7 +19,7 @@ pub(super) async fn live(State(shared): State<Shared>) -> Response {
     }
 }
 
-/// 200 once every thread processes its tasks.
+/// Responds with 200 once every thread is processing its tasks.
 pub(super) async fn ready(State(shared): State<Shared>) -> Response {
     readiness(&shared, shared.handle.is_ready())
 }
@@ -45,7 +45,7 @@ pub(super) async fn metrics(State(shared): State<Shared>) -> Result<Response, Re
     Ok(([(header::CONTENT_TYPE, MetricsReport::OPENMETRICS_TYPE)], text).into_response())
 }
 
-/// As text, or as JSON for whoever accepts that.
+/// Describes the topology as text, or as JSON if the client accepts it.
 pub(super) async fn topology(State(shared): State<Shared>, headers: HeaderMap) -> Result<Response, Refusal> {
     let topology = shared.handle.topology()?;
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());

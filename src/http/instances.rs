@@ -1,4 +1,4 @@
-//! Questions of other instances of the application: bytes in, bytes out.
+//! Serves key lookups from other instances, with serialized keys and rows.
 use std::time::Duration;
 
 use axum::{

@@ -22,7 +22,7 @@ pub(super) fn text(value: &(impl Serialize + ?Sized)) -> serde_json::Result<Stri
     Ok(String::from_utf8_lossy(&out).into_owned())
 }
 
-/// An object that keeps the order of its fields. Each value is JSON text.
+/// Builds an object that keeps the order of its fields. Each value is JSON text.
 pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> serde_json::Result<Box<RawValue>> {
     let fields = fields
         .into_iter()

@@ -1,4 +1,4 @@
-//! Answers and errors as HTTP knows them.
+//! Converts results and errors into HTTP responses.
 use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
@@ -10,7 +10,7 @@ use crate::{
     queries::{Freshness, hop},
 };
 
-/// An error for whoever asked.
+/// An error response.
 pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
 
 impl Refusal {

@@ -1,4 +1,4 @@
-//! Connections, limits, and who may ask.
+//! The HTTP server: connections, limits and authentication.
 use std::{convert::Infallible, net::Ipv4Addr, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
@@ -27,14 +27,15 @@ use crate::{
     handle::StreamsHandle,
 };
 
-/// Connections at a time; others wait until one ends.
+/// The limit on concurrent connections. Further clients wait.
 const MOST_CONNECTIONS: usize = 1024;
-/// Within this time a client has to say what it wants.
+/// The time allowed for sending a request's headers.
 const TO_ASK: Duration = Duration::from_secs(10);
-/// A connection is closed after this time, between two requests. A client that never reads its answer loses it a little later.
+/// A connection is closed between two requests after this time. A client that does not read its response is
+/// disconnected after a further grace period.
 const LIFE: Duration = Duration::from_secs(300);
 const LAST_ANSWER: Duration = Duration::from_secs(30);
-/// The largest key that can be asked for.
+/// The maximum size of a queried key.
 const KEY_BYTES: usize = 1 << 20;
 
 /// Serves HTTP endpoints for a running application:
@@ -74,7 +75,7 @@ pub struct HttpService {
     hides_state: bool,
 }
 
-/// What every route knows.
+/// The state shared by all routes.
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) handle: StreamsHandle,
@@ -172,7 +173,7 @@ impl HttpService {
                         drop(place);
                     });
                 }
-                // Out of files, for instance: others may end meanwhile.
+                // For example, file descriptors are exhausted until other connections close.
                 Err(error) => {
                     tracing::warn!(%error, "could not accept an HTTP connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -201,7 +202,7 @@ async fn attend(client: TcpStream, router: Router) {
     }
 }
 
-/// Lets in who knows the token, if there is one.
+/// Rejects requests without the token, if one is configured.
 async fn only_with_token(
     State(shared): State<Shared>,
     request: Request,
@@ -209,7 +210,7 @@ async fn only_with_token(
 ) -> std::result::Result<Response, Infallible> {
     let token = match shared.handle.running() {
         Ok(running) => running.queries.token.clone(),
-        // Nobody can know yet who may ask.
+        // Before start-up, it is unknown whether a token is required.
         Err(error) => return Ok(Refusal::of(&error).into_response()),
     };
     if token.is_none_or(|token| knows(request.headers(), &token)) {
@@ -236,7 +237,7 @@ fn knows(headers: &HeaderMap, token: &str) -> bool {
         }
         _ => return false,
     };
-    // How long comparing hashes takes says nothing of the token.
+    // Comparing hashes keeps the timing from revealing the token.
     Sha256::digest(said) == Sha256::digest(token)
 }
 

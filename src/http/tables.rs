@@ -1,4 +1,4 @@
-//! Rows of stores for people: `/tables`, `/tables/NAME`, `/tables/NAME/KEY`.
+//! Interactive queries as JSON: `/tables`, `/tables/NAME` and `/tables/NAME/KEY`.
 use std::time::{Duration, Instant};
 
 use axum::{
@@ -23,17 +23,17 @@ use crate::{
     state::StoreKind,
 };
 
-/// Rows that are shown where nobody says how many.
+/// The default and the maximum number of rows in a scan.
 const SOME: usize = 100;
 const MOST: usize = 10_000;
 /// Lists the partitions that a scan omits because this instance does not host them.
 const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
-/// Says whether this instance has more rows than the limit allowed.
+/// Reports whether this instance has more rows than the limit allowed.
 const TRUNCATED: &str = "millstream-truncated";
-/// How long an instance that has the key may take.
+/// The timeout of a lookup across instances.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Names and kinds of the stores that can be asked.
+/// Lists the names of the queryable stores.
 pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
     shared.state_is_shown()?;
     let names = shared.handle.running()?.queries.stores();
@@ -89,7 +89,7 @@ pub(super) async fn missing_key() -> Refusal {
     Refusal(StatusCode::NOT_FOUND, what.into())
 }
 
-/// The first rows that this instance has.
+/// Scans the first rows on this instance.
 async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope) -> Result<Response, Refusal> {
     shared.state_is_shown()?;
     let limit = limit.unwrap_or(SOME).min(MOST);
@@ -119,21 +119,21 @@ async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope)
             (headers, json_text(json::text(&rows)?)),
         ))
     };
-    // Pages of a disk: not on a thread that others wait for.
+    // A scan reads from disk, so it must not block the executor.
     let rows = tokio::task::spawn_blocking(read).await;
     rows.map_err(|error| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Times {
-    /// Of versioned tables.
+    /// For versioned tables.
     as_of: Option<i64>,
-    /// Windows that begin then or later.
+    /// The earliest window start.
     from: Option<i64>,
     to: Option<i64>,
 }
 
-/// What the application knows of a key, whichever instance has it.
+/// Looks a key up on whichever instance hosts it.
 pub(super) async fn one(
     State(shared): State<Shared>,
     Path((store, key)): Path<(String, String)>,

@@ -1,4 +1,4 @@
-//! How does a report come out of the notes?
+//! Assembles a report from the metrics that threads have published.
 
 use std::time::Instant;
 
@@ -61,7 +61,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// What restoration tells of the stores, and how much they hold.
+    /// Returns the restoration progress and the size of each store.
     fn stores(&self) -> Vec<StoreReport> {
         let mut reports = self.board.stores.reports();
         let sizes = self.board.views.get().map(|views| views.sizes()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Where do threads leave their notes? Each has a cell of its own, which nobody else writes.
+//! The registry in which threads publish their metrics. Each thread has its own cell, which only it writes.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::Views};
 
-/// What is known beyond the counters.
+/// All metrics other than the instance-wide counters.
 #[derive(Debug, Default)]
 pub(crate) struct Board {
     threads: Mutex<BTreeMap<usize, ThreadCell>>,
@@ -20,16 +20,16 @@ pub(crate) struct Board {
     #[cfg(feature = "http")]
     pub(crate) history: super::history::History,
     pub(crate) read_failures: ReadFailures,
-    /// By whoever fills the global stores.
+    /// The records dropped by the global thread.
     globals_dropped: Mutex<DroppedRecords>,
     pub(crate) limits: OnceLock<MemoryReport>,
-    /// Knows how much stores hold.
+    /// The source of store sizes.
     pub(crate) views: OnceLock<Arc<Views>>,
     pub(crate) calls: OnceLock<Arc<crate::dsl::engine::calls::CallRuntime>>,
 }
 
 impl Board {
-    /// The cell of a stream thread. One that replaces another goes on with its counters.
+    /// Returns the cell of a stream thread. A replacement thread continues the counters of its predecessor.
     pub(crate) fn cell(&self, thread: usize) -> ThreadCell {
         lock(&self.threads).entry(thread).or_default().clone()
     }

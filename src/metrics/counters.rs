@@ -7,7 +7,7 @@ use std::sync::{
 
 use super::board::Board;
 
-/// Counted once per batch, never per record.
+/// The instance-wide counters, which are updated per batch and never per record.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     pub(crate) records_processed: AtomicU64,
@@ -25,9 +25,8 @@ pub(crate) struct Metrics {
     pub(crate) standby_takeovers: AtomicU64,
     pub(crate) standby_misfits: AtomicU64,
     pub(crate) failed_threads: AtomicU64,
-    /// A bit for each stream thread: it commits. What the brokers have accepted, queries see when this is over.
+    /// One bit per stream thread, set during a commit. Queries see the committed rows only once it is cleared.
     pub(crate) committing: AtomicU64,
-    /// What is known beyond these counters.
     pub(crate) board: Board,
 }
 

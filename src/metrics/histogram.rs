@@ -1,4 +1,4 @@
-//! How long did it take? Counted in buckets that are the same everywhere, so that those of many instances can be added up.
+//! Duration histograms. The buckets are fixed, so that the histograms of several instances can be summed.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ const BOUNDS_MS: [u32; 17] = [
     1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 3_600_000,
 ];
 
-/// What is counted while it happens; the last count is of everything above the bounds.
+/// The mutable form of a [`Histogram`]. The last count is for samples above all bounds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Samples {
     counts: [u64; BOUNDS_MS.len() + 1],

@@ -1,4 +1,4 @@
-//! How much memory may the state take, and how much waits for a commit?
+//! The memory usage and limits of the state.
 
 use crate::{config::StreamsConfig, state::row_cache_bytes};
 

@@ -1,4 +1,4 @@
-//! What does a report say?
+//! The public types of a metrics report.
 
 use std::sync::Arc;
 
@@ -117,7 +117,7 @@ pub struct StoreReport {
     pub disk_bytes: Option<u64>,
     /// Records restored since the store was opened.
     pub restored_records: u64,
-    /// Offsets that are left to read. `None`: not known yet.
+    /// Offsets that are left to read, if known.
     #[doc(alias = "restore-remaining-records-total")]
     pub remaining_records: Option<u64>,
     /// Estimated time left at the restoration rate so far; `None` until a rate is known.
@@ -125,7 +125,8 @@ pub struct StoreReport {
 }
 
 impl MetricsReport {
-    /// Records processed per second since an earlier report of the same instance. 0 where no time has passed.
+    /// Returns the records processed per second since an earlier report of the same instance, or 0 if no time has
+    /// passed.
     #[doc(alias = "process-rate")]
     pub fn records_per_second_since(&self, earlier: &Self) -> f64 {
         let records = self

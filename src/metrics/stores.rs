@@ -1,4 +1,4 @@
-//! How far is the state of each store from the end of its changelog? Told by whoever restores tasks and keeps copies.
+//! The restoration progress of each store, as published by the state updater.
 
 use std::{collections::BTreeMap, sync::Arc, sync::Mutex, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::{
     state::StoreIndex,
 };
 
-/// Of all tasks that are restored here, or were.
+/// The progress of every store that is or was restored on this instance.
 #[derive(Debug, Default)]
 pub(crate) struct StoreNotes(Mutex<BTreeMap<(Arc<str>, StoreIndex), StoreNote>>);
 
@@ -21,13 +21,13 @@ struct StoreNote {
 }
 
 impl StoreNotes {
-    /// To be told after each step.
+    /// Records the progress of a task. Call after each restoration step.
     pub(crate) fn see(&self, task: &RestoringTask, consumer: &dyn Consumer, now: Duration) {
         let mut notes = lock(&self.0);
         for store in task.standings(consumer) {
             let key = (task.task().clone(), store.index);
             let known = notes.get_mut(&key);
-            // One that begins again begins to count again.
+            // A restarted restoration resets the rate estimate.
             let known =
                 known.filter(|n| n.report.is_copy == store.is_copy && n.report.restored_records <= store.restored);
             match known {
@@ -41,7 +41,7 @@ impl StoreNotes {
         }
     }
 
-    /// The task is closed.
+    /// Removes the stores of a closed task.
     pub(crate) fn forget(&self, task: &str) {
         lock(&self.0).retain(|(known, _), _| **known != *task);
     }

@@ -1,4 +1,4 @@
-//! What has happened lately? One line in the log for whoever has nothing else.
+//! A periodic summary in the log, for deployments without a metrics system.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use crate::{clock::Now, metrics::counters::Metrics};
 
 const EVERY: Duration = Duration::from_secs(120);
 
-/// Tells every two minutes what has happened since, if anything has.
+/// Logs the activity of the last two minutes, if there was any.
 pub(crate) struct Summary {
     due: Duration,
     before: MetricsReport,
 }
 
-/// What the line says.
+/// The fields of one summary.
 #[derive(Debug, PartialEq)]
 struct Line {
     records: u64,

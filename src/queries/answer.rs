@@ -1,4 +1,4 @@
-//! What is answered, and how old it may be.
+//! Query results and their freshness.
 use std::{ops::Deref, time::Duration};
 
 use crate::{
@@ -39,7 +39,7 @@ impl<T> Deref for Answer<T> {
     }
 }
 
-/// Rows of one key with how old they may be.
+/// The serialized rows of one key, and their freshness.
 pub(crate) type Found = (Vec<FoundRow>, Freshness);
 
 pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> Error {
@@ -48,7 +48,7 @@ pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> 
         .advised("query with the types and serdes that the store has in the topology")
 }
 
-/// Shapes rows as the kind of question wants them.
+/// Deserializes rows into the result type of each kind of query.
 pub(super) struct Shaping<'a, K, V> {
     pub(super) store: &'a str,
     pub(super) format: &'a RowFormat<K, V>,

@@ -1,7 +1,7 @@
-//! The way from one instance to another: a question about one key as an HTTP request, and the rows as its answer.
+//! The HTTP protocol for looking up one key on another instance.
 //!
-//! `POST /instance/rows/STORE?partition=3&ask=latest` with the key as its body. The answer is a list of rows, each
-//! `from(8) ++ to(8) ++ length(4) ++ value`, where the largest number stands for "no end".
+//! The request is `POST /instance/rows/STORE?partition=3&ask=latest`, with the key as its body. The response is a list
+//! of rows, each `from(8) ++ to(8) ++ length(4) ++ value`, where a `to` of `i64::MAX` means no end.
 use std::{
     sync::OnceLock,
     time::{Duration, Instant},
@@ -25,18 +25,18 @@ use crate::{
     hosting::places::Address,
 };
 
-/// Says how far behind a copy is: milliseconds, or `unknown`.
+/// The header with the staleness of a standby replica, in milliseconds or `unknown`.
 pub(crate) const BEHIND: &str = "millstream-copy-behind-ms";
-/// Path of the questions, in front of the name of the store.
+/// The request path, which is followed by the store name.
 pub(crate) const PATH: &str = "/instance/rows/";
-/// The rows of one key: as many as anybody can use, and no more than a peer that is none may send.
+/// The size limit of a response, which is ample for one key and protects against a misbehaving peer.
 const MOST_BYTES: usize = 256 << 20;
 const UNKNOWN: &str = "unknown";
 const NO_END: i64 = i64::MAX;
-/// A host that does not answer at all is given up soon: its tasks will be somewhere else.
+/// Short, because the tasks of an unreachable host will move elsewhere.
 const TO_CONNECT: Duration = Duration::from_secs(1);
 
-/// Whom to ask for what.
+/// The destination and the options of a request.
 pub(crate) struct Call<'a> {
     pub(crate) address: &'a Address,
     pub(crate) store: &'a str,
@@ -58,7 +58,7 @@ fn client() -> &'static Http {
     })
 }
 
-/// Fails with `Retry` if another instance, or this one a moment later, may have a result.
+/// Looks a key up on another instance. Fails with `Retry` if a different instance or a later attempt may succeed.
 pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
     let silent = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
@@ -113,7 +113,7 @@ pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, lim
     }
 }
 
-/// The message of an error response, without its advice.
+/// Returns the message of an error response, without its advice.
 fn cause(body: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     match json.get("error").and_then(|error| error.as_str()) {
@@ -149,7 +149,7 @@ fn request(
     request.body(Full::new(Bytes::copy_from_slice(&key.bytes)))
 }
 
-/// Names of stores have letters, digits, dots, dashes and underlines; whatever else somebody manages to have is escaped.
+/// Percent-encodes a store name for use in a path.
 fn escaped(name: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(name, RESERVED).to_string()
@@ -166,7 +166,7 @@ fn written(question: Question, window: Option<Window>) -> String {
     format!("ask={ask}&from={from}&to={to}")
 }
 
-/// The opposite: the question, and the window of its key.
+/// Parses the parameters of a request into the query and the window of its key.
 pub(crate) fn read(ask: &str, from: i64, to: i64) -> Option<(Question, Option<Window>)> {
     Some(match ask {
         "latest" => (Question::Latest, None),
@@ -201,7 +201,7 @@ pub(crate) fn encode(rows: &[FoundRow]) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// None: these are no rows.
+/// Decodes the rows of a response, or returns `None` if it is malformed.
 fn decode(mut bytes: &[u8]) -> Option<Vec<FoundRow>> {
     let mut rows = Vec::new();
     while !bytes.is_empty() {

@@ -1,4 +1,4 @@
-//! Questions to what this process holds.
+//! Typed queries on the state that this instance hosts.
 use std::time::Duration;
 
 use super::{

@@ -1,33 +1,33 @@
-//! A question about one key, and the rows that answer it: as bytes, for whoever asks from here or from another instance.
+//! Key lookups on serialized rows, shared by local and remote queries.
 use crate::{
     dsl::store::QueryKey,
     state::{CommittedStore, Result},
 };
 
-/// What is asked of a key. Times are milliseconds since the epoch.
+/// The kind of a key lookup. Times are milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
-    /// Its latest row, or that of the window in the key.
+    /// The latest row, or that of the key's window.
     Latest,
-    /// The version that was valid then.
+    /// The version that was valid at this time.
     AsOf(i64),
-    /// The versions that were valid between two times, both included.
+    /// The versions that were valid in an inclusive time range.
     History(i64, i64),
-    /// Windows that begin, and sessions that are open, between two times, both included.
+    /// The windows that start in an inclusive time range, or the sessions that overlap it.
     Windows(i64, i64),
 }
 
-/// A row as bytes.
+/// A serialized row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundRow {
-    /// The timestamp, the start of the window, or when the version became valid; -1: the store keeps none.
+    /// The timestamp, the window start or the start of the version's validity; -1 if the store keeps none.
     pub(crate) from_ms: i64,
     /// The end of the window, or when the version was superseded.
     pub(crate) to_ms: Option<i64>,
     pub(crate) value: Vec<u8>,
 }
 
-/// None: such a store does not know an answer.
+/// Looks a key up, or returns `None` if this kind of store does not support the query.
 pub(crate) fn find(store: &CommittedStore, key: &QueryKey, question: Question) -> Option<Result<Vec<FoundRow>>> {
     let (bytes, window) = (&key.bytes[..], key.window);
     Some(match (store, question, window) {

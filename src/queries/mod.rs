@@ -38,7 +38,7 @@ use crate::{
     state::StoreKind,
 };
 
-/// What questions are answered from.
+/// The parts of an instance that serve interactive queries.
 pub(crate) struct Queries {
     pub(crate) topology: Topology,
     pub(crate) application_id: String,
@@ -49,16 +49,16 @@ pub(crate) struct Queries {
     slow_hosts: routing::SlowHosts,
     /// The time in milliseconds since the epoch.
     wall_ms: Box<dyn Fn() -> i64 + Send + Sync>,
-    /// Knows how many partitions topics have, also those that no task of this instance has read.
+    /// Fetches partition counts, including those of topics that no local task has read.
     #[cfg_attr(
         not(feature = "http"),
         expect(dead_code, reason = "only for questions to other instances")
     )]
     progress: Option<Arc<Progress>>,
-    /// What clients have to say, other instances among them.
+    /// The bearer token that clients and other instances must send.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for questions over HTTP"))]
     pub(crate) token: Option<Arc<str>>,
-    /// Where this instance answers.
+    /// The advertised address of this instance.
     #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for questions over HTTP"))]
     pub(crate) address: Option<(String, u16)>,
 }
@@ -94,7 +94,7 @@ impl Queries {
         Ok(Local { source, format })
     }
 
-    /// Names of the stores that can be asked.
+    /// Returns the names of the queryable stores.
     pub(crate) fn stores(&self) -> Vec<String> {
         let is_open = |kind: &StoreKind| match kind {
             StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => false,

@@ -1,4 +1,4 @@
-//! Questions to whichever instance has the key.
+//! Typed queries that are routed to the instance that hosts the key.
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
@@ -21,9 +21,9 @@ use crate::{
     runtime::spawn::blocking,
 };
 
-/// How long an answer may take, unless somebody says otherwise: as long as a task takes to move after a clean stop, and more.
+/// The default query timeout, which exceeds the time that a task needs to move after a clean shutdown.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks at where a task has gone.
+/// The backoff while a task is moving.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
 /// Limits the requests in flight for one lookup.
 const CONCURRENT_REQUESTS: usize = 16;

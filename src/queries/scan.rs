@@ -1,4 +1,4 @@
-//! A walk through many rows.
+//! Scans over the local partitions of a store.
 use super::{
     local::Local,
     source::{OpenStore, Source},
@@ -9,9 +9,9 @@ use crate::{
     state::{CommittedStore, StateError},
 };
 
-/// Which rows.
+/// The keys to scan.
 pub(super) enum Range {
-    /// `None`: open.
+    /// Inclusive bounds; `None` is unbounded.
     Between(Option<Vec<u8>>, Option<Vec<u8>>),
     Prefix(Vec<u8>),
 }
@@ -117,7 +117,7 @@ impl RawScan {
         Ok(partitions)
     }
 
-    /// The freshness of the stalest partition when the scan began.
+    /// Returns the freshness of the stalest partition when the scan began.
     #[cfg(feature = "http")]
     pub(crate) fn freshness(&self) -> super::Freshness {
         let all = self.stores.iter().map(|open| open.freshness);
@@ -159,7 +159,7 @@ fn unsupported(source: &Source) -> Error {
         .advised("query by key; window and session stores support only full scans, and versioned stores none")
 }
 
-/// None: such a store has no rows of this range.
+/// Opens an iterator, or returns `None` if this kind of store does not support the range.
 fn rows(store: &CommittedStore, range: &Range, order: Order) -> Option<RawRows> {
     let backward = order == Order::Backward;
     let of_windows = matches!(range, Range::Between(None, None));

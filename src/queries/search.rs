@@ -1,7 +1,7 @@
 //! Combines the results of one key lookup in several partitions.
 //!
 //! Producers choose partitions, and processors choose store keys, so any partition may hold a key. A row in the
-//! partition that murmur2 selects ends the search. A key is absent only if every partition says so.
+//! partition that murmur2 selects ends the search. A key is absent only if it is absent from every partition.
 use super::{
     answer::{Found, Freshness},
     source::not_caught_up,
@@ -47,7 +47,7 @@ impl<'a> Search<'a> {
         self.found.is_some()
     }
 
-    /// Whether [`Self::finish`] would succeed.
+    /// Returns whether [`Self::finish`] would succeed.
     #[cfg(feature = "http")]
     pub(super) fn is_decided(&self) -> bool {
         self.has_found() || self.unavailable.is_empty()
@@ -85,7 +85,7 @@ pub(super) fn conclusive(store: &str, partition: i32, result: Result<Found>) -> 
     }
 }
 
-/// Whether another instance, or a retry, may have a result.
+/// Returns whether another instance, or a retry, may have a result.
 pub(super) fn is_unavailable(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NotHere | ErrorKind::Retry)
 }

@@ -31,11 +31,11 @@ pub(super) enum Home {
     Global,
     Tasks {
         subtopology: u32,
-        /// The topics upstream of the store. None: they are found by a pattern.
+        /// The topics upstream of the store, or `None` if they are found by a pattern.
         topics: Option<Vec<String>>,
         /// All topics that the sub-topology reads by name. The largest determines the number of tasks.
         inputs: Vec<String>,
-        /// Standby replicas have the store, too.
+        /// Whether standby replicas have the store too.
         in_copies: bool,
     },
 }
@@ -55,10 +55,10 @@ pub(crate) struct Source {
     pub(super) queries: Arc<Queries>,
     pub(super) store: Arc<str>,
     pub(super) home: Home,
-    /// Copies may answer.
+    /// Whether standby replicas may serve the query.
     pub(crate) copies: bool,
     pub(crate) max_staleness: Option<Duration>,
-    /// Where a partitioner of the user's own has put the key.
+    /// The only partition to read, for example that of a custom partitioner.
     pub(crate) partition: Option<i32>,
     /// The caller guarantees that every key is in the partition that murmur2 selects.
     pub(super) default_partitioner: bool,
@@ -103,7 +103,6 @@ impl Source {
         crate::application_scope::within(Some(self.queries.application_id.clone()), serialize)
     }
 
-    /// The kind of its rows.
     #[cfg(feature = "http")]
     pub(crate) fn kind(&self) -> Option<&StoreKind> {
         let mut all = self.queries.topology.all_stores();
@@ -111,7 +110,7 @@ impl Source {
             .map(|known| &known.spec.kind)
     }
 
-    /// The partition in which a key is looked up first.
+    /// Returns the partition in which a key is looked up first.
     pub(super) fn first_partition(&self, partition_bytes: &[u8]) -> Result<i32> {
         match (&self.home, self.partition) {
             (Home::Global, _) => Ok(0),
@@ -124,7 +123,7 @@ impl Source {
         }
     }
 
-    /// The partitions that may hold a key that is not in the first one.
+    /// Returns the partitions that may hold a key that is not in the first one.
     pub(super) fn other_partitions(&self, first: i32) -> Result<Vec<i32>> {
         if self.default_partitioner {
             return Ok(Vec::new());
@@ -134,7 +133,7 @@ impl Source {
         Ok(partitions)
     }
 
-    /// Every partition that the query covers, on any instance.
+    /// Returns every partition that the query covers, on any instance.
     pub(super) fn all_partitions(&self) -> Result<Vec<i32>> {
         match (&self.home, self.partition) {
             (Home::Global, _) => Ok(vec![0]),
@@ -220,7 +219,7 @@ impl Source {
         })
     }
 
-    /// None: this query must not read these rows.
+    /// Returns the freshness of a task's rows, or `None` if this query must not read them.
     fn freshness(&self, task: TaskId, role: Role) -> Option<Freshness> {
         match role {
             // A busy stream thread learns late that it has lost a task.
@@ -248,7 +247,8 @@ impl Source {
         }
     }
 
-    /// An instance that was frozen or is cut off does not know that its task has moved on without it.
+    /// Bounds the staleness of an active task. A frozen or partitioned instance does not know that its task was
+    /// reassigned.
     fn check_ownership(&self, partition: i32, member: u64) -> Result<()> {
         let Some(bound) = self.max_staleness.map(|bound| bound.max(MIN_OWNERSHIP_TIMEOUT)) else {
             return Ok(());
@@ -305,7 +305,7 @@ impl Source {
         }
     }
 
-    /// The partitions that this instance hosts. Fails while that is changing.
+    /// Returns the partitions that this instance hosts. Fails while they are changing.
     fn assigned_partitions(&self) -> Result<BTreeSet<i32>> {
         let Home::Tasks { subtopology, .. } = self.home else {
             return Ok(BTreeSet::from([0]));
@@ -355,7 +355,7 @@ impl Source {
         self.closed().unwrap_or_else(|| Error::new(ErrorKind::Retry, what))
     }
 
-    /// The error that replaces all temporary ones once the instance shuts down.
+    /// Returns the error that replaces all temporary ones once the instance shuts down.
     fn closed(&self) -> Option<Error> {
         let open = matches!(
             self.queries.state.state(),

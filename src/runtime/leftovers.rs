@@ -1,17 +1,18 @@
-//! State of tasks that run elsewhere by now is deleted after a while: it takes up the disk, and gets older than its changelog remembers.
+//! Deletes the local state of unassigned tasks after a delay, because it uses disk space and eventually misses
+//! tombstones.
 //!
-//! Time counts only while the instance is settled in its group. During an outage nobody has tasks, and all of them come back.
+//! The delay runs only while the instance is `Running`. During an outage it has no tasks, but will get them back.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::state_machine::State;
 use crate::{clock::Now, state::StateEngine};
 
-/// How often the disk is looked at.
+/// The longest interval between scans of the state directory.
 const INTERVAL: Duration = Duration::from_secs(30);
 const SHORTEST: Duration = Duration::from_millis(100);
 
-/// What lies on the disk without being used, and since when.
+/// Tracks how long each task directory has been unused.
 pub(super) struct Leftovers {
     delay: Duration,
     idle: BTreeMap<String, Duration>,
@@ -19,7 +20,7 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    /// Deletes what has been idle for `delay`.
+    /// Creates a cleaner for directories that are unused for `delay`.
     pub(super) fn new(delay: Duration) -> Self {
         Self {
             delay,
@@ -28,7 +29,7 @@ impl Leftovers {
         }
     }
 
-    /// `wanted`: tasks that are about to be opened.
+    /// Scans the state directory if due. `wanted` protects tasks that are about to be opened.
     pub(super) fn step(&mut self, engine: &StateEngine, state: State, wanted: impl Fn(&str) -> bool, now: Now) {
         if now.elapsed < self.next {
             return;

@@ -1,4 +1,4 @@
-//! Between a stream thread and the control thread: assignments one way, acknowledgements the other, the identity in the middle.
+//! The channels and the shared state between a stream thread and the control thread.
 
 use std::{
     collections::BTreeMap,
@@ -15,20 +15,20 @@ use crate::{
     membership::MemberConfig,
 };
 
-/// News for a stream thread, in order.
+/// A group event for a stream thread. Events are handled in order.
 #[derive(Debug)]
 pub(crate) enum ToThread {
-    /// Commit and close these, then acknowledge what is left.
+    /// Commit and close these tasks, then acknowledge the remaining ones.
     Revoke(TaskLists),
-    /// Create these in addition, then acknowledge all.
+    /// Create these additional tasks, then acknowledge all owned ones.
     Assign(TaskLists),
-    /// Drop everything, then acknowledge nothing.
+    /// Drop all tasks, then acknowledge an empty list.
     Lost,
     /// The membership has ended with an error.
     Failed(Error),
-    /// Some instance asked all of them to stop.
+    /// An instance requested a shutdown of the whole application.
     ShutdownRequested,
-    /// The group has been left.
+    /// The member has left the group.
     Left,
 }
 
@@ -43,11 +43,11 @@ pub(crate) enum ToControl {
         member: u64,
         shutdown_application: bool,
     },
-    /// All members are gone: the control thread ends.
+    /// Ends the control thread, after all members have left.
     Stop,
 }
 
-/// A thread that wants to be a member.
+/// The control thread's end of the link to a stream thread.
 pub(crate) struct Joining {
     pub(crate) member: u64,
     pub(crate) config: MemberConfig,
@@ -66,22 +66,22 @@ impl Joining {
     }
 }
 
-/// What the thread may look at any time.
+/// Membership state that the stream thread can read at any time.
 #[derive(Debug, Default)]
 pub(crate) struct MemberShared {
     identity: Mutex<Option<GroupIdentity>>,
     settled: AtomicBool,
-    /// The partitions of tasks, where the group says them.
+    /// The input partitions of each task, if the group protocol assigns them.
     inputs: Mutex<BTreeMap<TaskId, Vec<TopicPartition>>>,
 }
 
 impl MemberShared {
-    /// Who we are at this moment.
+    /// Returns the current identity for commits.
     pub(crate) fn identity(&self) -> Option<GroupIdentity> {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The group is content: nothing is on its way.
+    /// Returns whether the member has no assignment change pending.
     pub(crate) fn is_settled(&self) -> bool {
         self.settled.load(SeqCst)
     }
@@ -93,13 +93,13 @@ impl MemberShared {
             .clone_from(inputs);
     }
 
-    /// What a task reads, as the group has said it.
+    /// Returns the input partitions that the group assigned to a task.
     pub(crate) fn inputs(&self, task: TaskId) -> Vec<TopicPartition> {
         let inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
         inputs.get(&task).cloned().unwrap_or_default()
     }
 
-    /// True if something changed.
+    /// Updates the identity and the settled flag, and returns whether either changed.
     pub(crate) fn publish(&self, identity: Option<GroupIdentity>, settled: bool) -> bool {
         let mut own = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = *own != identity;
@@ -110,7 +110,7 @@ impl MemberShared {
     }
 }
 
-/// The thread's end.
+/// The stream thread's end of the link.
 pub(crate) struct MemberLink {
     pub(crate) member: u64,
     pub(crate) news: Receiver<ToThread>,
@@ -134,7 +134,7 @@ impl MemberLink {
     }
 }
 
-/// Reaches the control thread.
+/// Sends requests to the control thread.
 #[derive(Clone)]
 pub(crate) struct ControlHandle {
     pub(crate) sender: Sender<ToControl>,
@@ -143,7 +143,7 @@ pub(crate) struct ControlHandle {
 
 impl ControlHandle {
     pub(crate) fn send(&self, message: ToControl) {
-        // The control thread outlives the stream threads; after it nobody is left to hear.
+        // The control thread outlives the stream threads, so a failed send needs no handling.
         if self.sender.send(message).is_ok() {
             self.waker.wake();
         }

@@ -1,11 +1,11 @@
-//! Drives the cores with real time and real I/O: stream threads, the state updater, the control thread, start and stop.
+//! Drives the sans-I/O state machines with threads, clocks and I/O.
 //!
-//! Four kinds of threads, each around a stepped machine (`step(now)` says what to wait for), so that a simulator can drive the
-//! same machines in one thread:
-//! - [`stream`]: owns its tasks outright; fetches, processes, punctuates, commits.
-//! - [`updater`]: opens and closes databases and restores them, so that no running task waits for another one's disk or changelog.
-//! - [`globals`]: fills the global stores, before the stream threads begin and ever after.
-//! - [`control`]: the heartbeats of all members of the process. Never waits for processing, and processing never waits for it.
+//! Each thread calls a `step(now)` method that returns what to wait for, so the simulator can run them all on one
+//! thread.
+//! - [`stream`] threads own their tasks, and fetch, process, punctuate and commit.
+//! - The [`updater`] opens, restores and closes databases, so that running tasks never wait for another task's I/O.
+//! - The [`globals`] thread loads the global stores before the stream threads start, then keeps them up to date.
+//! - The [`control`] thread sends the heartbeats of all members, independently of processing.
 
 pub(crate) mod assembly;
 pub(crate) mod calls;
@@ -41,13 +41,13 @@ pub(crate) mod wake;
 pub use standstill::Standstill;
 pub use state_machine::State;
 
-/// What a stepped machine waits for.
+/// When to call a state machine's `step` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// There is more to do at once.
+    /// Immediately.
     Again,
-    /// Until woken, at most until then (time since the start of the clock).
+    /// When woken, or at this time on the monotonic clock.
     WaitUntil(std::time::Duration),
-    /// It is over.
+    /// Never.
     Stopped,
 }

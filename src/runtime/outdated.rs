@@ -1,7 +1,6 @@
-//! Stores that may have missed deletions are emptied before they are restored, so that no deleted row comes back.
+//! Wipes stores that may have missed tombstones before they are restored, so that no deleted row reappears.
 //!
-//! How long a changelog keeps deletions is a setting of its topic. The broker is asked for it only where records may be missing, and
-//! once.
+//! A topic's `delete.retention.ms` is fetched once, and only if a store may have missed records.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,12 +14,12 @@ use crate::{
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const SETTING: &str = "delete.retention.ms";
 
-/// How long topics keep deletions, as far as somebody has asked.
+/// A cache of `delete.retention.ms` by topic.
 #[derive(Default)]
 pub(crate) struct DeletionsKept(BTreeMap<Arc<str>, i64>);
 
 impl DeletionsKept {
-    /// Milliseconds. What nobody knows is taken for Kafka's default.
+    /// Returns a topic's retention in milliseconds, or Kafka's default if it is unavailable.
     pub(super) fn of(&mut self, topic: &Arc<str>, admin: &mut dyn Admin) -> i64 {
         if let Some(kept) = self.0.get(topic) {
             return *kept;
@@ -40,7 +39,7 @@ impl DeletionsKept {
         }
     }
 
-    /// Empties the stores that may have missed deletions, and notes the time where nothing but new rows will follow.
+    /// Wipes the stores that may have missed tombstones. If no old rows remain, records the state as complete now.
     pub(super) fn refuse_outdated(
         &mut self,
         task: &str,
@@ -74,7 +73,7 @@ impl DeletionsKept {
                 kept = true;
             }
         }
-        // IMPORTANT: after the wiping. A crash in between must not leave old rows that count as new.
+        // This must follow the wipe, or a crash in between would leave old rows that count as new.
         if !kept && !changelogs.is_empty() {
             database.set_whole_at_ms(now_ms).map_err(failed)?;
         }

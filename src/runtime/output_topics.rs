@@ -1,4 +1,4 @@
-//! Missing output topics, at start-up.
+//! Requests the creation of missing output topics at start-up.
 //!
 //! Producers never request automatic creation: it would recreate a deleted changelog without compaction.
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::dsl::engine::{TopicRef, Topology};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the brokers to create them. Failure is not an error, because a sink may never get a record.
+/// Asks the brokers to create missing output topics. A failure is only logged, because a sink may never get a record.
 pub(crate) fn request(topology: &Topology, admin: &mut dyn Admin) {
     let sinks = topology
         .subtopologies()

@@ -1,5 +1,7 @@
-//! How late is it in the middle of a round? Functions of a topology are fast or slow, and nobody knows before. Reading a clock after
-//! each record would cost a good part of what a fast record costs, so a thread reads one only when somebody has ticked.
+//! A cheap clock for time checks between records.
+//!
+//! User functions can be arbitrarily slow, so a round must check the time after each record. Reading the system clock
+//! that often would be a significant cost, so a thread reads it only after a tick.
 
 use std::{
     sync::{
@@ -11,13 +13,13 @@ use std::{
 
 use crate::clock::Clock;
 
-/// Tells a stream thread between two records how late it is.
+/// The time source of a stream thread within a round.
 pub(crate) trait Pace: Send + Sync {
-    /// `seen` is the caller's, who begins with 0. `None`: hardly any time has passed since the last answer; otherwise the time since
-    /// the start of the clock.
+    /// Returns the monotonic time if there has been a tick since the last call. `seen` is the caller's tick count,
+    /// initially 0.
     fn look(&self, seen: &mut u64) -> Option<Duration>;
 
-    /// Returns the exact time since the start of the clock. Too expensive for each record.
+    /// Returns the exact monotonic time. Too expensive to call for each record.
     fn now(&self) -> Duration;
 
     /// Returns the time of the last tick in milliseconds, if there are ticks.
@@ -25,11 +27,11 @@ pub(crate) trait Pace: Send + Sync {
         None
     }
 
-    /// Some time has passed.
+    /// Signals that time has passed.
     fn tick(&self) {}
 }
 
-/// In real time: who looks after the threads ticks.
+/// The real-time [`Pace`], which the supervisor thread ticks.
 pub(crate) struct Ticks {
     count: AtomicU64,
     coarse_ms: Arc<AtomicU64>,

@@ -1,4 +1,4 @@
-//! Sources that read every topic whose name fits a pattern.
+//! Resolves the sources that subscribe to a topic pattern.
 
 use std::collections::BTreeSet;
 
@@ -10,30 +10,29 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// Kafka's own topics, which Kafka Streams leaves out, too.
+/// Kafka's internal topics, which Kafka Streams also excludes.
 const OF_KAFKA: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 #[derive(Debug)]
 struct Pattern {
     subtopology: u32,
     source: SourceIndex,
-    /// The whole name has to fit.
+    /// Anchored to match the whole name.
     whole: Regex,
 }
 
-/// The patterns of a topology, and what they never mean.
+/// The patterns of a topology, and the topics that they exclude.
 #[derive(Debug)]
 pub(crate) struct Patterns {
     patterns: Vec<Pattern>,
-    /// Topics that another source reads by name, or that every instance reads whole.
+    /// Topics that another source or a global store reads by name.
     named: BTreeSet<String>,
-    /// What names of the application's own topics begin with.
+    /// The prefix of the application's internal topics.
     prefix: String,
 }
 
 impl Patterns {
-    /// # Errors
-    /// `Topology` for a pattern that is none.
+    /// Compiles the patterns of a topology. Fails with `ErrorKind::Topology` if one is invalid.
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
         let mut named: BTreeSet<String> = OF_KAFKA.map(str::to_owned).into();
@@ -69,7 +68,7 @@ impl Patterns {
         self.patterns.is_empty()
     }
 
-    /// Which source reads the topic: the first one that it fits.
+    /// Returns the sub-topology and the source of the first pattern that matches a topic.
     pub(crate) fn reader(&self, topic: &str) -> Option<(u32, SourceIndex)> {
         let own = topic.strip_prefix(&self.prefix);
         let internal = own.is_some_and(|name| name.ends_with("-changelog") || name.ends_with("-repartition"));
@@ -80,7 +79,7 @@ impl Patterns {
         Some((found.subtopology, found.source))
     }
 
-    /// The topology with the topics that there are.
+    /// Returns the topology with the matching `topics` added as sources.
     pub(crate) fn applied(&self, topology: &TopologyDescription, topics: &[String]) -> TopologyDescription {
         let mut topology = topology.clone();
         for topic in topics {
@@ -89,7 +88,7 @@ impl Patterns {
             };
             let is_reader = |s: &&mut SubtopologyDescription| s.id.parse() == Ok(reader);
             if let Some(subtopology) = topology.subtopologies.iter_mut().find(is_reader) {
-                // Behind the others, whose places groups of joined topics know.
+                // Append, because copartition groups refer to the other topics by index.
                 subtopology.source_topics.push(topic.clone());
             }
         }

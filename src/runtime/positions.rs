@@ -1,4 +1,5 @@
-//! How far the state on this disk has come, task by task: who leads a classic group gives tasks to where their state is.
+//! Tracks the changelog offsets of local state, so that a classic group's leader can assign tasks to where their state
+//! is.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,7 @@ use crate::{
     state::{StoreIndex, TaskDatabase},
 };
 
-/// Written by the state updater, read by whoever joins the group.
+/// Written by the state updater, and read by the control thread for each join.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     known: Mutex<Known>,
@@ -25,9 +26,9 @@ pub(crate) struct Positions {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Sum of the offsets of a task's changelogs that its state stands for.
+    /// The sum of each task's checkpointed changelog offsets.
     on_disk: BTreeMap<TaskId, i64>,
-    /// Tasks with state that run here, by member.
+    /// The active stateful tasks of each member.
     running: BTreeMap<u64, Vec<TaskId>>,
 }
 
@@ -44,7 +45,7 @@ impl Positions {
         self.known().on_disk.remove(&task);
     }
 
-    /// Everything that was on the disk at the start has been looked at.
+    /// Returns whether the initial scan of the state directory is complete.
     pub(crate) fn is_surveyed(&self) -> bool {
         self.surveyed.load(SeqCst)
     }
@@ -53,12 +54,12 @@ impl Positions {
         self.surveyed.store(true, SeqCst);
     }
 
-    /// The tasks with state that the member runs from now on.
+    /// Sets the active stateful tasks of a member.
     pub(crate) fn run_by(&self, member: u64, tasks: Vec<TaskId>) {
         self.known().running.insert(member, tasks);
     }
 
-    /// What the member tells the leader. Each task that runs is told of by its own member only.
+    /// Returns the positions for a member's subscription. An active task is reported only by its own member.
     pub(crate) fn told_by(&self, member: u64) -> Vec<(TaskId, Position)> {
         let known = self.known();
         let mut told: BTreeMap<TaskId, Position> = known
@@ -79,7 +80,7 @@ impl Positions {
 }
 
 impl UpdaterParts {
-    /// Looks at everything on the disk, once.
+    /// Reads the offsets of all task directories, on the first call only.
     pub(super) fn survey(&self) {
         let Some(positions) = self.positions.as_ref().filter(|positions| !positions.is_surveyed()) else {
             return;
@@ -97,7 +98,7 @@ impl UpdaterParts {
         positions.survey_is_over();
     }
 
-    /// Closes a database, and remembers how far it has come.
+    /// Records the offsets of a database and closes it.
     pub(super) fn close(&self, name: &str, database: TaskDatabase) {
         self.note(name, &database);
         self.metrics.board.stores.forget(name);
@@ -134,7 +135,7 @@ impl UpdaterParts {
     }
 }
 
-/// The opposite of [`task_name`](crate::task::task_name).
+/// Parses a [`task_name`](crate::task::task_name).
 fn task_of(name: &str) -> Option<TaskId> {
     let (subtopology, partition) = name.split_once('_')?;
     Some(TaskId {

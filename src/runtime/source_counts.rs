@@ -1,4 +1,4 @@
-//! Source topics as they were at the start, and a word about joins that miss records.
+//! The partition counts of source topics, and the warning about joins whose inputs are partitioned differently.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -7,7 +7,7 @@ use crate::{
     task::Placement,
 };
 
-/// How many partitions source topics had at the start.
+/// The partition counts of the source topics at start-up.
 #[derive(Debug, Default)]
 pub(crate) struct SourceCounts {
     counts: Vec<(String, i32)>,
@@ -29,7 +29,7 @@ impl SourceCounts {
         counts.map(|(_, count)| *count).max().unwrap_or(0)
     }
 
-    /// What watches over the joins of a task.
+    /// Creates the check that the joined records of a task are in the expected partition.
     pub(super) fn placement(&self, subtopology: &Subtopology, partition: i32) -> Placement {
         let joined = subtopology
             .copartition_groups
@@ -44,7 +44,7 @@ impl SourceCounts {
         Placement::new(partition, partitions, &subtopology.copartition_groups)
     }
 
-    /// Says once in the life of the process that a join misses records.
+    /// Warns, once per process, that a join misses records.
     pub(super) fn tell_misplaced(&self, subtopology: &Subtopology, (by_the_rule, other): (usize, usize)) {
         let name = |source: usize| match subtopology.sources.get(source) {
             Some(TopicRef::External(name) | TopicRef::Pattern(name)) => name.to_string(),

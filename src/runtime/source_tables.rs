@@ -29,21 +29,21 @@ pub(crate) struct SourceTable {
     pub(super) marker: TableMarker,
     /// The changelog partition that has to be backfilled, and its end offset.
     pub(super) backfill: Option<(TopicPartition, i64)>,
-    /// The source topic has been the place to restore from before.
+    /// Whether the previous marker already named the source topic.
     was_in_source: bool,
 }
 
-/// The tables that are restored from their source topics.
+/// Returns the tables that are restored from their source topics.
 pub(super) fn in_source(tables: &[SourceTable]) -> impl Iterator<Item = &SourceTable> {
     tables.iter().filter(|table| table.marker.in_source)
 }
 
-/// Whether a store has a topic to be restored from.
+/// Returns whether a store has a topic to be restored from.
 pub(super) fn is_restored(store: &StoreDefinition) -> bool {
     store.changelog.is_some() || store.source_changelog.is_some()
 }
 
-/// The source topics that serve as changelogs.
+/// Returns the source topics that serve as changelogs.
 pub(super) fn source_changelogs(topology: &Topology) -> BTreeSet<Arc<str>> {
     let stores = topology.subtopologies().iter().flat_map(|s| &s.stores);
     stores.filter_map(|store| store.source_changelog.clone()).collect()
@@ -64,7 +64,7 @@ pub(super) fn warn_of_missing_standbys(topology: &Topology, config: &StreamsConf
 }
 
 impl OpenedTask {
-    /// The checkpointed offset of a store, unless it is an offset of a source topic.
+    /// Returns the checkpointed offset of a store, unless it refers to a source topic.
     pub(super) fn changelog_position(&self, store: StoreIndex) -> Option<i64> {
         let of_source = in_source(&self.tables).any(|table| table.replay.store == store);
         self.database.offset(store).filter(|_| !of_source)
@@ -72,7 +72,7 @@ impl OpenedTask {
 }
 
 impl UpdaterParts {
-    /// The source tables of a task that are restored at all.
+    /// Returns the source tables of a task that have a topic to be restored from.
     pub(super) fn source_tables(
         &mut self,
         subtopology: &Subtopology,
@@ -147,7 +147,7 @@ impl UpdaterParts {
         Ok(bounds.map_err(soft)?.first().copied().unwrap_or_default())
     }
 
-    /// A table gives up its changelog only if retention has deleted nothing from its source topic.
+    /// Fails if retention has deleted source records of a table that is about to lose its changelog.
     fn check_source_is_complete(&mut self, table: &SourceTable) -> Result<()> {
         let Replay {
             partition, store_name, ..
@@ -176,8 +176,8 @@ impl UpdaterParts {
             .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)"))
     }
 
-    /// Empties the stores that the previous user of a task directory did not keep up to date from the same topic: the optimisation
-    /// was switched, or the task number stood for another sub-topology.
+    /// Wipes the stores that were last updated from another topic, because the optimisation was switched or the task ID
+    /// belonged to another sub-topology.
     pub(super) fn discard_foreign_rows(
         &mut self,
         task: &str,

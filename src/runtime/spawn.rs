@@ -1,4 +1,4 @@
-//! The threads of an application instance, and who ends whom.
+//! Starts, supervises and stops the threads of an instance.
 
 use std::{
     sync::{
@@ -25,14 +25,14 @@ use crate::{
     repeated,
 };
 
-/// What the threads of an instance are told.
+/// Sends requests to the stream threads and wakes them.
 #[derive(Clone)]
 pub(crate) struct Reins {
     wakers: Wakers,
     stop: Arc<StopFlags>,
 }
 
-/// Of the stream threads, by their numbers.
+/// The wakers of the stream threads, by index.
 type Wakers = Arc<Mutex<Vec<Arc<ThreadWaker>>>>;
 
 impl Reins {
@@ -42,13 +42,13 @@ impl Reins {
         }
     }
 
-    /// So many stream threads are to be there soon.
+    /// Requests a change in the number of stream threads.
     pub(crate) fn want_threads(&self, count: usize) {
         self.stop.want_threads(count);
         self.wake();
     }
 
-    /// Commits what there is, although it is not due.
+    /// Requests a commit before it is due.
     pub(crate) fn request_commit(&self) {
         self.stop.request_commit();
         self.wake();
@@ -162,8 +162,10 @@ impl Instance {
         self.reins.wake();
     }
 
-    /// For an instance that is dropped: it ends in order, if it can do so soon. A thread of an executor does not wait for that, the
-    /// executor does when it ends itself; so the last line of a program may drop an instance.
+    /// Starts a graceful shutdown of a dropped instance, with a time limit.
+    ///
+    /// Inside a tokio runtime this does not block. The runtime waits when it shuts down, so a program may drop an
+    /// instance as its last statement.
     pub(crate) fn end_behind(&mut self) {
         let Some(supervisor) = self.supervisor.take() else {
             return;
@@ -179,12 +181,12 @@ impl Instance {
         }
     }
 
-    /// Nobody waits for it any more.
+    /// Detaches the threads, so that nothing waits for them.
     pub(crate) fn leave_behind(&mut self) {
         self.supervisor = None;
     }
 
-    /// Waits for the end, without an executor.
+    /// Blocks until the instance has stopped or `limit` has passed. Returns whether it stopped cleanly.
     fn join_within(&mut self, limit: Duration) -> bool {
         let Some(supervisor) = self.supervisor.take() else {
             return true;
@@ -203,13 +205,14 @@ impl Instance {
     }
 }
 
-/// An instance on its last steps. Waiting is done by its drop, so that it is also done where an executor ends before it has begun.
+/// A dropped instance that is shutting down. It waits in `Drop`, which runs even if the runtime cancels the blocking
+/// task.
 struct Rest(Instance);
 
-/// How many there are in this process.
+/// The number of dropped instances in this process that are still shutting down.
 static ENDING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether an instance that was dropped may still have its state directory.
+/// Returns whether a dropped instance may still hold its state directory.
 pub(crate) fn is_one_ending() -> bool {
     ENDING.load(SeqCst) > 0
 }
@@ -225,7 +228,7 @@ impl Drop for Rest {
     }
 }
 
-/// Looks once a second.
+/// Logs a stall, if there is one. Checks at most once a second.
 fn tell_of_standstill(b: &Blueprint, now: Duration, look_at: &mut Duration) {
     if now < *look_at {
         return;
@@ -240,17 +243,17 @@ fn tell_of_standstill(b: &Blueprint, now: Duration, look_at: &mut Duration) {
     }
 }
 
-/// The stream threads of an instance, and who looks after them.
+/// The stream threads of an instance, as managed by the supervisor thread.
 struct Crew {
     assembly: Assembly,
     clock: Clock,
-    /// By their numbers. Those at the end may have left.
+    /// By index. Trailing threads may have ended after a scale-down.
     threads: Vec<JoinHandle<()>>,
     reins: Reins,
 }
 
 impl Crew {
-    /// Starts the stream thread of this number (from 0), the next one or one in the place of another that has ended.
+    /// Starts the stream thread with this zero-based index, which is either new or that of an ended thread.
     fn hire(&mut self, index: usize) -> Result<()> {
         let (clock, waker) = (self.clock, Arc::new(ThreadWaker::default()));
         let maker = self.assembly.thread(index, waker.clone());
@@ -273,13 +276,13 @@ impl Crew {
         Ok(())
     }
 
-    /// Until all have ended.
+    /// Monitors the stream threads until all have ended.
     fn supervise(&mut self) {
         let b = self.assembly.b.clone();
         let mut look_at = Duration::ZERO;
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
-        // Without stream threads there is the global one, which goes on until it is told to stop.
+        // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
             b.pace.tick();
             let now = self.clock.now();
@@ -288,7 +291,7 @@ impl Crew {
             #[cfg(feature = "http")]
             b.metrics.record_history(now, self.reins.is_paused());
             if b.stop.requested() {
-                // A failed thread asks the others to stop; they may be asleep.
+                // A failed thread requests a stop, but the others may be parked.
                 self.reins.wake();
             } else {
                 count = self.adjust(count);
@@ -303,7 +306,7 @@ impl Crew {
         }
     }
 
-    /// Brings in who is missing; those who are too many leave by themselves. Returns how many there are to be as far as that is done.
+    /// Starts one missing thread, and returns the new count. Surplus threads stop on their own.
     fn adjust(&mut self, count: usize) -> usize {
         let wanted = self.assembly.b.stop.threads_wanted().unwrap_or(count);
         let is_free = self.threads.get(count).is_none_or(JoinHandle::is_finished);
@@ -341,7 +344,7 @@ fn drive(clock: Clock, waker: &ThreadWaker, mut step: impl FnMut(Now) -> Next) {
     }
 }
 
-/// Runs something that blocks without holding up the caller's executor.
+/// Runs a blocking function on its own thread, so that it does not block the caller's executor.
 pub(crate) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (sender, receiver) = futures::channel::oneshot::channel();
     spawn("millstream-start", move || {

@@ -1,6 +1,6 @@
 //! Keeps the records that a thread holds back for ordering: in memory up to a budget, then in a temporary file.
 //!
-//! The file is unlinked at once and never synced. After a crash the records are read from their topic again.
+//! The file is unlinked immediately and never synced. After a crash the records are read from their topic again.
 
 use std::{
     cell::{Cell, RefCell},

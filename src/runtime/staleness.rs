@@ -1,7 +1,8 @@
 //! Bounds the staleness of a standby replica.
 //!
 //! Reaching the end of a fetch proves nothing, because the response may have waited in a buffer, and an idle changelog
-//! sends no news. A replica is complete as of time T once it has reached the offsets that were *requested* at T.
+//! delivers no responses. A replica is complete as of time T once it has reached the offsets that were *requested* at
+//! T.
 
 use std::collections::VecDeque;
 
@@ -42,7 +43,7 @@ pub(super) struct Staleness {
 }
 
 impl Staleness {
-    /// `requested_ms`: a time before the bounds and limits of `logs` were requested.
+    /// `requested_ms` must precede the requests for the bounds and limits of `logs`.
     pub(super) fn new(logs: &[Changelog], requested_ms: i64) -> Self {
         let targets = |offsets| Targets {
             pending: VecDeque::from([(requested_ms, offsets)]),
@@ -57,7 +58,7 @@ impl Staleness {
         }
     }
 
-    /// The latest time as of which every store is complete.
+    /// Returns the latest time as of which every store is complete.
     pub(super) fn complete_at_ms(&mut self, position: impl Fn(StoreIndex) -> Option<i64>) -> Option<i64> {
         let changelogs = self.changelog_ends.reached_ms(&position);
         match &mut self.source_offsets {

@@ -1,10 +1,11 @@
-//! Copies of the state of tasks that run elsewhere, so that taking such a task over means restoring next to nothing.
+//! Maintains standby replicas, so that taking over a task requires almost no restoration.
 //!
-//! The group decides who keeps which copy. A copy follows its changelogs without an end; it never holds up a task that runs or is
-//! restored, and never fails the instance. One that is not wanted any more stays open for a moment: when its task comes to us, the
-//! group takes the copy away first and gives the task a heartbeat later.
+//! A replica follows its changelogs indefinitely. It never blocks an active or restoring task, and never fails the
+//! instance. A revoked replica stays open briefly, because the group promotes a standby by revoking it and assigning
+//! the active task one heartbeat later.
 //!
-//! A store that is restored from a source topic follows it up to the committed offset: only processed records belong in it.
+//! A store that is restored from a source topic follows it only up to the committed offset, because it must contain
+//! only processed records.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,12 +26,12 @@ use crate::{
     task::task_name,
 };
 
-/// How long a copy is held open that is not wanted any more.
+/// How long a revoked replica stays open.
 const LINGER: Duration = Duration::from_secs(5);
-/// How long to wait after something that usually passes, and after something that usually does not.
+/// The backoffs after a retriable error and after any other.
 const SOON: Duration = Duration::from_millis(100);
 const LATER: Duration = Duration::from_secs(5);
-/// New records wake us; this is for what does not.
+/// The poll interval when idle. New records wake the thread earlier.
 const IDLE: Duration = Duration::from_secs(1);
 /// How often the end offsets of the changelogs are requested, which bounds the staleness of replicas.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,14 +40,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 enum Stage {
     Opening(Duration),
     Following(Box<RestoringTask>, Staleness),
-    /// There is nothing to follow.
+    /// The task has no changelog to follow.
     Nothing,
-    /// Not wanted any more, unless the task itself comes before this time.
+    /// Revoked, but kept open until this time in case it becomes active.
     Lingering(Option<Box<TaskDatabase>>, Duration),
 }
 
 struct Standby {
-    /// Number of the stream thread it is kept for.
+    /// The index of the stream thread to which it is assigned.
     owner: usize,
     stage: Stage,
 }
@@ -93,7 +94,7 @@ impl Standbys {
         self.tasks.keys().any(|id| task_name(*id) == task)
     }
 
-    /// The task comes to us: its database, if there is a copy.
+    /// Removes the replica of a task that becomes active, and returns its database.
     pub(super) fn take(&mut self, task: TaskId, parts: &mut UpdaterParts) -> Option<TaskDatabase> {
         parts.standby_offsets.forget(task);
         match self.tasks.remove(&task)?.stage {
@@ -157,7 +158,7 @@ impl Standbys {
         Next::Again
     }
 
-    /// One batch of each copy.
+    /// Applies at most one batch to each replica.
     pub(super) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         let mut next = sooner(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE));
         self.tasks.retain(|task, standby| {
@@ -171,7 +172,7 @@ impl Standbys {
     }
 }
 
-/// None: it is over.
+/// Advances one replica. Returns no stage once it is closed.
 fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (Option<Stage>, Next) {
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
     match stage {
@@ -184,7 +185,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
                 (Some(Stage::Following(Box::new(copy), staleness)), Next::Again)
             }
             Err(e) => {
-                // Usually: the task ran here and is still being closed, or its changelogs are being created.
+                // Usually the active task is still being closed here, or its changelogs are being created.
                 let wait = if e.kind() == ErrorKind::Retry { SOON } else { LATER };
                 tracing::debug!(task = task_name(task), error = %e, "could not open the standby replica; retrying");
                 (Some(Stage::Opening(now.elapsed + wait)), at(wait))

@@ -43,8 +43,8 @@ impl StandbyOffsets {
         self.polls.remove(&task);
     }
 
-    /// Returns the committed offsets of the task's source tables each time a response has arrived, and immediately if it has none.
-    /// They come with the time of their request.
+    /// Returns the committed offsets of the task's source tables and the time of their request, whenever a response has
+    /// arrived. Returns immediately for a task without source tables.
     pub(super) fn poll(&mut self, topology: &Topology, task: TaskId, now: Now) -> Option<(Vec<OffsetToCommit>, i64)> {
         let (now, now_ms) = (now.elapsed, now.wall_ms);
         while let Some((id, response)) = self.client.as_mut().and_then(|client| client.poll()) {

@@ -1,5 +1,7 @@
-//! Does an instance get on? A thread that waits for a broker, or sits in a function, cannot say so itself: it writes down when
-//! everything it had done was committed last, and others look at that.
+//! Detects stalled stream threads.
+//!
+//! A blocked thread cannot report its own stall. Each thread therefore records when it last had no uncommitted work,
+//! and other threads check that time.
 
 use std::{
     fmt,
@@ -12,8 +14,8 @@ use std::{
 
 use crate::{cluster::UnreadablePartition, metrics::Holdup};
 
-/// How much longer than a commit interval work may stay uncommitted before that is a standstill, and for how long a partition
-/// may be unreadable.
+/// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
+/// stall.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A stall: the instance cannot commit its work or cannot read a partition, although it may still be `Running`.
@@ -50,7 +52,7 @@ impl Standstill {
         })
     }
 
-    /// Adds the holdups that have lasted too long.
+    /// Adds the waits for ordered writers that have lasted too long.
     pub(crate) fn with_holdups(other: Option<Self>, mut holdups: Vec<Holdup>) -> Option<Self> {
         holdups.retain(|holdup| holdup.lasting > PATIENCE);
         holdups.sort_by_key(|holdup| std::cmp::Reverse(holdup.lasting));
@@ -96,17 +98,17 @@ impl fmt::Display for Standstill {
     }
 }
 
-/// What one stream thread writes down.
+/// The progress of one stream thread.
 #[derive(Debug)]
 pub(crate) struct Pulse {
-    /// When nothing was left to be committed last, in milliseconds since the start of the clock; `u64::MAX`: it has not begun.
+    /// When the thread last had no uncommitted work, in monotonic milliseconds, or `u64::MAX` before it has started.
     clean_ms: AtomicU64,
     /// When the thread was last outside the topology's functions, in the same form.
     responded_ms: AtomicU64,
     waits_for: Mutex<&'static str>,
 }
 
-/// What a thread waits for that does not say anything else.
+/// The default reason for a stall.
 const WORK: &str = "a function of the topology to return";
 
 impl Default for Pulse {

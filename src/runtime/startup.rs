@@ -1,4 +1,4 @@
-//! What is checked before the first thread starts, so that a wrong set-up is an error of `start` and not a silence.
+//! Checks the cluster before any thread starts, so that a wrong setup makes `start` fail instead of hang.
 
 use std::{
     sync::{
@@ -21,7 +21,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// Brokers answer, source topics exist, joined topics have equal partition counts. Stepped until it knows.
+/// Checks that the brokers respond, the source topics exist, and joined topics have equal partition counts.
 pub(crate) struct StartupCheck {
     topology: Topology,
     topics: Vec<String>,
@@ -55,12 +55,12 @@ impl StartupCheck {
         })
     }
 
-    /// The partitions of the source topics, once all is well.
+    /// Returns the partition counts of the source topics after a successful check.
     pub(crate) fn into_counts(self) -> Vec<(String, i32)> {
         self.counts
     }
 
-    /// None: all is well. Some: ask again after this time.
+    /// Returns `None` once the check has passed, or else the backoff before the next step.
     pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
         let waited = now.elapsed.saturating_sub(*self.began.get_or_insert(now.elapsed));
         let left = self.reach_within.saturating_sub(waited);
@@ -169,7 +169,7 @@ fn check_counts(topology: &Topology, counts: &[(String, i32)]) -> Result<()> {
     Ok(())
 }
 
-/// Topics that every instance reads whole.
+/// Returns the source topics of the global stores.
 fn global_topics(topology: &Topology) -> impl Iterator<Item = &str> {
     topology
         .global_stores()
@@ -177,7 +177,7 @@ fn global_topics(topology: &Topology) -> impl Iterator<Item = &str> {
         .filter_map(|s| s.source_changelog.as_deref())
 }
 
-/// Streams groups do not know patterns (KIP-1071, as of Kafka 4.3).
+/// Returns the error for a pattern source, which streams groups do not support as of Kafka 4.3.
 pub(crate) fn patterns_refused() -> Error {
     Error::new(
         ErrorKind::Topology,

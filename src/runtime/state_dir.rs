@@ -1,4 +1,4 @@
-//! Where does an instance keep its state?
+//! Opens and cleans the state directory of an instance.
 
 use std::time::Duration;
 
@@ -12,13 +12,15 @@ use crate::{
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// Whether any store of the topology has rows on disk, where there is one.
+/// Returns whether the topology has a persistent store.
 fn keeps_state(topology: &Topology) -> bool {
     topology.all_stores().any(|s| s.spec.is_on_disk())
 }
 
-/// The directory also holds the identity of the instance, so that one that was killed has its tasks again at once. An application that
-/// keeps nothing there can do without: on a disk that cannot be written, or beside another copy of itself.
+/// Opens the state directory.
+///
+/// It also holds the process ID, with which a restarted instance immediately gets its tasks back. An application
+/// without persistent stores can run without it, for example on a read-only disk or beside another instance.
 #[cfg(feature = "rocksdb")]
 pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_limit()) {
@@ -30,7 +32,7 @@ pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateE
     }
 }
 
-/// Everything is in memory.
+/// Creates an in-memory engine.
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     if keeps_state(topology) {
@@ -42,7 +44,7 @@ pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine
     Ok(StateEngine::in_memory())
 }
 
-/// A cluster that was set up anew has none of the changelogs that the state on disk stands for.
+/// Binds the local state to the cluster ID, because a recreated cluster has none of its changelogs.
 pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> Result<()> {
     match admin.cluster_id(REQUEST_LIMIT) {
         Ok(Some(id)) => engine.belong_to(&id).map_err(unusable),
@@ -54,7 +56,7 @@ pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> 
     }
 }
 
-/// Deletes the state of an application that does not run here.
+/// Deletes the local state of an application that is not running.
 pub(crate) fn clean_up(config: &StreamsConfig) -> Result<()> {
     crate::state::clean_up(&config.state_dir, &config.application_id).map_err(unusable)
 }

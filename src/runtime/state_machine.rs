@@ -1,4 +1,4 @@
-//! The state of an application instance, and who wants to hear about its changes.
+//! The lifecycle state of an instance, and the listeners for its changes.
 
 use std::{
     fmt,
@@ -69,7 +69,7 @@ impl fmt::Display for State {
 /// Readiness of one thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ThreadState {
-    /// Not a member yet.
+    /// Has not joined the group yet.
     Starting,
     /// A member whose tasks are not all running.
     Rebalancing,
@@ -81,7 +81,7 @@ pub(crate) enum ThreadState {
 struct Inner {
     state: State,
     threads: Vec<ThreadState>,
-    /// The global stores are filled.
+    /// Whether the global stores are loaded.
     globals_ready: bool,
     has_run: bool,
     listeners: Vec<UnboundedSender<State>>,
@@ -95,7 +95,7 @@ pub(crate) struct StateMachine {
     application: String,
     inner: Mutex<Inner>,
     changed: Notify,
-    /// Threads come and go; who is there writes without waiting for the others.
+    /// Locked for writing only when a thread is added, so threads do not block each other.
     pulses: RwLock<Vec<Pulse>>,
 }
 
@@ -117,7 +117,7 @@ impl StateMachine {
         })
     }
 
-    /// One more stream thread, or one in the place of another that has left.
+    /// Registers a stream thread that is new or replaces one that has ended.
     pub(crate) fn thread_comes(&self, thread: usize) {
         let mut inner = self.lock();
         if inner.threads.len() <= thread {
@@ -139,7 +139,7 @@ impl StateMachine {
         self.pulses.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing that the thread has done is left to be committed.
+    /// Records that the thread has no uncommitted work.
     pub(crate) fn got_on(&self, thread: usize, now: Duration) {
         if let Some(pulse) = self.pulses().get(thread) {
             pulse.got_on(now);
@@ -158,7 +158,7 @@ impl StateMachine {
         }
     }
 
-    /// The stall of a thread that is stuck in a function.
+    /// Returns the stall of a thread that is stuck in a user function.
     pub(crate) fn stuck_thread(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
         let (inner, pulses) = (self.lock(), self.pulses());
         let threads = inner.threads.iter().zip(&*pulses);
@@ -171,7 +171,7 @@ impl StateMachine {
         inner.has_run && matches!(inner.state, State::Running | State::Rebalancing)
     }
 
-    /// The longest of those there are. An instance without members, or one that has ended, stands still by right.
+    /// Returns the longest stall. Threads that have ended are not expected to make progress.
     pub(crate) fn standstill(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
         let (inner, pulses) = (self.lock(), self.pulses());
         let alive = inner
@@ -183,7 +183,7 @@ impl StateMachine {
         standstills.max_by_key(|still| still.lasting)
     }
 
-    /// What the group coordinator's last answer was, if it was no good one.
+    /// Records the error of the last coordinator response, or clears it.
     pub(crate) fn set_trouble(&self, trouble: Option<String>) {
         self.lock().trouble = trouble;
     }
@@ -200,12 +200,12 @@ impl StateMachine {
         self.lock().state
     }
 
-    /// The first error that ended the instance.
+    /// Returns the first error that ended the instance.
     pub(crate) fn error(&self) -> Option<Error> {
         self.lock().error.clone()
     }
 
-    /// Every thread is a member of the group.
+    /// Returns whether every thread has joined the group.
     pub(crate) fn all_joined(&self) -> bool {
         self.lock()
             .threads
@@ -213,7 +213,7 @@ impl StateMachine {
             .all(|t| matches!(t, ThreadState::Rebalancing | ThreadState::Running))
     }
 
-    /// The stream threads may begin. Without any, because there are only global stores, this is all there is to wait for.
+    /// Lets the stream threads start. An instance with only global stores becomes `Running`.
     pub(crate) fn globals_ready(&self) {
         let mut inner = self.lock();
         inner.globals_ready = true;
@@ -234,7 +234,7 @@ impl StateMachine {
         receiver
     }
 
-    /// Takes the step if it is one of the table; false otherwise.
+    /// Changes the state if the transition is valid, and returns whether it was.
     pub(crate) fn become_(&self, next: State) -> bool {
         let done = self.transition(&mut self.lock(), next);
         self.changed.notify_waiters();
@@ -249,8 +249,8 @@ impl StateMachine {
         self.changed.notify_waiters();
     }
 
-    /// Everything has ended and is given back: stores are closed, the state directory is nobody's. Whoever sees the last state
-    /// may start again at once.
+    /// Enters the final state. The stores must be closed and the state directory unlocked, because an observer may
+    /// restart immediately.
     pub(crate) fn end(&self) {
         let failed = self.error().is_some();
         self.become_(if failed { State::Error } else { State::NotRunning });
@@ -291,10 +291,10 @@ impl StateMachine {
         true
     }
 
-    /// Until the condition holds; it is looked at after every change.
+    /// Waits until `condition` holds, checking it after every change.
     pub(crate) async fn until(&self, condition: impl Fn(&Self) -> bool) {
         loop {
-            // Registered before looking, so that a change between the look and the wait is not missed.
+            // Register before checking, so that a change between the check and the wait is not missed.
             let notified = self.changed.notified();
             tokio::pin!(notified);
             notified.as_mut().enable();

@@ -1,4 +1,4 @@
-//! The topology as the group protocol describes it: every list sorted, every join declared.
+//! Converts a topology into the group protocol's description, with sorted lists and explicit copartition groups.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::{
     dsl::engine::{InternalTopic, Subtopology, TopicRef, Topology},
 };
 
-/// What the broker is told when a member joins.
+/// Returns the description that a member sends when it joins.
 pub(crate) fn describe(topology: &Topology, config: &StreamsConfig) -> Arc<TopologyDescription> {
     let subtopologies = topology.subtopologies().iter();
     Arc::new(TopologyDescription {
@@ -16,7 +16,7 @@ pub(crate) fn describe(topology: &Topology, config: &StreamsConfig) -> Arc<Topol
     })
 }
 
-/// Full names of the topics that the application writes and reads again.
+/// Returns the full names of the repartition topics.
 pub(crate) fn repartition_topics(topology: &Topology, application_id: &str) -> impl Iterator<Item = String> {
     let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
     let internal = sources.filter(|source| matches!(source, TopicRef::Internal(_)));
@@ -31,7 +31,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
         match source {
             TopicRef::External(name) => source_topics.push(name.to_string()),
             TopicRef::Internal(topic) => repartition_sources.push(info(topic, config)),
-            // Refused before anything starts.
+            // Resolved by the leader of a classic group, and rejected at start-up otherwise.
             TopicRef::Pattern(_) => {}
         }
     }
@@ -57,7 +57,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
         .stores
         .iter()
         .filter_map(|store| store.changelog.as_ref())
-        // The broker derives the count of a changelog and refuses one that is given.
+        // The broker derives a changelog's partition count and rejects an explicit one.
         .map(|topic| TopicInfo {
             partitions: 0,
             ..info(topic, config)

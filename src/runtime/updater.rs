@@ -1,7 +1,7 @@
-//! The state updater: opens, restores and closes the databases of all tasks of the process, away from the stream threads.
+//! The state updater, which opens, restores and closes the databases of all tasks off the stream threads.
 //!
-//! One queue for opening and closing, so that a task which moves from one thread of the process to another is closed before it
-//! is opened.
+//! Opening and closing share one queue, so a task that moves between threads of the process is closed before it is
+//! reopened.
 
 use std::{
     sync::{
@@ -43,11 +43,11 @@ use crate::{
 
 /// A task to be opened and restored.
 pub(crate) struct OpenRequest {
-    /// Tells this attempt from earlier ones for the same task.
+    /// Distinguishes this attempt from earlier ones for the same task.
     pub(crate) ticket: u64,
     pub(crate) task: TaskId,
     pub(crate) committed: Vec<OffsetToCommit>,
-    /// What the task reads, if the group says that.
+    /// The input partitions, if the group protocol assigns them.
     pub(crate) inputs: Vec<TopicPartition>,
     /// The source partitions of the application that have had a committed offset.
     pub(crate) coverage: Lineage,
@@ -55,7 +55,7 @@ pub(crate) struct OpenRequest {
     pub(crate) waker: Arc<dyn Waker>,
 }
 
-/// The answer.
+/// The response to an [`OpenRequest`].
 pub(crate) struct Opened {
     pub(crate) ticket: u64,
     pub(crate) task: TaskId,
@@ -73,20 +73,20 @@ pub(crate) struct OpenedTask {
 #[expect(clippy::large_enum_variant, reason = "commands are rare")]
 pub(crate) enum Command {
     Open(OpenRequest),
-    /// The task is not wanted any more.
+    /// Cancels the request with this ticket.
     Cancel(u64),
-    /// A copy of the state of a task that runs elsewhere is to be kept for the stream thread of this number.
+    /// Starts a standby replica for the stream thread with this index.
     Keep(TaskId, usize),
-    /// And need not be kept any more.
+    /// Stops a standby replica.
     LetGo(TaskId, usize),
     Close(String, TaskDatabase),
-    /// The state of the closed task is damaged.
+    /// Deletes the corrupt state of a closed task.
     Wipe(String),
-    /// Close what is left and end.
+    /// Closes all databases and ends the thread.
     Stop,
 }
 
-/// Reaches the updater.
+/// Sends commands to the state updater.
 #[derive(Clone)]
 pub(crate) struct UpdaterHandle {
     sender: Sender<Command>,
@@ -107,7 +107,7 @@ impl UpdaterHandle {
         }
     }
 
-    /// A number no other request of the process has, whichever thread makes it.
+    /// Returns a ticket that is unique within the process.
     pub(crate) fn next_ticket(&self) -> u64 {
         let ticket = self.tickets.fetch_add(1, Relaxed);
         if planted(Mutant::SharedTickets) {
@@ -120,7 +120,7 @@ impl UpdaterHandle {
     pub(crate) fn send(&self, command: Command) {
         match self.sender.send(command) {
             Ok(()) => self.waker.wake(),
-            // Only after a panic of the updater: the database is closed by its drop.
+            // The updater has panicked. Dropping the command closes any database in it.
             Err(_) => tracing::warn!("the state updater has ended"),
         }
     }
@@ -144,7 +144,7 @@ pub(crate) struct UpdaterParts {
     /// The hash of the cluster ID, once it is known.
     pub(crate) cluster_hash: Option<u32>,
     pub(crate) deletions_kept: DeletionsKept,
-    /// Where somebody wants to know how far the state here has come.
+    /// The local changelog offsets, which only a classic group needs.
     pub(crate) positions: Option<Arc<Positions>>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) views: Arc<Views>,
@@ -155,16 +155,16 @@ enum Stage {
     Restoring(Box<RestoringTask>, Prepared),
 }
 
-/// What is known of a task before its state is up to date.
+/// The parts of an [`OpenedTask`] that are known before restoration.
 struct Prepared {
     tables: Vec<SourceTable>,
     identified: Box<Identified>,
     inputs: Vec<CommittedInput>,
-    /// There was a copy of its state here, and its stores stood at these offsets of their changelogs.
+    /// The checkpoints of the standby replica that was promoted, if any.
     copy: Option<Vec<(StoreIndex, i64)>>,
-    /// When the ends of its changelogs were asked for, in milliseconds since the epoch.
+    /// When the changelogs' end offsets were requested, in milliseconds since the epoch.
     since_ms: i64,
-    /// The restoration, until the task is ready.
+    /// Covers the restoration.
     span: tracing::Span,
 }
 
@@ -172,7 +172,7 @@ pub(crate) struct StateUpdater {
     parts: UpdaterParts,
     tasks: Vec<(OpenRequest, Stage)>,
     standbys: Standbys,
-    /// Some task has been opened.
+    /// Whether any task has been opened.
     opened: bool,
     leftovers: Leftovers,
 }
@@ -180,12 +180,12 @@ pub(crate) struct StateUpdater {
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a changelog may seem to end too early: of PATIENCE. After the loss of a leader its successor may not know yet how far
-/// the log is committed.
+/// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
+/// watermark yet.
 const UNTIL_LOST: Duration = Duration::from_secs(10);
 
 impl StateUpdater {
-    /// `cleanup_delay`: how long the state of tasks that have left is kept.
+    /// `cleanup_delay` is how long the state of unassigned tasks is kept.
     pub(crate) fn new(parts: UpdaterParts, cleanup_delay: Duration) -> Self {
         Self {
             leftovers: Leftovers::new(cleanup_delay),
@@ -257,7 +257,7 @@ impl StateUpdater {
             .step(&self.parts.engine, self.parts.state.state(), wanted, now);
     }
 
-    /// Ok(None): answered.
+    /// Advances one request. Returns no stage once the response has been sent.
     fn advance(&mut self, request: &OpenRequest, stage: Stage, now: Now) -> (Result<Option<Stage>>, Next) {
         match stage {
             Stage::Opening { retry_at, give_up_at } if now.elapsed < retry_at => (
@@ -324,7 +324,7 @@ impl StateUpdater {
         add(&self.parts.metrics.tasks_restored, 1);
         let mut database = task.finish(self.parts.consumer.as_mut());
         if let Err(e) = database.set_whole_at_ms(prepared.since_ms) {
-            // The next write will fail, too, and be handled.
+            // The next write will also fail, and trigger recovery.
             tracing::warn!(task = task_name(request.task), error = %e, "could not record the restoration time in the local state");
         }
         if let Some(marks) = prepared.copy {
@@ -353,7 +353,7 @@ impl StateUpdater {
         if let Some(index) = self.tasks.iter().position(|(r, _)| r.ticket == ticket) {
             let (request, stage) = self.tasks.remove(index);
             if let Stage::Restoring(task, _) = stage {
-                // What was restored counts: its offsets were written with it.
+                // Keep the restored rows, which were written together with their offsets.
                 let database = task.finish(self.parts.consumer.as_mut());
                 self.parts.close(&task_name(request.task), database);
             }
@@ -398,7 +398,7 @@ impl StateUpdater {
         };
         let identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
         for table in &mut tables {
-            // Nothing has been processed of a topic that was recreated.
+            // No record of a recreated topic has been processed.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
@@ -414,7 +414,8 @@ impl StateUpdater {
         Ok((restoring, prepared))
     }
 
-    /// The partitions of the task, which not every source topic has, with what is committed.
+    /// Returns the task's input partitions with their committed offsets. A source topic with too few partitions is
+    /// skipped.
     fn inputs(
         &mut self,
         subtopology: &Subtopology,
@@ -464,7 +465,8 @@ impl StateUpdater {
         partitions.into_iter().map(input).collect()
     }
 
-    /// Where a reset by duration leads to. Asked for also where an offset is committed, which may be gone by then.
+    /// Returns the target offset of a reset by duration. It is needed even with a committed offset, which may be out of
+    /// range.
     fn since(&mut self, partition: &TopicPartition, reset: OffsetReset, wall_ms: i64) -> Result<Option<i64>> {
         let OffsetReset::ByDuration(age) = reset else {
             return Ok(None);
@@ -477,7 +479,7 @@ impl StateUpdater {
 }
 
 impl UpdaterParts {
-    /// Begins to bring an open database up to date.
+    /// Starts restoring an open database.
     pub(super) fn restore(
         &mut self,
         name: String,
@@ -494,7 +496,7 @@ impl UpdaterParts {
         Ok(restoring.replaying(replays()).converting_keys(&keyed))
     }
 
-    /// What the stores of a task are restored from. `inputs`: what is committed, for an active task.
+    /// Returns the changelogs of a task's stores. `inputs` has the committed offsets of an active task.
     pub(super) fn changelogs(
         &mut self,
         subtopology: &Subtopology,
@@ -550,7 +552,7 @@ impl UpdaterParts {
             .refuse_outdated(name, database, changelogs, admin, now_ms)
     }
 
-    /// Tells queries how many partitions the inputs of a sub-topology have.
+    /// Publishes the partition counts of a sub-topology's inputs for queries.
     pub(super) fn count_inputs(&mut self, subtopology: &Subtopology) -> Result<()> {
         let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
         let names: Vec<String> = named.map(|topic| topic.full_name(&self.application_id)).collect();
@@ -565,7 +567,7 @@ impl UpdaterParts {
     }
 }
 
-/// What usually passes is tried again for a while, and what seems to be the worst is looked at twice.
+/// Returns whether to retry opening a task: after a retriable error, and briefly to confirm a lost changelog.
 fn is_worth_waiting(error: &Error, now: Duration, give_up_at: Duration) -> bool {
     match error.kind() {
         ErrorKind::Retry => now < give_up_at,
@@ -574,7 +576,7 @@ fn is_worth_waiting(error: &Error, now: Duration, give_up_at: Duration) -> bool 
     }
 }
 
-/// A topic that is being created is no reason to give up.
+/// Converts a client error. An unknown topic is retriable, because it may be being created.
 pub(super) fn soft(error: ClusterError) -> Error {
     let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
     if retry {
@@ -594,7 +596,7 @@ fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Resul
     };
     opened.map_err(|e| {
         let kind = match e {
-            // The thread that had it before is still closing it.
+            // The previous owner is still closing it.
             StateError::Locked { .. } => ErrorKind::Retry,
             _ => ErrorKind::State,
         };
@@ -634,13 +636,13 @@ fn answer(request: &OpenRequest, result: Result<OpenedTask>) {
     request.waker.wake();
 }
 
-/// Where each store of a copy stands.
+/// Returns the checkpoint of each store of a standby replica.
 fn marks(copy: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
     let of = |c: &Changelog| (c.store, copy.offset(c.store).unwrap_or(c.bounds.first));
     changelogs.iter().map(of).collect()
 }
 
-/// How many offsets further than these marks the database has come.
+/// Returns how many offsets the database has advanced beyond `checkpoints`.
 fn gained(database: &TaskDatabase, marks: &[(StoreIndex, i64)]) -> u64 {
     let of =
         |(store, mark): &(StoreIndex, i64)| u64::try_from(database.offset(*store).unwrap_or(0) - mark).unwrap_or(0);

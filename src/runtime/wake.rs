@@ -1,4 +1,4 @@
-//! Parking a thread until something happens.
+//! Parks a thread until it is woken.
 
 use std::{
     sync::{Condvar, Mutex, PoisonError},
@@ -7,13 +7,13 @@ use std::{
 
 use crate::cluster::Waker;
 
-/// A waker of somebody who can also pause in the middle of a step.
+/// A waker whose owner can also block within a step.
 pub(crate) trait Park: Waker {
-    /// Until woken, at most this long.
+    /// Blocks until woken, or for at most `limit`.
     fn wait(&self, limit: Duration);
 }
 
-/// One thread waits, anybody wakes; a wake-up before the wait is not lost.
+/// Parks one thread, which any thread can wake. A wake-up before the wait is not lost.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadWaker {
     woken: Mutex<bool>,

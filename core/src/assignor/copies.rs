@@ -1,4 +1,4 @@
-//! Which processes keep copies of the state of tasks: standbys, and warm-ups that make it possible to move a task or a standby.
+//! Places standby replicas, and the warm-up replicas that allow a task or a standby to move.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +12,16 @@ use super::{
 };
 use crate::cluster::TaskId;
 
-/// The copies of all tasks.
+/// The standby and warm-up replicas of all tasks.
 #[derive(Default)]
 pub(super) struct Copies {
-    /// Processes with a copy, beside the one that runs the task.
+    /// The processes with a replica of each task, excluding the one that runs it.
     pub(super) of: BTreeMap<TaskId, Vec<usize>>,
-    /// There are tasks or standbys that move once a copy has caught up.
+    /// Whether a task or a standby will move once a replica has caught up.
     pub(super) unfinished: bool,
 }
 
-/// A task with state, and where its copies are to be when it is at home.
+/// A stateful task and its standby processes in the target assignment.
 struct Spread<'a> {
     task: &'a Task<'a>,
     place: Place,
@@ -34,7 +34,8 @@ struct Spreads<'a> {
     spreads: Vec<Spread<'a>>,
 }
 
-/// `loads`: what processes run when all tasks are at home. `stay`: standbys are not evened out, nor anything warmed up.
+/// Assigns the replicas. `loads` counts the active tasks of the target assignment. If `sticky`, standbys are not
+/// balanced and no warm-ups are assigned.
 pub(super) fn copies(
     group: &Group<'_>,
     tasks: &[Task<'_>],
@@ -67,9 +68,9 @@ pub(super) fn copies(
 }
 
 impl Spreads<'_> {
-    /// One more standby of each task: where tags differ most, then where most of the state is, then where least is to do.
+    /// Adds one standby to each task, preferring different tags, then the lowest lag, then the lowest load.
     fn add_one_each(&mut self) {
-        // When a process is lost its tasks go to where their copies are: these should not all be in one place.
+        // The tasks of a failed process move to their standbys, so spread those over several processes.
         let mut together = BTreeMap::new();
         for spread in &mut self.spreads {
             let home = spread.place.home;
@@ -91,11 +92,11 @@ impl Spreads<'_> {
         }
     }
 
-    /// Moves standbys away from the busiest processes until no single move makes loads more even.
+    /// Moves standbys off the busiest processes until no single move improves the balance.
     fn even_out(&mut self, acceptable_lag: i64) {
         loop {
             let mut any = false;
-            // Those that cannot be helped, unless another move makes room.
+            // Processes that cannot shed a standby unless another move makes room.
             let mut stuck = BTreeSet::new();
             loop {
                 let busy = self
@@ -162,7 +163,7 @@ impl Spreads<'_> {
         true
     }
 
-    /// What is to be had until all state is where it belongs.
+    /// Returns the replicas to use until the target processes have caught up.
     fn for_now(&self, acceptable_lag: i64, warmups: usize) -> Copies {
         let mut copies = Copies::default();
         let mut wishes = Vec::new();
@@ -176,7 +177,7 @@ impl Spreads<'_> {
                 wishes.push((!started, process != home, spread.task.id, process));
             }
         }
-        // What has been started is finished before anything else is; tasks go before standbys.
+        // Finish warm-ups in progress before starting new ones, and move active tasks before standbys.
         wishes.sort();
         for (_, _, task, process) in wishes.into_iter().take(warmups) {
             copies.of.entry(task).or_default().push(process);
@@ -195,7 +196,7 @@ impl Spread<'_> {
         self.task.progress.get(process)
     }
 
-    /// Tags of the processes with a copy, but for the one at `without`.
+    /// Returns the tags of the processes with a replica, except `without`.
     fn tags<'g>(&self, group: &'g Group<'_>, without: Option<usize>) -> Vec<&'g [Option<String>]> {
         let processes = self.standbys.iter().chain([&self.place.home]);
         let others = processes.filter(|process| Some(**process) != without);
@@ -204,8 +205,8 @@ impl Spread<'_> {
             .collect()
     }
 
-    /// Processes that have a copy now, and those that are to be warmed up. As many copies as there are standbys stay with
-    /// processes that have caught up, as far as there are such.
+    /// Returns the processes that get a standby now, and those to warm up. Where possible, the configured number of
+    /// standbys stays on processes that have caught up.
     fn for_now(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
         let Place { home, runs } = self.place;
         let caught_up = |process: &usize| {
@@ -220,7 +221,7 @@ impl Spread<'_> {
         let mut wanted = Vec::new();
         for standby in &self.standbys {
             if *standby == runs {
-                // The task is there in its place. If nobody else has the state, the copy at home is as good as a standby.
+                // This process still runs the task. If no other has the state, the target process serves as a standby.
                 now.push(others.pop().unwrap_or(home));
             } else if let Some(other) = others.pop_if(|_| !caught_up(standby)) {
                 now.push(other);
@@ -236,7 +237,7 @@ impl Spread<'_> {
     }
 }
 
-/// How many tags of a process have the value that they have for another copy, too.
+/// Counts the tags of `process` whose value another replica shares.
 fn alike(process: &Process, others: &[&[Option<String>]]) -> usize {
     let tags = process.tags.iter().enumerate();
     tags.filter(|(at, value)| others.iter().any(|other| other.get(*at) == Some(*value)))

@@ -1,4 +1,4 @@
-//! The group as its leader sees it: what the members have said, and what that means for each task.
+//! The leader's view of the group: the members' subscriptions, and the owners and lag of each task.
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -7,51 +7,51 @@ use std::{
 use super::{PayloadError, Position, Settings, Subscription, TaskFacts};
 use crate::cluster::{TaskId, TopicPartition, classic::JoinedMember};
 
-/// A member whose subscription could be read.
+/// A member with a valid subscription.
 pub(super) struct Member<'a> {
     pub(super) id: &'a str,
-    /// Its place among the processes.
+    /// The index into `Group::processes`.
     pub(super) process: usize,
     pub(super) said: Subscription,
 }
 
-/// Members with one state directory.
+/// The members that share a state directory.
 pub(super) struct Process {
-    /// Their places among the members.
+    /// The indices into `Group::members`.
     pub(super) members: Range<usize>,
-    /// Its values of the tags that copies are spread over.
+    /// The process's values for `Settings::spread_over`.
     pub(super) tags: Vec<Option<String>>,
 }
 
-/// Members and processes in an order that does not depend on the one in which they have joined.
+/// Members and processes, in an order that is independent of the join order.
 pub(super) struct Group<'a> {
     pub(super) members: Vec<Member<'a>>,
     pub(super) processes: Vec<Process>,
 }
 
-/// What a process has of the state of a task.
+/// The local state that one process has for a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// Records that are missing.
+    /// The number of changelog records to restore.
     pub(super) lag: i64,
-    /// There is something to go on from.
+    /// Whether there is usable state to resume from.
     pub(super) on_disk: bool,
-    /// The one member that has it open, as far as that can be told.
+    /// The member that has the state open, if known.
     pub(super) holder: Option<usize>,
 }
 
-/// A task, and how it stands in the group.
+/// A task with its owners and its lag on each process.
 pub(super) struct Task<'a> {
     pub(super) id: TaskId,
     pub(super) facts: &'a TaskFacts,
-    /// Members that still read from it.
+    /// The members that still consume its partitions.
     pub(super) owners: BTreeSet<usize>,
-    /// Of each process. Empty: the task has no state.
+    /// Indexed by process; empty for a stateless task.
     pub(super) progress: Vec<Progress>,
 }
 
 impl<'a> Group<'a> {
-    /// The group, and the members that cannot be understood.
+    /// Decodes the subscriptions. Returns the group, and the error of each member with an invalid subscription.
     pub(super) fn read(joined: &'a [JoinedMember], settings: &Settings) -> (Self, BTreeMap<String, PayloadError>) {
         let mut unreadable = BTreeMap::new();
         let mut readable = Vec::new();
@@ -61,7 +61,7 @@ impl<'a> Group<'a> {
                 Err(error) => drop(unreadable.insert(member.member_id.clone(), error)),
             }
         }
-        // An instance keeps its place when it comes back under another member id.
+        // Sort by instance ID, so that a static member keeps its index when it rejoins with a new member ID.
         readable.sort_by(|(a, a_said), (b, b_said)| {
             let key = |m: &'a JoinedMember| (m.instance_id.as_ref().unwrap_or(&m.member_id), &m.member_id);
             a_said
@@ -96,7 +96,8 @@ impl<'a> Group<'a> {
         (group, unreadable)
     }
 
-    /// How each task stands. Topics and tasks that members know alone are of another version of the application, or gone.
+    /// Returns the owners and lag of each task. Topics and tasks that only members report are ignored: they were
+    /// deleted or belong to another version of the application.
     pub(super) fn tasks<'t>(&self, facts: &'t BTreeMap<TaskId, TaskFacts>) -> Vec<Task<'t>> {
         let claims = self.claims();
         let mut positions = BTreeMap::<TaskId, Vec<(usize, Position)>>::new();
@@ -124,8 +125,10 @@ impl<'a> Group<'a> {
         facts.iter().map(task).collect()
     }
 
-    /// Who reads which partition. A claim of an older generation is void where there is a newer one: that member has not heard yet
-    /// that it lost the partition. Two of the same generation both count, and nobody gets the partition before both have let go.
+    /// Returns the latest generation in which each partition was claimed, and the members that claimed it then.
+    ///
+    /// Older claims come from members that have not yet learned that they lost the partition. Claims of the same
+    /// generation all count, so the partition is reassigned only after every claimant has released it.
     fn claims(&self) -> BTreeMap<&TopicPartition, (i32, Vec<usize>)> {
         let mut claims = BTreeMap::<&TopicPartition, (i32, Vec<usize>)>::new();
         for (at, member) in self.members.iter().enumerate() {
@@ -149,7 +152,7 @@ impl<'a> Group<'a> {
             Position::At(sum) => Some(*sum),
             _ => None,
         });
-        // Where the end is not known, the copies can still be compared with each other.
+        // Without the end offset, replicas can still be compared with each other.
         let end = facts.end.unwrap_or_else(|| furthest.max().unwrap_or(0));
         let mut progress = vec![
             Progress {
@@ -168,17 +171,17 @@ impl<'a> Group<'a> {
                 continue;
             };
             let (lag, on_disk) = match position {
-                // Whoever has lost the task without knowing it has stopped somewhere.
+                // A member that has lost the task without noticing has stopped at an unknown offset.
                 Position::Running if owners.is_empty() || owners.contains(at) => (0, true),
                 Position::Running | Position::Unknown => (end, true),
                 Position::At(sum) if *sum <= end => (end - sum, true),
-                // The changelog has been made anew: this is not its state.
+                // The changelog was recreated, so this state does not belong to it.
                 Position::At(_) => (end, false),
             };
             of_process.lag = of_process.lag.min(lag);
             of_process.on_disk |= on_disk;
         }
-        // State that nobody has open is listed by all members of a process, other state by the one that has it open.
+        // Every member of a process reports closed state, but only its holder reports open state.
         for (process, progress) in self.processes.iter().zip(&mut progress) {
             let mut listing = said.iter().map(|(at, _)| *at).filter(|at| process.members.contains(at));
             progress.holder = listing.next().filter(|_| listing.next().is_none());

@@ -1,6 +1,6 @@
-//! Who gets which task in a classic group: its leader works that out, and tells each member.
+//! Task assignment in a classic group, computed by the group leader.
 //!
-//! Everything here is a function of what it is given. Who looks up topics and creates them is `runtime::leader`.
+//! This module is free of I/O. `runtime::control::leader` looks up and creates the topics.
 mod copies;
 mod group;
 mod payload;
@@ -18,37 +18,37 @@ pub use plan::plan;
 
 use crate::cluster::TopicPartition;
 
-/// A task as the topics make it.
+/// The partitions of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskFacts {
-    /// What it reads, in order.
+    /// The input partitions, sorted.
     pub inputs: Vec<TopicPartition>,
-    /// What its state is restored from.
+    /// The partitions from which its stores are restored.
     pub changelogs: Vec<TopicPartition>,
-    /// Sum of the ends of `changelogs`. None: not known.
+    /// The sum of the end offsets of `changelogs`, if known.
     pub end: Option<i64>,
 }
 
-/// How tasks are to be spread.
+/// The assignor's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Copies of the state of each task beside the one that runs (`num.standby.replicas`).
+    /// The number of standby replicas per task (`num.standby.replicas`).
     pub standbys: usize,
-    /// Copies at a time that are made to move a task to them (`max.warmup.replicas`).
+    /// The maximum number of warm-up replicas at a time (`max.warmup.replicas`).
     pub warmups: usize,
-    /// So many records behind is near enough to take a task over (`acceptable.recovery.lag`).
+    /// The maximum lag, in records, at which a replica can take over a task (`acceptable.recovery.lag`).
     pub acceptable_lag: i64,
-    /// Keys of client tags whose values copies of a task should differ in (`rack.aware.assignment.tags`).
+    /// The client tags in which the replicas of a task should differ (`rack.aware.assignment.tags`).
     pub spread_over: Vec<String>,
-    /// After this time members look whether copies have caught up (`probing.rebalance.interval.ms`).
+    /// The interval of rebalances that check whether replicas have caught up (`probing.rebalance.interval.ms`).
     pub probing_interval_ms: i64,
 }
 
-/// The outcome for a whole group.
+/// The assignment of a whole group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What each member is told, by member id.
+    /// The assignment of each member, by member ID.
     pub instructions: BTreeMap<String, Instructions>,
-    /// Members that could not be understood, by member id. They are told to do nothing.
+    /// The members with an invalid subscription, by member ID. Their assignment is empty.
     pub unreadable: BTreeMap<String, PayloadError>,
 }

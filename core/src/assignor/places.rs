@@ -1,4 +1,4 @@
-//! Which process is to run a task, and which one runs it until that one has its state.
+//! Chooses the target process of each active task, and the process that runs it until the target has caught up.
 use std::collections::BTreeMap;
 
 use super::{
@@ -7,16 +7,16 @@ use super::{
 };
 use crate::cluster::TaskId;
 
-/// Processes of a task.
+/// The processes of an active task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Where it belongs.
+    /// The process in the balanced assignment.
     pub(super) home: usize,
-    /// Where it runs now.
+    /// The process that runs the task in this generation.
     pub(super) runs: usize,
 }
 
-/// The places of all tasks, and what each process has to run when all tasks are at home.
+/// Returns the placement of each task, and the load of each process in the target assignment.
 pub(super) fn places(
     group: &Group<'_>,
     tasks: &[Task<'_>],
@@ -30,7 +30,7 @@ pub(super) fn places(
     let mut loads: Vec<Load> = group.processes.iter().map(idle).collect();
     let owner = |task: &Task<'_>| Some(group.members.get(*task.owners.first()?)?.process);
     let mut homes = BTreeMap::new();
-    // Tasks with state first, so that these are even by themselves.
+    // Stateful tasks come first, so that they are balanced on their own.
     for stateful in [true, false] {
         let pieces: Vec<Piece> = tasks
             .iter()
@@ -62,7 +62,7 @@ pub(super) fn places(
         if let Some(load) = running.get_mut(runs) {
             load.tasks += 1;
         }
-        // Nothing is to move by and by if everything is to stay.
+        // A sticky assignment schedules no later moves.
         places.insert(
             task.id,
             Place {
@@ -74,9 +74,9 @@ pub(super) fn places(
     (places, loads)
 }
 
-/// At home, if its state is there; else where it has been; else with the least busy process that has the state.
+/// Chooses among the processes that have caught up: the target, else the current owner, else the least loaded.
 fn meanwhile(task: &Task<'_>, home: usize, owner: Option<usize>, acceptable_lag: i64, running: &[Load]) -> usize {
-    // If nobody has caught up, whoever is as good as the nearest has.
+    // If no process has caught up, measure the acceptable lag from the most advanced one.
     let nearest = task.progress.iter().map(|progress| progress.lag).min().unwrap_or(0);
     let enough = if nearest <= acceptable_lag {
         acceptable_lag

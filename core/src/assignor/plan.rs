@@ -1,4 +1,4 @@
-//! From what members say to what they are told.
+//! Computes the members' assignments from their subscriptions.
 use std::collections::BTreeMap;
 
 use super::{
@@ -10,14 +10,14 @@ use super::{
 };
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition, classic::JoinedMember};
 
-/// Shares the tasks out. `wall_ms`: the time of the leader's clock.
+/// Assigns the tasks. `wall_ms` is the leader's wall-clock time.
 pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, settings: &Settings, wall_ms: i64) -> Plan {
     let (group, unreadable) = Group::read(members, settings);
     let mut told = vec![Instructions::default(); group.members.len()];
     if group.members.iter().any(|member| member.said.shutdown) {
         told.iter_mut().for_each(|told| told.error = Instructions::SHUTDOWN);
     } else {
-        // Who has caught up is a guess without the ends of all changelogs: nothing moves because of it.
+        // Lag is only an estimate unless all changelog end offsets are known, so it must not move any task.
         let stay = tasks
             .values()
             .any(|task| task.end.is_none() && !task.changelogs.is_empty());
@@ -27,7 +27,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
         let duties = duties(&group, &tasks, &places, &copies, stay);
         tell(&mut told, &group, &tasks, duties);
         tell_endpoints(&mut told, &group);
-        // One member that looks is enough. If all join again at once anyway, they look then.
+        // One member suffices to trigger the probing rebalance. If all rejoin immediately, that rebalance probes.
         if (stay || copies.unfinished)
             && let Some(told) = told.iter_mut().find(|told| told.join_again_ms.is_none())
         {
@@ -57,8 +57,8 @@ fn tell(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], duties:
         if keeps_copy(group, task, *member) {
             told.standby.push(inputs(task));
         }
-        // Somebody else still has it, and gives it back now that it is not in his list: then he joins again, and the task is handed
-        // over. That he does is said here for one that is restarted in between, and finds these instructions.
+        // Another member still owns the task. It revokes the task and rejoins, which completes the handover. The
+        // explicit rebalance time covers an owner that restarts in between and receives this assignment.
         for owner in task.owners.iter().filter(|owner| *owner != member) {
             if let Some(owner) = all.get_mut(*owner) {
                 owner.join_again_ms = Some(0);
@@ -73,7 +73,7 @@ fn tell(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], duties:
     all.iter_mut().for_each(|told| told.standby.sort());
 }
 
-/// Everybody hears where queries are answered.
+/// Adds all query endpoints to every assignment.
 fn tell_endpoints(all: &mut [Instructions], group: &Group<'_>) {
     let mut endpoints = BTreeMap::<&(String, u16), QueryEndpoint>::new();
     for (member, told) in group.members.iter().zip(all.iter()) {
@@ -93,7 +93,7 @@ fn tell_endpoints(all: &mut [Instructions], group: &Group<'_>) {
     all.iter_mut().for_each(|told| told.endpoints.clone_from(&endpoints));
 }
 
-/// True if the member's process has had a copy of the task, and goes on with it until the task is free.
+/// Returns whether the member's process has a replica of the task, which it maintains until the task is released.
 fn keeps_copy(group: &Group<'_>, task: &Task<'_>, member: usize) -> bool {
     let Some(process) = group.members.get(member).map(|member| member.process) else {
         return false;

@@ -1,4 +1,4 @@
-//! Even shares. Everybody keeps what he has, as far as that is even.
+//! Balances tasks over processes or threads. A task stays with its owner where the balance allows.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -6,25 +6,25 @@ use std::{
 
 use crate::cluster::TaskId;
 
-/// What somebody carries: a process, or a member of one.
+/// The load of a process or a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Load {
-    /// Members of the process.
+    /// The number of members.
     pub(super) capacity: usize,
     pub(super) tasks: usize,
 }
 
 impl Load {
-    /// Divisible by all capacities that are usual, so that fractions are compared exactly.
+    /// Divisible by all common capacities, so that fractions compare exactly.
     const SCALE: usize = 720_720;
 
-    /// Who has the smallest is next to be given a task. Rounds shares to the nearest (Sainte-Laguë): members of large and of small
-    /// processes then differ by one task at most.
+    /// Returns a priority: the assignee with the lowest gets the next task. This is the Sainte-Laguë method, under
+    /// which members of large and small processes differ by at most one task.
     pub(super) fn with_next(self) -> usize {
         (2 * self.tasks + 1) * Self::SCALE / self.capacity.max(1)
     }
 
-    /// True if loads are more even once a task has gone from here to there.
+    /// Returns whether moving one task to `other` improves the balance.
     pub(super) fn is_relieved_by(self, other: Self) -> bool {
         let without_last = Self {
             tasks: self.tasks.saturating_sub(1),
@@ -34,23 +34,23 @@ impl Load {
     }
 }
 
-/// How much of a task's state somebody has.
+/// How much of a task's state an assignee has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Nearness {
-    /// He could go on at once.
+    /// The lag is acceptable.
     Ready,
-    /// So many records are missing.
+    /// The lag, in records.
     Behind(i64),
     Nothing,
 }
 
-/// A task to be given to one of several takers.
+/// A task to distribute.
 #[derive(Clone, Debug)]
 pub(super) struct Piece {
     pub(super) task: TaskId,
-    /// The taker that has it.
+    /// The current assignee.
     pub(super) owner: Option<usize>,
-    /// Of each taker. Empty: nobody has any state.
+    /// Indexed by assignee; empty if none has state.
     pub(super) nearness: Vec<Nearness>,
 }
 
@@ -60,7 +60,7 @@ impl Piece {
     }
 }
 
-/// Gives each piece to a taker, and adds it to his load. `stay`: what has an owner stays with him, even or not.
+/// Assigns each item and updates `loads`. If `sticky`, items stay with their owners regardless of the balance.
 pub(super) fn share(loads: &mut [Load], pieces: &[Piece], stay: bool) -> BTreeMap<TaskId, usize> {
     let by_task = pieces.iter().map(|piece| (piece.task, piece)).collect();
     let mut shares = Shares {
@@ -68,7 +68,7 @@ pub(super) fn share(loads: &mut [Load], pieces: &[Piece], stay: bool) -> BTreeMa
         pieces: by_task,
     };
     let mut homeless = shares.keep(pieces);
-    // Who has the state of a task goes before others, whatever task it is.
+    // Make all assignments to assignees with state before any to assignees without.
     for reach in [Nearness::Ready, Nearness::Behind(i64::MAX), Nearness::Nothing] {
         let mut hopeless = BTreeSet::new();
         homeless.retain(|piece| !shares.settle(piece, reach, &mut hopeless));
@@ -84,12 +84,12 @@ pub(super) fn share(loads: &mut [Load], pieces: &[Piece], stay: bool) -> BTreeMa
 struct Taker {
     load: Load,
     owned: usize,
-    /// Pieces without owner that it could go on with at once.
+    /// The number of unowned items for which it has caught up.
     ready: usize,
-    /// How many pieces it is to have.
+    /// The number of items that it should get.
     quota: usize,
     tasks: BTreeSet<TaskId>,
-    /// How many of them are of a subtopology. They tend to cost the same, and all of the costly ones should not be with one taker.
+    /// The number of tasks per sub-topology. These tend to cost the same, so expensive ones should be spread out.
     alike: BTreeMap<u32, usize>,
 }
 
@@ -148,7 +148,7 @@ fn quotas(loads: &[Load], pieces: &[Piece], stay: bool) -> Vec<Taker> {
     }
     let dealt: usize = takers.iter().map(|taker| taker.quota).sum();
     for _ in dealt..pieces.len() {
-        // Of equals, the one that would have to give something away otherwise, or that could take something over at once.
+        // On a tie, prefer an assignee that would otherwise lose a task, then one that has caught up on another.
         let key = |taker: &&mut Taker| {
             let load = taker.load_with_quota().with_next();
             (
@@ -164,16 +164,17 @@ fn quotas(loads: &[Load], pieces: &[Piece], stay: bool) -> Vec<Taker> {
     takers
 }
 
-/// Tasks find takers as in a matching of a graph: one that finds its takers full may push another task aside that has somewhere else
-/// to go. Without that the outcome would depend on who is asked first, and tasks that were given back for somebody could go to
-/// another one in the next rebalance, and so on without end.
+/// A bipartite matching of tasks and assignees.
+///
+/// A task whose assignees are full may displace one that has an alternative. Otherwise the result would depend on the
+/// order of tasks: a task revoked for one member could go to another in the next rebalance, and so on forever.
 struct Shares<'a> {
     takers: Vec<Taker>,
     pieces: BTreeMap<TaskId, &'a Piece>,
 }
 
 impl<'a> Shares<'a> {
-    /// Owners keep what they may. Returns the rest: first what has no owner.
+    /// Leaves items with their owners, up to the quota. Returns the rest, unowned items first.
     fn keep(&mut self, pieces: &'a [Piece]) -> Vec<&'a Piece> {
         let mut seen = BTreeMap::new();
         let mut in_turn = Vec::new();
@@ -182,7 +183,7 @@ impl<'a> Shares<'a> {
             in_turn.push((piece.owner.is_some().then_some(*alike), piece));
             *alike += 1;
         }
-        // An owner gives away what it has most of its kind.
+        // An owner first loses tasks of the sub-topology of which it has most.
         in_turn.sort_by_key(|(number, piece)| (*number, piece.task));
         let mut homeless = Vec::new();
         for (_, piece) in in_turn {
@@ -194,8 +195,8 @@ impl<'a> Shares<'a> {
         homeless
     }
 
-    /// Looks for a taker as near as `reach`, for the task itself or for one that makes room for it; nearest change first. `hopeless`:
-    /// takers that nobody can leave, as earlier searches have found.
+    /// Searches breadth-first for an assignee within `reach`, for the task itself or for one that it displaces.
+    /// `exhausted` holds the assignees from which earlier searches could move no task.
     fn settle(&mut self, piece: &Piece, reach: Nearness, hopeless: &mut BTreeSet<usize>) -> bool {
         let mut seen = hopeless.clone();
         let mut pushed_by = BTreeMap::new();
@@ -206,7 +207,7 @@ impl<'a> Shares<'a> {
                 return true;
             }
             for (at, taker) in self.takers.iter().enumerate() {
-                // Only what can go on at once is worth to move tasks of others. But an owner may always give away another one.
+                // Displacing others' tasks pays only if the assignee has caught up. An owner may always swap its own.
                 let ready = reach == Nearness::Ready;
                 let may_push = next.owner == Some(at) || ready && next.nearness(at) <= reach;
                 if may_push && seen.insert(at) {
@@ -242,7 +243,7 @@ impl<'a> Shares<'a> {
         .map(|(at, _)| at)
     }
 
-    /// The task goes to the taker, the one it was pushed aside by takes its place, and so on.
+    /// Applies an augmenting path: the task moves to `assignee`, the task that displaced it takes its slot, and so on.
     fn move_along(&mut self, task: TaskId, taker: usize, pushed_by: &BTreeMap<TaskId, (TaskId, usize)>) {
         let mut step = Some((task, taker));
         while let Some((task, to)) = step {

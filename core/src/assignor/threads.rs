@@ -1,4 +1,4 @@
-//! Which member of a process gets which of its tasks and copies.
+//! Distributes the active and standby tasks of each process over its stream threads.
 use std::collections::BTreeMap;
 
 use super::{
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::cluster::TaskId;
 
-/// Members of tasks and of copies, by their places in the group. A task may still be with somebody else.
+/// The member index of each active and standby task. Another member may still own an active task.
 #[derive(Default)]
 pub(super) struct Duties {
     pub(super) active: BTreeMap<TaskId, usize>,
@@ -56,7 +56,7 @@ fn of_process(
     let inside = |member: &usize| process.members.contains(member).then(|| member - start);
     let holder = |task: &Task<'_>| task.progress.get(at).and_then(|progress| inside(&progress.holder?));
     let piece = |task: &Task<'_>, owner| {
-        // Whoever has the state open need not close it for another thread.
+        // Prefer the thread that has the state open, which saves reopening it.
         let nearness = |member| {
             if holder(task) == Some(member) {
                 Nearness::Ready

@@ -1,10 +1,12 @@
-//! What one commit is going to make final, and how to recognise it afterwards.
+//! The offsets of a commit, and how to recognise them after an unknown outcome.
 
 use crate::{cluster::OffsetToCommit, task::CommittedMetadata};
 
-/// The offsets of one commit. Under exactly-once no two attempts look the same to the coordinator: whoever takes a task over after a
-/// transaction that came to nothing processes the same records and commits the same offsets, and who made the transaction must not
-/// take that commit for its own. Its state would stand for records of the changelog that were rolled back.
+/// The offsets of one commit.
+///
+/// Under exactly-once, every attempt is distinguishable. After an aborted transaction, the task's next owner processes
+/// the same records and commits the same offsets. If the previous owner mistook that commit for its own, its state
+/// would reflect changelog records that were rolled back.
 #[derive(Clone, Debug, Default)]
 pub struct Attempt {
     offsets: Vec<OffsetToCommit>,
@@ -16,7 +18,7 @@ impl Attempt {
         Self { offsets }
     }
 
-    /// `signature`: a number that no other attempt has, whoever makes it.
+    /// Adds a `signature`, which must be unique among the attempts of all members.
     pub fn signed(mut self, signature: i64) -> Self {
         if let Some(first) = self.offsets.first_mut() {
             first.metadata = CommittedMetadata::signed(&first.metadata, signature);
@@ -28,7 +30,7 @@ impl Attempt {
         &self.offsets
     }
 
-    /// Whether what the coordinator has is exactly this attempt. An attempt without offsets cannot be recognised.
+    /// Returns whether the committed offsets are exactly this attempt. An attempt without offsets never matches.
     pub(super) fn is_what_was_committed(&self, committed: &[OffsetToCommit]) -> bool {
         !self.offsets.is_empty()
             && self.offsets.iter().all(|wanted| {

@@ -1,4 +1,4 @@
-//! What a failed step of a commit means. The table of the protocol: every class at every step.
+//! Maps each error class, at each step of a commit, to a recovery action.
 
 use crate::cluster::codes::{ILLEGAL_GENERATION, STALE_MEMBER_EPOCH};
 use crate::{
@@ -6,35 +6,35 @@ use crate::{
     mutants::{Mutant, planted},
 };
 
-/// Where in the protocol an error came up.
+/// The step of the protocol that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum At {
-    /// Waiting for acknowledgements, at least once.
+    /// Waiting for acknowledgements, under at-least-once.
     Flush,
-    /// Committing offsets outside of transactions.
+    /// Committing offsets outside a transaction.
     Offsets,
-    /// Begin, offsets into the transaction, or its end.
+    /// Beginning a transaction, adding offsets to it, or ending it.
     Transaction,
-    /// Fencing the previous incarnation.
+    /// Initializing a producer, which fences its predecessor.
     Init,
-    /// Reading back what was committed.
+    /// Fetching the committed offsets.
     ReadBack,
 }
 
-/// What to do next.
+/// The recovery action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The same step again, later.
+    /// Retry the step after a backoff.
     Again,
-    /// New producer, then the transaction counts as aborted.
+    /// Replace the producer; the transaction counts as aborted.
     Abort,
-    /// New producer, then ask what was committed.
+    /// Replace the producer, then fetch the committed offsets to learn the outcome.
     Ask,
-    /// New producer, then the tasks are dropped and the group is joined again.
+    /// Replace the producer, then drop the tasks and rejoin the group.
     Migrate,
-    /// New producer and the same step again.
+    /// Replace the producer and retry the step.
     Renew,
-    /// A person is needed.
+    /// Report a fatal error.
     Fail,
 }
 
@@ -48,9 +48,9 @@ pub(super) fn verdict(at: At, class: ErrorClass) -> Verdict {
         (_, C::Retry) => Verdict::Again,
         (_, C::Migrated) if planted(Mutant::FencedIsRetried) => Verdict::Again,
         (At::Flush | At::Offsets, C::Migrated) => Verdict::Migrate,
-        // Outside of transactions a repeated commit of the same offsets does no harm.
+        // Outside a transaction, committing the same offsets twice is harmless.
         (At::Offsets, C::Unknown) => Verdict::Again,
-        // A record was not acknowledged in time: it counts as not written, everything since the last commit is done again.
+        // An unacknowledged record counts as not written, so all work since the last commit is repeated.
         (At::Flush, C::Unknown | C::AbortTransaction | C::Corrupted) => Verdict::Abort,
         (At::Offsets, C::AbortTransaction | C::Corrupted) => Verdict::Fail,
         (At::Transaction, C::Unknown) => Verdict::Ask,
@@ -58,7 +58,7 @@ pub(super) fn verdict(at: At, class: ErrorClass) -> Verdict {
         (At::Transaction, C::Migrated) => Verdict::Migrate,
         (At::Init, C::Unknown | C::AbortTransaction | C::Migrated) => Verdict::Renew,
         (At::Init, C::Corrupted) => Verdict::Fail,
-        // We are no member any more: whoever owns the partitions now reads them, we drop the tasks.
+        // This member has left the group. The partitions have a new owner, so drop the tasks.
         (At::ReadBack, C::Migrated) => Verdict::Migrate,
         (At::ReadBack, C::Unknown) => Verdict::Again,
         (At::ReadBack, C::AbortTransaction | C::Corrupted) => Verdict::Abort,

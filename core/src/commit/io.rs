@@ -1,23 +1,23 @@
-//! What the commit protocol needs from the outside world, and nothing more.
+//! The I/O interface of the commit protocol.
 
 use crate::cluster::{ClusterError, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step};
 
 type Result<T> = std::result::Result<T, ClusterError>;
 
-/// Effects of the commit protocol. Everything is polled, nothing blocks.
+/// The effects of the commit protocol. No method blocks.
 pub trait CommitIo {
-    /// Drops the producer and makes a new one with the same transactional id.
+    /// Replaces the producer with a new one that has the same transactional ID.
     fn renew_producer(&mut self) -> Result<()>;
     fn poll_init_transactions(&mut self) -> Result<Step<()>>;
     /// Begins a transaction unless one is open.
     fn ensure_begun(&mut self) -> Result<()>;
     fn poll_flush(&mut self) -> Result<Step<()>>;
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<Step<()>>;
-    /// After a successful commit: no request of the transaction can still take effect.
+    /// Returns whether, after a successful commit, no request of the transaction can still take effect.
     fn is_settled(&self) -> bool;
     fn send(&mut self, request: GroupRequest) -> RequestId;
-    /// The answer to one request, once.
+    /// Takes the response to a request, if it has arrived.
     fn answer(&mut self, id: RequestId) -> Option<Result<GroupResponse>>;
-    /// Who we are now; None while we are not a member.
+    /// Returns the current group identity, or `None` if not a member.
     fn identity(&self) -> Option<GroupIdentity>;
 }

@@ -1,4 +1,4 @@
-//! The machine: from "these offsets" to one of four outcomes.
+//! The state machine that drives one commit to its [`Outcome`].
 
 use std::time::Duration;
 
@@ -12,26 +12,26 @@ use crate::{
     failpoint::fail_point,
 };
 
-/// How a commit ended.
+/// The result of a commit.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// Results are final: apply the overlays.
+    /// The results are final. Apply the overlays.
     Committed,
-    /// Nothing of it took effect: drop the overlays, go back to the committed offsets. The producer is new and ready.
+    /// Nothing took effect. Discard the overlays and rewind to the committed offsets. A new producer is ready.
     Aborted(ClusterError),
-    /// Somebody else owns the tasks: drop them, join again. The producer is new and ready.
+    /// Another member owns the tasks. Drop them and rejoin. A new producer is ready.
     Migrated(ClusterError),
-    /// A person is needed.
+    /// The error is fatal.
     Failed(ClusterError),
-    /// Only for `start_init`: the producer may begin transactions.
+    /// The producer may begin transactions. Only follows `start_init`.
     Ready,
 }
 
-/// Result of one step.
+/// The result of [`CommitMachine::step`].
 #[derive(Debug)]
 pub enum CommitStep {
     Done(Outcome),
-    /// Step again when woken, or at this time.
+    /// Call `step` again when woken, or at `wake_at`.
     Pending {
         wake_at: Option<Duration>,
     },
@@ -40,11 +40,11 @@ pub enum CommitStep {
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub exactly_once: bool,
-    /// Pause before a step is tried again.
+    /// The delay before a step is retried.
     pub backoff: Duration,
-    /// How long a transaction's commit is tried before its outcome counts as unknown.
+    /// How long a transactional commit is retried before its outcome counts as unknown.
     pub patience: Duration,
-    /// How long everything else is tried before it counts as failed. Kafka Streams: `task.timeout.ms`.
+    /// How long any other step is retried before it fails (`task.timeout.ms`).
     pub endurance: Duration,
 }
 
@@ -60,34 +60,34 @@ enum State {
     AwaitReadBack(RequestId),
 }
 
-/// What the machine will say when the new producer is ready.
+/// The outcome to report once the new producer is ready.
 enum After {
     Ready,
-    /// The transaction is committed; only its producer has to go.
+    /// The transaction is committed, but its producer must be replaced.
     Committed,
     Aborted(ClusterError),
     Migrated(ClusterError),
-    /// Read the committed offsets first.
+    /// The outcome is unknown until the committed offsets have been fetched.
     Ask(ClusterError),
 }
 
-/// One commit at a time.
+/// Performs one commit at a time.
 pub struct CommitMachine {
     settings: Settings,
     state: State,
     attempt: Attempt,
-    /// Fixed at the first poll of a commit: the arguments of the first call count.
+    /// Fixed at the first poll of a commit, because the producer uses the arguments of its first call.
     identity: Option<GroupIdentity>,
     after: After,
     retry_at: Option<Duration>,
     give_up_at: Option<Duration>,
-    /// A commit refused for its epoch is repeated once with the epoch of the moment.
+    /// Whether a commit that was rejected for a stale epoch has had its one retry with the current epoch.
     refreshed_epoch: bool,
-    /// How often a classic group has refused the offsets for their generation.
+    /// The number of `ILLEGAL_GENERATION` errors in this commit.
     outdated: u32,
 }
 
-/// So often a new generation is waited for. It is known as soon as the coordinator has told it to all members.
+/// The retries while waiting for a new generation, which the coordinator announces to all members together.
 const MOST_OUTDATED: u32 = 20;
 
 impl CommitMachine {
@@ -109,18 +109,18 @@ impl CommitMachine {
         matches!(self.state, State::Idle)
     }
 
-    /// Records are on their way, and nothing is committed yet.
+    /// Returns whether records are in flight and no offsets have been sent yet.
     pub fn is_flushing(&self) -> bool {
         matches!(self.state, State::Flush)
     }
 
-    /// Returns the offsets and the identity of a transaction that has been asked to commit and has met no error so far.
+    /// Returns the offsets and the identity of a transaction that is being committed and has had no error.
     pub fn in_flight(&self) -> Option<(&[OffsetToCommit], &GroupIdentity)> {
         let is_on_course = matches!(self.state, State::Transaction) && self.retry_at.is_none();
         Some((self.attempt.offsets(), self.identity.as_ref().filter(|_| is_on_course)?))
     }
 
-    /// Who keeps it waiting, for people.
+    /// Describes what the commit is waiting for, for logs and reports.
     pub fn waits_for(&self) -> &'static str {
         match self.state {
             State::Idle => "nobody",
@@ -132,7 +132,7 @@ impl CommitMachine {
         }
     }
 
-    /// Caches have been flushed and everything has been handed to the producer.
+    /// Starts a commit. The caller must have flushed the caches and passed all records to the producer.
     pub fn start_commit(&mut self, attempt: Attempt) {
         self.attempt = attempt;
         self.identity = None;
@@ -145,13 +145,13 @@ impl CommitMachine {
         });
     }
 
-    /// Makes the first transactional producer ready.
+    /// Starts initializing the first transactional producer.
     pub fn start_init(&mut self) {
         self.after = After::Ready;
         self.enter(State::Init);
     }
 
-    /// Processing failed: the open transaction must not take effect.
+    /// Starts aborting the open transaction after a processing failure.
     pub fn start_abort(&mut self, cause: ClusterError) {
         self.after = match cause.class {
             ErrorClass::Migrated => After::Migrated(cause),
@@ -160,7 +160,8 @@ impl CommitMachine {
         self.enter(State::Renew);
     }
 
-    /// A transaction's commit is asked about soon; whatever else takes long gets better, or a person has looked.
+    /// Returns the timeout of the current step. That of a transaction is short, because its outcome can be looked up.
+    /// Other steps wait for the cluster to recover or be repaired.
     fn patience(&self) -> Duration {
         match self.state {
             State::Transaction => self.settings.patience,
@@ -174,7 +175,7 @@ impl CommitMachine {
         self.give_up_at = None;
     }
 
-    /// As far as possible without waiting.
+    /// Advances as far as possible without blocking.
     pub fn step(&mut self, io: &mut dyn CommitIo, now: Duration) -> CommitStep {
         if self.retry_at.is_some_and(|at| now < at) {
             return CommitStep::Pending { wake_at: self.retry_at };
@@ -217,11 +218,11 @@ impl CommitMachine {
         }
     }
 
-    /// None: go on in the state that was entered.
+    /// Handles an error. Returns `None` if `step` should continue in the new state.
     fn failed(&mut self, at: At, error: ClusterError, now: Duration, give_up_at: Duration) -> Option<CommitStep> {
         let mut verdict = verdict(at, error.class);
         if matches!(verdict, Verdict::Again | Verdict::Renew) && now >= give_up_at {
-            // The patience of a commit is over: whether it took effect is open.
+            // A transaction that timed out may or may not have been committed.
             verdict = if at == At::Transaction {
                 Verdict::Ask
             } else {
@@ -253,7 +254,7 @@ impl CommitMachine {
             Verdict::Migrate => self.after = After::Migrated(error),
         }
         if matches!(at, At::ReadBack) || (at == At::Offsets && matches!(self.after, After::Migrated(_))) {
-            // The producer is fine: nothing of it was in doubt.
+            // The error does not involve the producer, so keep it.
             self.enter(State::Idle);
             return Some(CommitStep::Done(self.settled()));
         }
@@ -293,7 +294,7 @@ impl CommitMachine {
             offsets: self.attempt.offsets().to_vec(),
         });
         fail_point("commit.in_flight");
-        // Not `enter`: patience is for the offsets as a whole, however often they are sent.
+        // `enter` would reset the timeout, which covers all retries.
         self.state = State::AwaitOffsets(id, identity);
         Progress::Wait
     }
@@ -305,7 +306,7 @@ impl CommitMachine {
                 fail_point("commit.answered");
                 Progress::Finish(Outcome::Committed)
             }
-            // The generation of a classic group moves a moment before its members hear of it, and what they own stays theirs.
+            // The generation of a classic group advances just before its members learn of it. They keep their tasks.
             Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.outdated < MOST_OUTDATED => {
                 self.outdated += 1;
                 let class = ErrorClass::Retry;
@@ -316,8 +317,8 @@ impl CommitMachine {
                     State::AwaitOffsets(_, identity) => Some(identity),
                     _ => None,
                 };
-                // The epoch moved between building and arrival. What is owned has not changed, or the caller would
-                // have been told first; so the same offsets under the new epoch are right.
+                // The epoch advanced while the request was in flight. The caller would have been notified first of a
+                // change in ownership, so the same offsets are valid under the new epoch.
                 if is_stale_epoch(&e) && !self.refreshed_epoch && io.identity().as_ref() != sent_as {
                     self.refreshed_epoch = true;
                     return Progress::Next(State::SendOffsets);
@@ -351,8 +352,8 @@ impl CommitMachine {
                 if io.is_settled() {
                     return Progress::Finish(Outcome::Committed);
                 }
-                // Committed by the answer to a repeated request. The first copy may arrive in the middle of the next
-                // transaction and end it half done: a new epoch makes it harmless.
+                // A retry of the request succeeded. The original could still arrive and end the next transaction
+                // halfway, so fence it with a new producer epoch.
                 self.after = After::Committed;
                 Progress::Next(State::Renew)
             }
@@ -382,7 +383,7 @@ impl CommitMachine {
             return Progress::Finish(self.settled());
         }
         let id = io.send(GroupRequest::FetchOffsets {
-            // Unfenced: the question is what is committed, not who we are now.
+            // No identity: the result is needed even if this member has been fenced.
             identity: None,
             partitions: self.attempt.offsets().iter().map(|o| o.partition.clone()).collect(),
             require_stable: true,
@@ -414,7 +415,7 @@ enum Progress {
     Error(At, ClusterError),
 }
 
-/// The client has said nothing for so long that nobody knows what the coordinator has done.
+/// The error for a transaction whose commit timed out, so that its outcome is unknown.
 fn no_answer() -> ClusterError {
     ClusterError::new(
         ErrorClass::Unknown,

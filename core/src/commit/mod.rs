@@ -1,18 +1,18 @@
-//! When do results become final? The commit protocol of one stream thread, as a machine that is stepped.
+//! The commit protocol of a stream thread, as a sans-I/O state machine.
 //!
-//! At least once: everything sent is acknowledged -> offsets are committed under the member's identity -> the caller
+//! Under at-least-once, it waits for all records to be acknowledged, then commits the offsets under the member's
+//! identity. Under exactly-once, it adds the offsets to the transaction and commits that. In both cases the caller then
 //! applies the overlays.
-//! Exactly once: begin -> offsets and commit in one transaction -> the caller applies the overlays.
 //!
-//! Rules that never bend:
-//! - **One incarnation, one clean outcome.** A transactional producer that reported anything but success or "try again" is
-//!   dropped. A new one with the same id settles what was in flight by `init_transactions`, and fences late requests
-//!   of the old one: without that a delayed EndTxn could end a *later* transaction.
-//! - **An unknown outcome is never guessed.** After the new producer is ready the committed offsets are read; they equal the
-//!   attempted ones exactly if the transaction was committed. [`Attempt`] makes sure that no two attempts are equal.
-//! - **The identity is that of the moment**: taken when the request is built, never earlier.
+//! Invariants:
+//! - **A transactional producer is reused only after success or a retriable error.** Otherwise a new one with the same
+//!   ID calls `init_transactions`, which resolves what was in flight and fences late requests. Without that, a delayed
+//!   `EndTxn` could end a later transaction.
+//! - **An unknown outcome is never guessed.** Once the new producer is ready, the committed offsets are fetched. They
+//!   equal the attempted ones if and only if the transaction was committed, because each [`Attempt`] is unique.
+//! - **The group identity is read when a request is built**, never earlier.
 //!
-//! The machine reads no clock and does no I/O of its own: it is given the time and polls a [`CommitIo`].
+//! The caller supplies the time and a [`CommitIo`].
 
 mod attempt;
 mod classify;

@@ -1,4 +1,4 @@
-//! Golden tests: every path of the protocol against scripted clients; the script is the list of calls.
+//! Checks the calls that every path of the commit protocol makes on scripted clients.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -8,9 +8,8 @@ use crate::cluster::{
     TopicPartition,
 };
 
-/// Who takes a task over after a transaction that came to nothing commits the same offsets for the same records. The first owner
-/// took that for its own commit, and its state stood for records of the changelog that were rolled back (the simulation of seed
-/// 3926801731 at commit 4763476).
+/// After an aborted transaction, the task's next owner commits the same offsets. If the first owner took that for its
+/// own commit, its state would reflect changelog records that were rolled back.
 #[test]
 fn the_same_offsets_of_somebody_else_are_not_the_own_commit() {
     let offsets = vec![OffsetToCommit {
@@ -29,7 +28,7 @@ fn error(class: ErrorClass, code: i32) -> ClusterError {
     ClusterError::new(class, code, format!("{class:?}"))
 }
 
-/// Each call takes the next answer of its kind (default: success) and is written down.
+/// Records each call and returns the next scripted result of its kind, by default success.
 #[derive(Default)]
 struct Script {
     calls: Vec<String>,
@@ -125,7 +124,7 @@ fn machine(exactly_once: bool) -> CommitMachine {
     })
 }
 
-/// Steps until done; time moves by 100 ms a step.
+/// Steps until done, advancing the time by 100 ms per step.
 fn run(machine: &mut CommitMachine, script: &mut Script) -> Outcome {
     let mut now = Duration::ZERO;
     for _ in 0..1000 {
@@ -391,7 +390,7 @@ fn exactly_once_a_commit_without_end_is_asked_about() {
     );
 }
 
-/// librdkafka was seen to wait for ever after the coordinator had rolled the transaction back (row R11).
+/// librdkafka can wait forever after the coordinator has aborted the transaction (chaos scenario R11).
 #[test]
 fn exactly_once_a_commit_that_is_pending_for_ever_is_asked_about() {
     let mut s = Script {

@@ -1,29 +1,29 @@
-//! When to ask the group what it believes of this member.
+//! Schedules the describe requests that verify a member's assignment.
 //!
-//! A heartbeat may arrive long after its sender has given up, or was killed and started again. The group answers it as any other,
-//! with tasks to take or to give back, does not say so twice, and nobody hears it. What the group believes is not in a later
-//! answer either, however complete the heartbeat; but the description of the group has it.
+//! A heartbeat can reach the broker long after its sender timed out or restarted. The response may assign or revoke
+//! tasks, but it is lost, and the broker does not repeat it, even for a full heartbeat. Only the group's description
+//! reveals the difference.
 use super::Timing;
 
-/// The times of looking: soon after something may have been left under way, then at ever longer intervals. What arrives some
-/// time late is so noticed after not much more than twice that time.
+/// The audit schedule: soon after a request may have been orphaned, then at doubling intervals. A request that arrives
+/// with some delay is thus detected within about twice that delay.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// 0: not begun.
+    /// The current interval, or 0 before the first audit is scheduled.
     pause_ms: i64,
     next_ms: i64,
     under_way: bool,
 }
 
 impl Audit {
-    /// A request may be under way that nobody waits for any more.
+    /// Restarts the schedule, because an abandoned request may still be in flight.
     pub(super) fn restart(&mut self, now_ms: i64, timing: &Timing) {
         self.pause_ms = timing.first_look_ms;
         self.next_ms = now_ms.saturating_add(self.pause_ms);
     }
 
-    /// The member is in. An earlier incarnation with the same id may have left something under way. What had begun goes on: who
-    /// joins again because of what was seen does not look more often for that.
+    /// Starts the schedule after a join, because an earlier process with the same ID may have left a request in flight.
+    /// A running schedule continues, so that a rejoin caused by an audit does not make audits more frequent.
     pub(super) fn joined(&mut self, now_ms: i64, timing: &Timing) {
         if self.pause_ms == 0 {
             self.restart(now_ms, timing);
@@ -34,7 +34,7 @@ impl Audit {
         self.under_way = true;
     }
 
-    /// The answer has come, or none will.
+    /// Schedules the next audit after a response or a failure.
     pub(super) fn end(&mut self, now_ms: i64, timing: &Timing) {
         self.under_way = false;
         self.pause_ms = self.pause_ms.saturating_mul(2).min(timing.longest_look_ms);
@@ -45,7 +45,7 @@ impl Audit {
         self.under_way
     }
 
-    /// `i64::MAX`: not before the member is in.
+    /// Returns the time of the next audit, or `i64::MAX` before the member has joined.
     pub(super) fn next_ms(&self) -> i64 {
         if self.pause_ms == 0 { i64::MAX } else { self.next_ms }
     }

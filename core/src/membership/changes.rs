@@ -1,30 +1,30 @@
-//! What has changed between two versions of an application, as far as its group knows? And would something be lost with it?
+//! Compares a group's topology with a new one, to find out whether replacing it would lose data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{TopicInfo, TopologyDescription};
 
-/// What decides the kind of a store's changelog: another value stands for another kind of store.
+/// The topic setting that reveals the kind of store behind a changelog.
 const POLICY: &str = "cleanup.policy";
 
-/// The differences between the topology a group was made with and another one.
+/// The differences between the group's topology and a new one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// For people.
+    /// A description of each difference, for logs and errors.
     pub sentences: Vec<String>,
-    /// Changelogs that no store uses any more.
+    /// Changelogs that are no longer used.
     pub abandoned: Vec<String>,
-    /// Changelogs of stores that are new.
+    /// Changelogs of new stores.
     pub begun: Vec<String>,
-    /// Changelogs whose store has become one of another kind.
+    /// Changelogs whose store is now of a different kind.
     pub converted: Vec<String>,
-    /// Repartition topics that nobody reads any more.
+    /// Repartition topics that are no longer read.
     pub unread: Vec<String>,
-    /// Settings of topics that stay.
+    /// The changed settings of topics that both topologies use.
     pub settings: Vec<(String, Vec<(String, String)>)>,
 }
 
-/// None: they are the same.
+/// Returns the differences, or `None` if the topologies are equivalent.
 pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<Changes> {
     let (mut old, new) = (comparable(old), comparable(new));
     forget_derived(&mut old, &new);
@@ -113,7 +113,7 @@ fn missing(of: &Topics<'_>, from: &Topics<'_>) -> Vec<String> {
     names.map(|name| (*name).to_owned()).collect()
 }
 
-/// While a group works, its coordinator tells the number of partitions that it has derived where none was declared.
+/// Clears the partition counts that `new` leaves open. The coordinator of an active group reports derived ones.
 pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) {
     let (changelogs, repartitions) = (changelogs(new), repartitions(new));
     let is_derived = |topic: &TopicInfo| {
@@ -127,7 +127,7 @@ pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) 
     }
 }
 
-/// Coordinators keep the order of lists, and do not say what is joined.
+/// Normalizes a description, because coordinators preserve the order of lists and omit copartition groups.
 fn comparable(topology: &TopologyDescription) -> TopologyDescription {
     let mut topology = topology.clone();
     for s in &mut topology.subtopologies {

@@ -8,12 +8,12 @@ use crate::{
     mutants::{Mutant, planted},
 };
 
-/// Answers after which nothing can have been lost: the request was refused, or never sent.
-/// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR; librdkafka's "all brokers down", which
-/// our own clients give when no connection could be made.
+/// Errors that prove that a request was rejected or never sent, so that no response was lost:
+/// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and librdkafka's "all brokers down", which
+/// the native clients also report when they cannot connect.
 const REFUSED: [i32; 4] = [14, 15, 16, -187];
 
-/// What we are to the group.
+/// The member's stage in the group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Not a member; the next heartbeat joins.
@@ -24,13 +24,13 @@ enum Phase {
     Finished,
 }
 
-/// What the driver was asked to do and has not acknowledged yet.
+/// The action that the driver has not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asked {
     Nothing,
-    /// To revoke or to assign: heartbeats go on meanwhile.
+    /// Revoke or assign tasks. Heartbeats continue meanwhile.
     Reconcile,
-    /// To give everything back, or up: the next heartbeat after the acknowledgement joins again.
+    /// Revoke or drop all tasks. The first heartbeat after the acknowledgement rejoins.
     ReleaseAll,
 }
 
@@ -43,19 +43,19 @@ pub struct Membership {
     epoch: i32,
     endpoint_epoch: i32,
     broker_interval_ms: i64,
-    /// What the broker wants us to own, as of the last lists.
+    /// The broker's latest assignment.
     target: TaskLists,
-    /// What the driver last said it owns.
+    /// The tasks that the driver last acknowledged.
     owned: TaskLists,
-    /// What the driver was told to take and may have taken, although it has not said so.
+    /// The tasks that the driver may have opened but has not acknowledged.
     assigning: TaskLists,
-    /// Lists of `owned` still have to reach the broker.
+    /// Whether `owned` must still be reported to the broker.
     report_owned: bool,
-    /// An answer may have been lost: what we think is ours may be wrong.
+    /// Whether a response may have been lost, so that `target` may be stale.
     uncertain: bool,
-    /// A heartbeat is under way; true: it carried the current `owned`.
+    /// Set while a heartbeat is in flight; true if it reported the current `owned`.
     in_flight: Option<bool>,
-    /// The heartbeat under way is of the membership that was given up: what is answered says nothing about the next one.
+    /// Whether the heartbeat in flight belongs to an ended membership, so that its response must be ignored.
     outdated: bool,
     audit: Audit,
     failures: u32,
@@ -95,7 +95,7 @@ impl Membership {
         }
     }
 
-    /// Advances the state machine. `answer` is the result of the last [`Action::Send`], once it is known.
+    /// Advances the state machine. `result` is that of the last [`Action::Send`], once it is known.
     pub fn step(&mut self, now_ms: i64, answer: Option<Result<HeartbeatResponse>>) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(answer) = answer {
@@ -133,18 +133,18 @@ impl Membership {
             Asked::ReleaseAll => tasks::is_empty(&self.owned),
         };
         if !done {
-            // Of something it was asked before: what it was asked last is still ahead of it.
+            // This acknowledges an earlier action, and the latest is still pending.
             return;
         }
         self.assigning = TaskLists::default();
         if self.asked == Asked::ReleaseAll {
             self.target = TaskLists::default();
             self.uncertain = false;
-            // Leaving: still a member, so the leave must go out.
+            // A leaving member keeps its epoch, because it must still send the leave.
             if self.phase == Phase::Member {
                 self.phase = Phase::Joining;
                 self.epoch = requests::JOIN;
-                // Its answer would make us a member again that has nothing, and is given nothing because nothing changed.
+                // Its response would restore the old membership without tasks, and the broker would not resend them.
                 self.outdated = self.in_flight.is_some() && !planted(Mutant::OutdatedHeartbeat);
             }
         }
@@ -156,12 +156,12 @@ impl Membership {
     /// Reports the result of [`Action::Describe`]: `None` if the member is unknown. Call `step` soon after.
     pub fn described(&mut self, now_ms: i64, answer: Result<Option<MemberDescription>>) {
         self.audit.end(now_ms, &self.config.timing);
-        // Who is no member any more will hear it with the next heartbeat.
+        // If the member was removed, the next heartbeat reports it.
         let Ok(Some(seen)) = answer else { return };
         let same = seen.member_epoch == self.epoch && tasks::normalized(seen.assigned) == self.target;
         if self.may_look() && !same {
-            // The way out is that of every doubt: commit, give everything back and join again (see `reconcile`). The epoch that was
-            // seen is not taken over: under it, a commit would be accepted for tasks that are not ours any more.
+            // `reconcile` will commit, revoke all tasks and rejoin. Do not adopt the described epoch: it would allow
+            // commits for tasks that have been reassigned.
             tracing::warn!(
                 member = self.config.member_id,
                 "this member missed a heartbeat response from the group; rejoining"
@@ -198,7 +198,7 @@ impl Membership {
         &self.status
     }
 
-    /// The tasks that the group has assigned to this member, whether or not it owns them yet.
+    /// Returns the assigned tasks, whether or not the member owns them yet.
     #[doc(hidden)]
     pub fn target(&self) -> &TaskLists {
         &self.target
@@ -224,7 +224,7 @@ impl Membership {
             self.audit.joined(now_ms, &self.config.timing);
         }
         match response.assigned {
-            // Lists are always complete, so they end every doubt.
+            // Task lists are always complete, so they resolve any uncertainty.
             Some(lists) => {
                 self.target = tasks::normalized(lists);
                 self.had_tasks |= !tasks::is_empty(&self.target);
@@ -245,9 +245,9 @@ impl Membership {
         self.plan_after_success(now_ms);
     }
 
-    /// The wait until the next beat, by how settled things are.
+    /// Schedules the next heartbeat, sooner if the group is unsettled.
     fn plan_after_success(&mut self, now_ms: i64) {
-        // A list that nobody has to act on (nothing owned, nothing to own) needs no acknowledgement in a hurry.
+        // An assignment that requires no action can be acknowledged at the normal interval.
         let unsettled = !self.status.is_empty() || !self.had_tasks || self.owned != self.target || self.uncertain;
         let since = self.unsettled_since_ms.take().unwrap_or(now_ms);
         self.unsettled_since_ms = unsettled.then_some(since);
@@ -267,14 +267,14 @@ impl Membership {
                 self.report_owned |= reported;
                 let refused = REFUSED.contains(&error.code);
                 if !refused {
-                    // It may still arrive, and be answered with news for nobody.
+                    // The heartbeat may still arrive and change the assignment unnoticed.
                     self.audit.restart(now_ms, &self.config.timing);
                 }
                 if member && !refused {
-                    // The broker may have answered with an assignment that it will never repeat. The next beat carries
-                    // lists, because the epoch may have moved with the lost answer and the broker takes the previous
-                    // epoch only together with them. Its answer shows that the coordinator is there again; if it has
-                    // no lists either, `reconcile` gives everything back and joins anew.
+                    // The lost response may have held an assignment, which the broker never repeats. It may also have
+                    // advanced the epoch, and the broker accepts the previous epoch only with task lists, so the next
+                    // heartbeat includes them. If its response has no assignment either, `reconcile` revokes all tasks
+                    // and rejoins.
                     self.uncertain = true;
                     self.report_owned = true;
                 }
@@ -283,7 +283,7 @@ impl Membership {
         }
     }
 
-    /// Fenced, or unknown to the group: no commit would be accepted any more.
+    /// Drops all tasks after the member was fenced or removed. No commit would be accepted.
     fn lose_everything(&mut self, actions: &mut Vec<Action>) {
         self.epoch = requests::JOIN;
         self.target = TaskLists::default();
@@ -297,7 +297,7 @@ impl Membership {
             self.finish(Action::Left, actions);
             return;
         }
-        // Until the driver has dropped its tasks we do not join: they might come back at once.
+        // Rejoin only after the driver has dropped its tasks, because they could be reassigned immediately.
         self.phase = Phase::Joining;
         let busy = !tasks::is_empty(&self.owned) || self.asked != Asked::Nothing;
         if busy {
@@ -316,7 +316,7 @@ impl Membership {
         }
     }
 
-    /// Moves what is owned towards the target: first give back, then take.
+    /// Moves the owned tasks towards the target, revoking before assigning.
     fn reconcile(&mut self, actions: &mut Vec<Action>) {
         if self.asked != Asked::Nothing {
             return;
@@ -326,9 +326,8 @@ impl Membership {
                 self.asked = Asked::Reconcile;
                 actions.push(Action::Revoke(self.owned.clone()));
             }
-            // Doubt, and the coordinator answers again (nothing is left to report): the sure way is to give everything
-            // back, with a commit under the epoch we know, which is still valid, and to join again under the same id:
-            // that answer has the complete lists.
+            // The coordinator is reachable again, but the assignment is uncertain. Revoke all tasks, committing under
+            // the still valid epoch, and rejoin with the same ID. The join response has the full assignment.
             Phase::Member if self.uncertain && self.failures == 0 && !self.report_owned => {
                 self.asked = Asked::ReleaseAll;
                 if tasks::is_empty(&self.owned) {
@@ -354,13 +353,13 @@ impl Membership {
         }
     }
 
-    /// The driver must act before the next heartbeat may go out.
+    /// Returns whether the driver must act before the next heartbeat.
     fn must_wait(&self) -> bool {
-        // Thrown out: what the driver still has must be gone before we may join; and who leaves does not join.
+        // A removed member must drop its tasks before it rejoins, and a leaving member never rejoins.
         self.epoch == requests::JOIN && (self.asked != Asked::Nothing || self.phase == Phase::Leaving)
     }
 
-    /// Everything is done that the group is known to want, so that what it believes can be compared.
+    /// Returns whether the member has reached its target, so that it can be compared with the group's description.
     fn may_look(&self) -> bool {
         let certain = !self.uncertain && !self.report_owned && self.failures == 0;
         self.phase == Phase::Member && self.asked == Asked::Nothing && self.owned == self.target && certain
@@ -368,7 +367,7 @@ impl Membership {
 
     fn look(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         let idle = self.in_flight.is_none() && !self.audit.is_under_way();
-        // Looking makes up for this mistake, too.
+        // An audit would mask this mutant.
         let looks = !planted(Mutant::OutdatedHeartbeat);
         if idle && looks && self.may_look() && now_ms >= self.audit.next_ms() {
             self.audit.begin();
@@ -378,7 +377,7 @@ impl Membership {
 
     fn beat(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         if self.audit.is_under_way() {
-            // What the group says of itself must not be older than what it said to us.
+            // The description must not be older than the last heartbeat response.
             return;
         }
         if self.phase == Phase::Leaving && self.asked == Asked::Nothing && self.in_flight.is_none() {
@@ -400,8 +399,9 @@ impl Membership {
         let mut request = if self.epoch == requests::JOIN {
             requests::join(&self.config)
         } else {
-            // While the driver is busy, `owned` is what it had before: lists go out when it is done, except in doubt. Then they
-            // name what it is about to take, too: what is left out counts as given back, and may be somebody else's at once.
+            // While the driver is busy, `owned` is stale, so it is reported only if the assignment is uncertain. The
+            // report then includes the tasks being opened, because the broker may immediately reassign any omitted
+            // task.
             let report = self.report_owned && (self.asked == Asked::Nothing || self.uncertain);
             self.in_flight = Some(report);
             requests::beat(

@@ -1,14 +1,14 @@
-//! The four heartbeats a member sends: join, plain, with lists, leave.
+//! Builds the heartbeat requests that join, stay in and leave a streams group.
 use super::MemberConfig;
 use crate::cluster::{HeartbeatRequest, TaskLists};
 
-/// Epoch that means "take me in".
+/// The member epoch of a join request.
 pub(super) const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
-/// Endpoint epoch that always gets the list of endpoints.
+/// The endpoint epoch for which the broker always returns the endpoints.
 const NO_ENDPOINTS_YET: i32 = -1;
 
-/// Everything about the member; lists empty (not null), as the broker demands of a join.
+/// Builds a join request. The broker requires its task lists to be empty, not null.
 pub(super) fn join(config: &MemberConfig) -> HeartbeatRequest {
     HeartbeatRequest {
         member_id: config.member_id.clone(),
@@ -24,7 +24,7 @@ pub(super) fn join(config: &MemberConfig) -> HeartbeatRequest {
     }
 }
 
-/// "I am alive", and with `owned` "this is what I have now".
+/// Builds a regular heartbeat, which optionally reports the owned tasks.
 pub(super) fn beat(
     config: &MemberConfig,
     epoch: i32,

@@ -1,7 +1,7 @@
-//! Set operations on task lists, role by role.
+//! Set operations on task lists, applied separately to active, standby and warm-up tasks.
 use crate::cluster::{TaskId, TaskLists};
 
-/// What is in `a` but not in `b`, sorted.
+/// Returns the sorted difference.
 pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
     let role = |a: &[TaskId], b: &[TaskId]| {
         let b = sorted(b.to_vec());
@@ -19,7 +19,7 @@ pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
     }
 }
 
-/// What is in `a` or in `b`, sorted.
+/// Returns the sorted union.
 pub(super) fn plus(a: &TaskLists, b: &TaskLists) -> TaskLists {
     let role = |a: &[TaskId], b: &[TaskId]| sorted(a.iter().chain(b).copied().collect());
     TaskLists {
@@ -29,7 +29,7 @@ pub(super) fn plus(a: &TaskLists, b: &TaskLists) -> TaskLists {
     }
 }
 
-/// The same tasks in canonical order, each once.
+/// Sorts the lists and removes duplicates.
 pub(super) fn normalized(lists: TaskLists) -> TaskLists {
     TaskLists {
         active: sorted(lists.active),

@@ -1,4 +1,4 @@
-//! When to beat next: the broker's interval is advice, and only heartbeats carry news.
+//! Heartbeat intervals. The broker's interval is advisory, and a shorter one delivers assignments sooner.
 
 /// Heartbeat intervals, all in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub struct Timing {
     /// The interval in a stable group, or the broker's if that is shorter. It determines how long a joining member
     /// waits for others to learn of a revocation. Default: 1 000.
     pub steady_interval_ms: i64,
-    /// First wait after a failed heartbeat, doubled up to `steady_interval_ms`. Default 100.
+    /// The backoff after a failed heartbeat, which doubles up to `steady_interval_ms`. Default: 100.
     pub retry_ms: i64,
     /// The delay before verifying the assignment after a join or a lost response. It doubles each time. Default: 5 000.
     pub first_look_ms: i64,
@@ -38,7 +38,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The wait after a successful answer. `unsettled_ms`: for how long something has been unsettled, None: nothing is.
+    /// Returns the interval after a successful heartbeat. `unsettled_ms` is how long the group has been unsettled.
     pub(super) fn interval_ms(&self, unsettled_ms: Option<i64>, broker_interval_ms: i64) -> i64 {
         let steady = match broker_interval_ms {
             broker if broker > 0 => self.steady_interval_ms.min(broker),
@@ -51,7 +51,7 @@ impl Timing {
         }
     }
 
-    /// The wait after the `failures`-th failure in a row (from 1).
+    /// Returns the backoff after `failures` consecutive failures, counted from 1.
     pub(super) fn retry_ms(&self, failures: u32) -> i64 {
         let doublings = failures.saturating_sub(1).min(6);
         (self.retry_ms << doublings).min(self.steady_interval_ms.max(self.retry_ms))

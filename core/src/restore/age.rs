@@ -1,23 +1,24 @@
-//! May a copy of a store have missed deletions?
+//! Detects local state that may have missed tombstones.
 //!
-//! A changelog keeps a deletion for a time, and then forgets it together with the row it deleted. Who reads on after that time
-//! keeps the row for ever.
+//! Compaction removes a tombstone after `delete.retention.ms`. A store that resumes later than that would keep the
+//! deleted row forever.
 
 use super::Changelog;
 
-/// How long brokers keep deletions where nobody says otherwise.
+/// The broker's default for `delete.retention.ms`.
 pub const DELETIONS_KEPT_MS: i64 = 24 * 3_600_000;
 
 impl Changelog {
-    /// Whether something may have been compacted away behind the offset the store stands for. The last record of a log never is: so an
-    /// idle store, behind which there is at most the end of its last transaction, is as good as on its first day.
+    /// Returns whether compaction may have removed records after the store's offset. The last record of a log is never
+    /// removed, so an idle store, followed by at most a transaction marker, stays valid indefinitely.
     pub fn may_have_gaps(&self, stored: i64) -> bool {
         let end = self.limit.map_or(self.bounds.end, |limit| limit.min(self.bounds.end));
         end.saturating_sub(stored) > 1
     }
 }
 
-/// Whether a copy that was last whole so long ago may have missed a deletion. A tenth of the time is for clocks and for reading on.
+/// Returns whether state that was last complete `age_ms` ago may have missed a tombstone. A tenth of the retention is
+/// reserved for clock skew and for catching up.
 pub fn is_too_old(age_ms: i64, deletions_kept_ms: i64) -> bool {
     age_ms >= deletions_kept_ms - deletions_kept_ms / 10
 }

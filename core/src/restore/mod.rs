@@ -1,11 +1,11 @@
-//! "I own this partition: what state do I start from?"
+//! Restores the state of a task from its changelogs.
 //!
-//! From the changelog offset the database stands for to the end the changelog had when the task was opened. That end is the *high
-//! watermark*, also under exactly-once: the transaction that committed the offsets we start from may still be about to write its
-//! marker into the changelog, and the last stable offset would hide its records from us. Reading committed records only, the
-//! consumer cannot get past an open transaction, so reaching the high watermark means that all of it has been settled.
+//! Restoration reads from the store's checkpoint to the changelog's high watermark at the time the task was opened. The
+//! last stable offset would not do under exactly-once: the transaction that committed the task's input offsets may not
+//! have written its changelog marker yet. A `read_committed` consumer cannot pass an open transaction, so reaching the
+//! high watermark proves that all of them have ended.
 //!
-//! Stepped: no clock, no threads; [`RestoringTask::step`] takes what the consumer has.
+//! This module uses no clock or thread. [`RestoringTask::step`] applies what the consumer has fetched.
 
 mod age;
 pub mod keys;

@@ -1,8 +1,8 @@
-//! Where does restoring one store begin and end?
+//! Determines the offset range from which a store is restored.
 
 use crate::cluster::StartOffset;
 
-/// What the broker said about a changelog partition.
+/// The start and end offsets of a changelog partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangelogBounds {
     pub first: i64,
@@ -10,33 +10,33 @@ pub struct ChangelogBounds {
     pub end: i64,
 }
 
-/// What to do for one store.
+/// The restore plan of one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorePlan {
-    /// The local data does not fit the changelog: begin empty.
+    /// Whether to clear the store first, because it does not match the changelog.
     pub wipe: bool,
     pub start: StartOffset,
-    /// Done when the position is here.
+    /// The offset at which restoration is complete.
     pub target: i64,
 }
 
-/// The changelog ends before what the state on disk, or what is committed, stands for.
+/// A changelog that ends before the store's checkpoint, or lacks records that were committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// `None`: it has held records, nobody here knows how many.
+    /// The store's checkpoint, or `None` if it is only known that the changelog had records.
     pub stored: Option<i64>,
     pub end: i64,
 }
 
 impl StorePlan {
-    /// Plans a restore, and detects a changelog that has lost records. `logged`: records of it are committed.
+    /// Plans a restore, and detects a changelog that has lost records. `logged` is true if any were committed.
     pub fn checked(
         stored: Option<i64>,
         bounds: ChangelogBounds,
         limit: Option<i64>,
         logged: bool,
     ) -> Result<Self, Lost> {
-        // A source topic is not ours: whoever makes it anew wants the table of the new one.
+        // A source topic belongs to the user. If it was recreated, the table should reflect the new one.
         let lost = limit.is_none() && (stored.is_some_and(|s| s > bounds.end) || (logged && bounds.end == 0));
         if lost {
             let end = bounds.end;
@@ -45,19 +45,19 @@ impl StorePlan {
         Ok(Self::of(stored, bounds, limit))
     }
 
-    /// `stored`: the changelog offset the database stands for. `limit`: a source topic serves as changelog, and only what
-    /// has been processed belongs into the store.
+    /// `stored` is the store's checkpoint. `limit` is the committed offset of a source topic that serves as the
+    /// changelog; only processed records belong in the store.
     fn of(stored: Option<i64>, bounds: ChangelogBounds, limit: Option<i64>) -> Self {
         let target = limit.map_or(bounds.end, |l| l.min(bounds.end));
         match stored {
-            // Behind the first record: what is missing was deleted, as retention does with old windows. Beyond the end:
-            // another source topic has taken the name.
+            // Before the start, retention has deleted the missing records. Beyond the end, a source topic was
+            // recreated.
             Some(offset) if offset < bounds.first || offset > bounds.end => Self {
                 wipe: true,
                 start: StartOffset::Earliest,
                 target,
             },
-            // Local state knows more than what counts as processed (a source topic after a reset of its offsets).
+            // The store is ahead of the committed offset, because the offsets of its source topic were reset.
             Some(offset) if limit.is_some_and(|l| offset > l) => Self {
                 wipe: true,
                 start: StartOffset::Earliest,
@@ -68,7 +68,7 @@ impl StorePlan {
                 start: StartOffset::At(offset),
                 target,
             },
-            // Rows without an offset are what a crash left of wiping or restoring; usually there are none.
+            // A crash during a wipe or a restore can leave rows without a checkpoint.
             None => Self {
                 wipe: true,
                 start: StartOffset::Earliest,
@@ -77,7 +77,7 @@ impl StorePlan {
         }
     }
 
-    /// Nothing has to be read.
+    /// Returns whether there is nothing to read.
     pub fn is_done_at_once(&self, bounds: ChangelogBounds) -> bool {
         match self.start {
             StartOffset::At(offset) => offset >= self.target,
@@ -112,7 +112,7 @@ mod tests {
     fn state_whose_changelog_has_moved_on_is_wiped() {
         let p = StorePlan::of(Some(9), BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
-        // A source topic that was created again is empty.
+        // A recreated source topic is empty.
         let again = ChangelogBounds { first: 0, end: 0 };
         let p = StorePlan::checked(Some(5), again, Some(5), false).unwrap();
         assert!(p.wipe && p.is_done_at_once(again));

@@ -1,8 +1,8 @@
 //! Converts the records of a table's source topic into the changelog records that processing them would have written.
 //!
-//! A source topic is not a changelog: it holds records that processing dropped, its timestamps are not the extracted ones, and its
-//! serdes need not be those of the store. So each batch passes the table's own source and processor, on a scratch store whose
-//! changelog is captured.
+//! A source topic is not a changelog: it holds records that processing dropped, its timestamps are not the extracted
+//! ones, and its serdes need not be those of the store. Each batch therefore runs through the table's own source and
+//! processor, on a scratch store whose changelog is captured.
 
 use std::{
     cell::{Cell, RefCell},
@@ -166,7 +166,7 @@ impl RecordBatch for Changes {
 /// Collects the changelog of the scratch store.
 #[derive(Default)]
 struct Capture {
-    /// Of the source record being processed.
+    /// The offset of the source record being processed.
     offset: Cell<i64>,
     changes: RefCell<Vec<Change>>,
 }

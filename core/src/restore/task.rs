@@ -1,4 +1,4 @@
-//! Restoring the stores of one task, batch by batch.
+//! Restores the stores of one task, batch by batch.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use crate::{
     state::{ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase},
 };
 
-/// A changelog a store is restored from.
+/// The changelog partition from which a store is restored.
 #[derive(Clone, Debug)]
 pub struct Changelog {
     pub store: StoreIndex,
     pub partition: TopicPartition,
     pub bounds: ChangelogBounds,
-    /// A source topic: only records below it have been processed.
+    /// For a source topic, the committed offset. Only earlier records have been processed.
     pub limit: Option<i64>,
-    /// The committed offsets say that records were written to it.
+    /// Whether the offset metadata shows that records were written to it.
     pub logged: bool,
 }
 
@@ -41,47 +41,48 @@ impl Changelog {
     }
 }
 
-/// One store on its way.
+/// The restoration progress of one store.
 struct StoreProgress {
     store: StoreIndex,
     partition: TopicPartition,
     target: i64,
-    /// Only records below it belong to the store (source topics).
+    /// See [`Changelog::limit`].
     limit: Option<i64>,
     /// Converts the records of a source topic.
     replay: Option<Replay>,
     /// Converts the keys of an append-only store.
     keys: Option<StoreKeys>,
-    /// Where the changelog begins.
+    /// The log start offset.
     first: i64,
     restored: u64,
     done: bool,
-    /// Nothing has come since its end was reached.
+    /// Whether the last fetch reached the end of the log.
     at_end: bool,
 }
 
-/// How far a step got.
+/// The result of [`RestoringTask::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// All stores are up to date.
     Done,
-    /// Records were applied; there may be more at once.
+    /// Records were applied, and more may be ready.
     Moved,
-    /// Nothing has arrived.
+    /// No records have arrived.
     Waiting,
 }
 
-/// What the database is brought up to date for.
+/// The role of the task that is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The task is to run: up to the end the changelogs have now.
+    /// An active task, which restores up to the current end offsets.
     Run,
-    /// Somebody else runs it; should that one fail, nothing is to be missing here. Without an end.
+    /// A standby task, which follows its changelogs indefinitely.
     StandBy,
 }
 
 impl Purpose {
-    /// Nobody reads a task's rows before it runs, so they may be written together. Those of a copy can be asked for at any time.
+    /// Applies records. Writes are deferred for an active task, whose rows are not read before it runs, but not for a
+    /// standby, which can be queried at any time.
     fn restore(
         self,
         database: &mut TaskDatabase,
@@ -96,34 +97,34 @@ impl Purpose {
     }
 }
 
-/// How far a store has come, for whoever asks.
+/// The restoration progress of a store, for metrics and queries.
 pub struct StoreStanding<'a> {
     pub index: StoreIndex,
     pub name: &'a Arc<str>,
     pub partition: &'a TopicPartition,
-    /// The task runs elsewhere.
+    /// Whether the store belongs to a standby task.
     pub is_copy: bool,
     /// Records applied so far.
     pub restored: u64,
-    /// Next offset of the changelog.
+    /// The next changelog offset to read.
     pub position: i64,
-    /// Where it is to come to; None: not known yet.
+    /// The offset to reach, if known.
     pub end: Option<i64>,
 }
 
-/// A task whose database is being brought up to date.
+/// A task whose database is being restored.
 pub struct RestoringTask {
     task: Arc<str>,
     database: TaskDatabase,
     stores: Vec<StoreProgress>,
     purpose: Purpose,
     restored: u64,
-    /// The last step has heard of the end of a changelog.
+    /// Whether the last step reached the end of a changelog.
     heard_of_end: bool,
 }
 
 impl RestoringTask {
-    /// Assigns what has to be read.
+    /// Plans the restoration, wipes stores that do not match their changelogs, and assigns the partitions to read.
     pub fn begin(
         task: Arc<str>,
         mut database: TaskDatabase,
@@ -132,7 +133,7 @@ impl RestoringTask {
         consumer: &mut dyn Consumer,
     ) -> Result<Self> {
         let mut stores = Vec::new();
-        // All of them before the first is wiped.
+        // Check every changelog before wiping any store.
         let plans: Result<Vec<StorePlan>> = changelogs.iter().map(|c| c.plan(&database)).collect();
         let plans = plans.map_err(|e| e.task(task.clone()))?;
         for (changelog, plan) in changelogs.into_iter().zip(plans) {
@@ -155,7 +156,7 @@ impl RestoringTask {
                         "the local state does not match its changelog; it is restored from the beginning"
                     );
                 }
-                // Costs nothing where there is nothing.
+                // Wiping an empty store is free.
                 database.wipe(store).map_err(|e| state_error(&task, e))?;
             }
             let (target, done) = match purpose {
@@ -188,7 +189,7 @@ impl RestoringTask {
         })
     }
 
-    /// Sets how the stores that are restored from source topics get their rows.
+    /// Sets the replays that convert the records of source topics.
     pub fn replaying<'a>(mut self, replays: impl Iterator<Item = &'a Replay>) -> Self {
         for replay in replays {
             if let Some(store) = self.stores.iter_mut().find(|s| s.store == replay.store) {
@@ -208,12 +209,13 @@ impl RestoringTask {
         self
     }
 
-    /// The number of stores that are restored from source topics.
+    /// Returns the number of stores that are restored from source topics.
     pub fn source_tables(&self) -> usize {
         self.stores.iter().filter(|s| s.limit.is_some()).count()
     }
 
-    /// Lets a standby store follow its source topic up to a new committed offset. False: that offset has gone back.
+    /// Lets a standby store follow its source topic up to a new committed offset. Returns false if that offset has
+    /// decreased.
     pub fn raise_limit(&mut self, store: StoreIndex, limit: i64, consumer: &mut dyn Consumer) -> Result<bool> {
         let fits = |s: &&mut StoreProgress| s.store == store && s.limit.is_some_and(|before| before <= limit);
         let Some(progress) = self.stores.iter_mut().find(fits) else {
@@ -274,7 +276,7 @@ impl RestoringTask {
                 store.at_end = true;
                 self.heard_of_end = true;
                 let position = store.limit.map_or(position, |l| l.min(position));
-                // Behind the last record there may be control records: the next start need not read them again.
+                // Checkpoint past trailing control records, so that the next start does not read them again.
                 if self.database.offset(store.store).is_none_or(|o| o < position) {
                     self.purpose
                         .restore(&mut self.database, store.store, &[], position)
@@ -284,7 +286,7 @@ impl RestoringTask {
                 }
                 position
             }
-            // Retention has overtaken us, or the topic was created again meanwhile: its ends are asked for again, and tell.
+            // Retention deleted unread records, or the topic was recreated. Reopening the task fetches the new bounds.
             Err(e) if e.class == ErrorClass::Corrupted => {
                 tracing::warn!(task = &*self.task, topic = &*store.partition.topic, error = %e, "restarting state restoration");
                 // The log may grow past the checkpoint again, with other records.
@@ -311,7 +313,8 @@ impl RestoringTask {
         Ok(true)
     }
 
-    /// To be told after each step: a copy that has just heard that there is nothing more is whole. Gives whether it is.
+    /// Records `now_ms` as the time at which the state was complete, if the last step reached the end of all
+    /// changelogs. Returns whether it did. Call after each step.
     pub fn is_whole_at_ms(&mut self, now_ms: i64) -> Result<bool> {
         if !self.heard_of_end || !self.stores.iter().all(|s| s.at_end || s.done) {
             return Ok(false);
@@ -320,12 +323,12 @@ impl RestoringTask {
         noted.map(|()| true).map_err(|e| state_error(&self.task, e))
     }
 
-    /// Lets others read what there is already.
+    /// Returns a view of the rows restored so far, for queries.
     pub fn view(&mut self) -> Option<CommittedView> {
         self.database.view()
     }
 
-    /// Records applied so far.
+    /// Returns the number of records applied so far.
     pub fn restored(&self) -> u64 {
         self.restored
     }
@@ -335,7 +338,7 @@ impl RestoringTask {
         self.stores.iter().filter(|s| s.at_end && !s.done).map(|s| &s.partition)
     }
 
-    /// How far each store has come.
+    /// Returns the progress of each store.
     pub fn standings<'a>(&'a self, consumer: &'a dyn Consumer) -> impl Iterator<Item = StoreStanding<'a>> {
         let names = self.database.specs();
         self.stores.iter().filter_map(move |store| {
@@ -365,7 +368,7 @@ impl RestoringTask {
         &self.task
     }
 
-    /// The database as far as it has come; the consumer lets go of what was not finished.
+    /// Unassigns the unfinished changelogs and returns the database.
     pub fn finish(mut self, consumer: &mut dyn Consumer) -> TaskDatabase {
         if let Err(error) = self.database.settle() {
             tracing::warn!(task = &*self.task, %error, "some restored rows could not be written; reading them again");
@@ -377,7 +380,7 @@ impl RestoringTask {
     }
 }
 
-/// Gives the number of records applied and the next position.
+/// Applies a batch. Returns the number of records applied and the next offset.
 fn apply(
     database: &mut TaskDatabase,
     store: &StoreProgress,
@@ -394,7 +397,7 @@ fn apply(
             break;
         }
         position = record.offset + 1;
-        // A changelog record without a key stands for nothing; a source topic may hold some.
+        // Records without a key, which a source topic may contain, have no row.
         if let Some(key) = record.key {
             batch.push(ChangelogRecord {
                 key,
@@ -414,7 +417,7 @@ fn apply(
     Ok((batch.len() as u64, stands_for))
 }
 
-/// Headers of the records, where rows keep them or they mark moved versions.
+/// Returns the headers of the records, if the store keeps them or uses them to mark moved versions.
 fn kept_headers(database: &TaskDatabase, store: &StoreProgress, records: &dyn RecordBatch) -> Vec<Headers> {
     let spec = database.specs().get(store.store.0 as usize);
     let is_versioned = spec.is_some_and(|spec| matches!(spec.kind, StoreKind::Versioned { .. }));

@@ -1,4 +1,4 @@
-//! Restoring against a cluster with transactions, control records and topics that come back.
+//! Tests restoration against a cluster with transactions, control records and recreated topics.
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -126,7 +126,7 @@ fn changelog(cluster: &MemoryCluster, limit: Option<i64>) -> Changelog {
     }
 }
 
-/// Restores to the end; gives the database and the number of records.
+/// Restores to the end, and returns the database and the number of records.
 fn restore(cluster: &MemoryCluster, database: TaskDatabase, limit: Option<i64>) -> (TaskDatabase, u64) {
     let mut consumer = consumer(cluster);
     let log = changelog(cluster, limit);
@@ -318,7 +318,7 @@ fn rows_without_an_offset_are_not_trusted() {
         headers: Headers::new(),
         source: None,
     };
-    // What a crash in the middle of wiping a store leaves behind.
+    // A crash during a wipe leaves rows without a checkpoint.
     let store = state.key_value("store").unwrap();
     store.put(b"a", Some(b"stale"), 0, &context).unwrap();
     state.commit(&[]).unwrap();

@@ -1,4 +1,4 @@
-//! What becomes of the names and values that were found outside: settings, notes, and one error for all that is wrong.
+//! Applies loaded entries to a configuration, collecting warnings and reporting all problems in one error.
 use super::{
     names::{Meaning, meaning, rank},
     values::Given,
@@ -9,38 +9,39 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// Somebody's names and values, and what to do with those that mean nothing.
+/// The entries of a file or of the environment.
 pub(super) struct Source {
     pub(super) entries: Vec<Entry>,
-    /// With the lines, by which errors are sorted.
+    /// Syntax errors, with the line numbers by which they are sorted.
     pub(super) wrong: Vec<(usize, String)>,
-    /// Whether everything in it is for Millstream, so that a name without meaning is a mistake.
+    /// Whether every entry is meant for Millstream, which makes an unknown name an error.
     pub(super) ours_alone: bool,
-    /// A known name as it is written there.
+    /// Formats a setting's name as this source would spell it.
     pub(super) spelling: Box<dyn Fn(&str) -> String>,
 }
 
 pub(super) struct Entry {
     /// 0 for an environment variable.
     pub(super) line: usize,
-    /// Where it is, and its name if that can be shown.
+    /// The location for messages, including the name if it is safe to show.
     pub(super) place: String,
     pub(super) name: String,
     pub(super) value: String,
 }
 
-/// More are a mistake, and comparing them with what is known would take its time.
+/// Bounds the time spent searching for similar names. A larger input is certainly a mistake.
 const MOST_ENTRIES: usize = 1000;
-/// So many are shown.
+/// The maximum number of problems listed in an error.
 const MOST_SHOWN: usize = 50;
 
-/// A note if it has no effect, or what is wrong.
+/// The result of applying an entry: a note if it has no effect, or a problem.
 type Outcome = std::result::Result<Option<String>, String>;
 
-/// Lays what was found over the configuration.
+/// Applies the entries on top of `config`.
 ///
 /// # Errors
-/// Kind `Configuration`, with everything that is wrong; never with a value.
+///
+/// One `Configuration` error that lists the problems, and never contains a value.
 pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<StreamsConfig> {
     let count = source.entries.len();
     if count > MOST_ENTRIES {
@@ -48,7 +49,7 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
         return Err(Error::new(ErrorKind::Configuration, message));
     }
     let mut entries: Vec<(&Entry, Meaning)> = source.entries.iter().map(|e| (e, meaning(&e.name))).collect();
-    // What may be said under a reserved name depends on settings, wherever these stand.
+    // Reserved names come last, because their valid values depend on the other settings.
     entries.sort_by_key(|(entry, meaning)| (matches!(meaning, Meaning::Reserved(_)), rank(&entry.name)));
     let mut wrong = source.wrong.clone();
     let mut notes = Vec::new();
@@ -75,7 +76,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         Meaning::Setting(setting, name) => {
             let given = Given { name, text };
             (setting.take)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
-            // The rules are checked at the start, too, but nobody knows then where a value came from.
+            // Start-up validates this too, but no longer knows where a value came from.
             let mut alone = StreamsConfig::new("application");
             (setting.take)(&mut alone, &given);
             let broken = setting.names.first().and_then(|own| rules::broken_by(&alone, own));

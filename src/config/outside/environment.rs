@@ -1,4 +1,4 @@
-//! Which settings are in environment variables?
+//! Reads settings from environment variables.
 use std::ffi::OsString;
 
 use super::{
@@ -6,7 +6,7 @@ use super::{
     settings::HTTP_TOKEN,
 };
 
-/// Variables whose names begin with `prefix`, in the order of their names; empty ones count as not set.
+/// Returns the variables that start with `prefix`, sorted by name. Empty ones count as unset.
 pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsString)>) -> Source {
     let mut entries = Vec::new();
     let mut wrong = Vec::new();

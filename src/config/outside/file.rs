@@ -1,4 +1,4 @@
-//! Which settings are in a file?
+//! Reads settings from a file.
 use std::path::Path;
 
 use super::{
@@ -9,10 +9,7 @@ use super::{
     text,
 };
 
-/// A file that ends in `.toml` is TOML, any other a properties file.
-///
-/// # Errors
-/// A sentence that begins with the path.
+/// Reads a `.toml` file as TOML, and any other as Java properties. An error message starts with the path.
 pub(super) fn read(path: &Path) -> Result<Source, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     let place = path.display();
@@ -44,7 +41,7 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     })
 }
 
-/// A line that should belong to the one before may begin with a part of a key or a password.
+/// Returns whether a name is safe to log. After a missing line continuation, it may be part of a key or a password.
 fn can_be_shown(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-');
     let is_known = || !matches!(meaning(name), Meaning::Unknown(_));

@@ -1,13 +1,13 @@
-//! What does a properties file of Java say?
+//! Parses Java properties files.
 use std::iter::Peekable;
 use std::str::Chars;
 
 use super::Found;
 
-/// Java's form feed is one of them.
+/// Whitespace as Java defines it, including the form feed.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// Names and values of `text`, whose lines end in `\n`, with their lines; and what is wrong in a line.
+/// Parses `text`, whose lines must end in `\n`.
 pub(super) fn read(text: &str) -> Found {
     let mut found = Found::default();
     let mut lines = text.split('\n').zip(1..);
@@ -37,7 +37,7 @@ pub(super) fn read(text: &str) -> Found {
     found
 }
 
-/// Whether it ends in a `\` that is not itself behind one.
+/// Returns whether a line ends in an unescaped `\`.
 fn goes_on(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
@@ -56,9 +56,9 @@ fn pair(line: &str) -> Result<(String, String), &'static str> {
     Ok((name, value.trim().to_owned()))
 }
 
-/// Up to the first character that ends it, which is left.
+/// Reads and unescapes text up to, but excluding, the first character for which `ends` is true.
 fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<String, &'static str> {
-    // Escapes are units of UTF-16: two of them may be one character.
+    // Escapes are UTF-16 code units, so two of them may form one character.
     let mut units = Vec::new();
     while let Some(c) = rest.next_if(|c| !ends(*c)) {
         let plain = match c {

@@ -1,4 +1,4 @@
-//! How does a [`StreamsConfig`] come from a file and from environment variables?
+//! Loads a [`StreamsConfig`] from files and environment variables.
 mod apply;
 mod environment;
 mod file;
@@ -21,18 +21,20 @@ pub(crate) use settings::SETTINGS;
 use super::StreamsConfig;
 use crate::error::{Error, ErrorKind, Result};
 
-/// What a file says: lines with names and values, and lines with what is wrong in them.
+/// The entries and the syntax errors of a file, each with its line number.
 #[derive(Default)]
 struct Found {
     pairs: Vec<(usize, String, String)>,
     wrong: Vec<(usize, String)>,
 }
 
-/// Settings from outside. What is read later goes over what was there before: a file, then the environment, then code.
+/// Loading from files and the environment. Later sources override earlier ones, typically in the order file,
+/// environment, code.
 ///
-/// Names are those of the methods (`stream_threads`) or of Kafka Streams (`num.stream.threads`), and those of client properties
-/// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, `100ms`, `5min`, `64 MiB`; names that end in `.ms` take
-/// plain milliseconds, and all sizes plain bytes. [`notes`](Self::notes) tells what had no effect.
+/// Names are those of the methods (`stream_threads`), of Kafka Streams (`num.stream.threads`), or of client properties
+/// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, as in `100ms`, `5min` or `64 MiB`.
+/// Names that end in `.ms` also take plain milliseconds, and all sizes plain bytes. [`notes`](Self::notes) lists the
+/// entries that had no effect.
 impl StreamsConfig {
     /// Loads a file on top of the defaults; see [`read_file`](Self::read_file).
     ///
@@ -92,7 +94,7 @@ impl StreamsConfig {
     }
 }
 
-/// Without a pair of quotes around all of it.
+/// Removes one pair of enclosing quotes.
 fn unquoted(value: &str) -> &str {
     let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     let found = ['"', '\'']

@@ -1,4 +1,4 @@
-//! What is meant by a name from outside: a setting of ours, a client's property, or something that is not needed?
+//! Resolves the name of a loaded entry to a setting, a client property or an unsupported option.
 use super::settings::{HTTP_TOKEN, SETTINGS, Setting};
 use crate::{
     cluster::connection::{self, closest_of, is_security, same},
@@ -11,15 +11,15 @@ pub(super) enum Meaning {
     /// The value of this client tag.
     Tag(String),
     Reserved(&'static Reserved),
-    /// A property for the clients: the prefix that they know, and the name.
+    /// A client property: its prefix and its name.
     Client(&'static str, &'static str),
-    /// Known in Kafka Streams, without meaning here: what there is instead, and whether a start without it would go wrong.
+    /// A Kafka Streams name without effect here: the alternative, and whether ignoring it would be an error.
     Elsewhere(&'static str, bool),
-    /// Perhaps this one is meant.
+    /// An unknown name, with the closest known one.
     Unknown(Option<String>),
 }
 
-/// Settings of ours that are properties of a single client in Java.
+/// Settings that are properties of individual clients in Java.
 const OF_CLIENTS: [&str; 4] = [
     "session.timeout.ms",
     "max.poll.interval.ms",
@@ -30,7 +30,7 @@ const TAGS: &str = "client.tag.";
 const TOPICS: &str = "topic.";
 const ALL_CLIENTS: &str = "the name without its prefix, which is for all clients";
 
-/// Upper case and the signs between words do not matter.
+/// Resolves a name, ignoring case and the choice of word separator.
 pub(super) fn meaning(name: &str) -> Meaning {
     if let Some((setting, known)) = setting(name) {
         return Meaning::Setting(setting, known);
@@ -48,7 +48,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
         if for_all && OF_CLIENTS.contains(&known) {
             return Meaning::Setting(setting, known);
         }
-        // There is one cluster. Whatever else is said for one client has no effect in Kafka Streams either.
+        // There is only one cluster. Other settings with a client prefix have no effect in Kafka Streams either.
         return Meaning::Elsewhere(setting.method, same(known, "bootstrap.servers"));
     }
     if let Some(reserved) = RESERVED
@@ -61,7 +61,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
         return match prefix {
             "" | "producer." | "consumer." => Meaning::Client(prefix, known),
             "main.consumer." => Meaning::Client("consumer.", known),
-            // Some clients would have to log in in another way, and there is one way for all.
+            // All clients share one set of security settings, so an override cannot be honoured.
             _ => Meaning::Elsewhere(ALL_CLIENTS, is_security(known)),
         };
     }
@@ -71,7 +71,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
     Meaning::Unknown(closest(prefix, bare))
 }
 
-/// How special a name is: what is set for one client counts more than what is set for all, wherever it stands.
+/// Returns the precedence of a name. A client prefix overrides a general property, regardless of their order.
 pub(super) fn rank(name: &str) -> usize {
     let (prefix, _) = split(name);
     PREFIXES

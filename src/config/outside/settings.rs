@@ -10,13 +10,13 @@ use crate::{
 
 /// A setting of [`StreamsConfig`].
 pub(crate) struct Setting {
-    /// Ours first, then those of Kafka Streams and its clients.
+    /// Millstream's name, followed by those of Kafka Streams and its clients.
     pub(crate) names: &'static [&'static str],
-    /// What sets it in code.
+    /// The method that sets it in code.
     pub(crate) method: &'static str,
-    /// What a value looks like.
+    /// A description of the valid values.
     pub(super) expected: &'static str,
-    /// None: the value is not what was expected.
+    /// Applies a value, or returns `None` if it is invalid.
     pub(super) take: fn(&mut StreamsConfig, &Given<'_>) -> Option<()>,
     /// Section, default and description in the manual.
     #[cfg(test)]
@@ -183,7 +183,7 @@ fn handlers(config: &mut StreamsConfig) -> &mut Handlers {
     Arc::make_mut(&mut config.handlers)
 }
 
-/// Whether a record that fails is left out, with a line in the log.
+/// Parses a handler setting, and returns whether failed records are logged and skipped.
 fn goes_on(given: &Given<'_>) -> Option<bool> {
     match given.class() {
         "continue" | "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Some(true),

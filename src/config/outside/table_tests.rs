@@ -109,7 +109,7 @@ fn every_other_name_is_rejected_or_logged_as_a_warning() {
             );
         }
     }
-    // Settings that other settings, or a limit, deprive of their effect.
+    // Settings that have no effect because of other settings or a limit.
     let plain = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=canary\nsasl.password=canary";
     let tls = "security.protocol=SSL\nssl.ca.location=client/kafka/testdata/ca.pem";
     for (base, entry) in [

@@ -1,18 +1,19 @@
-//! What does a TOML file say?
+//! Parses TOML configuration files.
 use toml::de::{DeTable, DeValue};
 
 use super::Found;
 
-/// What a file that other programs read, too, has for Millstream.
+/// Millstream's table in a file that is shared with other programs.
 const OWN: &str = "millstream";
 
-/// Names and values of the table `[millstream]`, or of all if there is none; names of tables are joined by dots.
+/// Returns the entries of the `[millstream]` table, or of the whole file if it has none. Table names are joined by
+/// dots.
 pub(super) fn read(text: &str) -> Found {
     let mut found = Found::default();
     let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
-        // Without the lines around it: there may be secrets in them.
+        // Omit the source excerpt, which may contain secrets.
         found.wrong.push((
             line(error.span().map_or(0, |span| span.start)),
             error.message().to_owned(),
@@ -38,7 +39,7 @@ pub(super) fn read(text: &str) -> Found {
     found
 }
 
-/// Where a name is, the name, and its value as text.
+/// The byte offset of a key, its full name, and its value as text.
 type Place = (usize, String, Option<String>);
 
 fn collect(table: &DeTable<'_>, prefix: &str, places: &mut Vec<Place>) {

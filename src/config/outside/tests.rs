@@ -1,4 +1,4 @@
-//! Whole files and environments, as people have them.
+//! Tests loading complete files and environments.
 use std::{ffi::OsString, path::PathBuf, process::Command, time::Duration};
 
 use super::{
@@ -29,7 +29,7 @@ pub(super) fn from_variables(prefix: &str, variables: &[(&str, &str)]) -> crate:
     apply(StreamsConfig::new("app"), environment::read(prefix, variables))
 }
 
-/// All that can be set from outside.
+/// Formats every loadable setting.
 pub(super) fn shown(c: &StreamsConfig) -> String {
     let handlers = (c.handlers.processing_of_global_tables, &c.handlers.dead_letter_topic);
     format!(
@@ -305,7 +305,7 @@ fn what_is_read_later_counts() {
     assert_eq!(config.application_id, "app");
 }
 
-/// A second process, because the environment of this one is not changed while other tests run.
+/// Uses a child process, because changing the environment would affect concurrent tests.
 #[test]
 fn the_environment_of_the_process_is_read() {
     const VARIABLE: &str = "MILLSTREAM_BUFFERED_RECORDS_PER_PARTITION";
@@ -342,7 +342,7 @@ fn a_file_with_more_than_a_configuration_has_is_refused() {
     );
 }
 
-/// `StreamsConfig` of Kafka Streams, without what it shares with its clients.
+/// The names in Kafka Streams' `StreamsConfig`, except those that only its clients use.
 const OF_KAFKA_STREAMS: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
     auto.include.jmx.reporter bootstrap.servers buffered.records.per.partition built.in.metrics.version \
     cache.max.bytes.buffering client.id client.tag.zone commit.interval.ms config.providers connections.max.idle.ms \

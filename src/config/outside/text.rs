@@ -1,13 +1,11 @@
-//! Which text is in a file, whatever editor has saved it?
+//! Reads a text file in any of the encodings that editors commonly use.
 use std::{fs::File, io::Read, path::Path};
 
-/// A configuration is smaller.
+/// The size limit of a configuration file.
 const MOST_BYTES: u64 = 1 << 20;
 
-/// The text with `\n` at the end of its lines. `latin1`: what is not UTF-8 is Latin-1.
-///
-/// # Errors
-/// A sentence without the name of the file.
+/// Returns the text with `\n` line endings. With `latin1`, invalid UTF-8 is decoded as Latin-1. An error message omits
+/// the file name.
 pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
     let cannot = |error| format!("cannot be read: {error}");
     let mut bytes = Vec::new();

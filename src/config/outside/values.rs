@@ -1,7 +1,7 @@
-//! What does the text behind a setting's name mean?
+//! Parses the values of settings.
 use std::{str::FromStr, time::Duration};
 
-/// A value as somebody wrote it, with the name it was given under: Java's names have a unit in them.
+/// A raw value and the name under which it was set, which in Java may imply a unit.
 pub(super) struct Given<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
@@ -51,13 +51,13 @@ impl Given<'_> {
         number.checked_mul(bytes)?.try_into().ok()
     }
 
-    /// Which of these words it is; upper case, `-` and blanks do not matter.
+    /// Matches the value against `words`, ignoring case and treating `-` and spaces as `_`.
     pub(super) fn one_of<T: Copy>(&self, words: &[(&str, T)]) -> Option<T> {
         let word = self.text.to_ascii_lowercase().replace(['-', ' '], "_");
         words.iter().find(|(known, _)| *known == word).map(|(_, meant)| *meant)
     }
 
-    /// The name of a Java class, without its package.
+    /// Returns the name of a Java class without its package.
     pub(super) fn class(&self) -> &str {
         self.text.rsplit(['.', '$']).next().unwrap_or(self.text)
     }

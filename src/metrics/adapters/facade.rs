@@ -1,4 +1,4 @@
-//! The crate `metrics`: whoever has installed a recorder gets the figures from there.
+//! Exports metrics to the recorder of the `metrics` crate.
 use ::metrics::{Label, counter, gauge};
 
 use super::{super::MetricsHandle, MetricKind, singles};

@@ -1,4 +1,4 @@
-//! Metrics for libraries that collect them from a whole program.
+//! Adapters for third-party metrics libraries.
 #[cfg(feature = "metrics")]
 mod facade;
 #[cfg(feature = "opentelemetry")]
@@ -6,7 +6,8 @@ mod otel;
 
 use super::{Histogram, Labels, MetricFamily, MetricKind, MetricValue};
 
-/// A number under one name. Neither library takes the counts of a histogram, so number and sum of its samples become counters.
+/// A metric with scalar values. Neither library accepts histogram buckets, so a histogram's count and sum become
+/// counters.
 struct Single {
     name: String,
     kind: MetricKind,

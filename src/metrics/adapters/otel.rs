@@ -1,4 +1,4 @@
-//! OpenTelemetry: its reader asks when it wants figures.
+//! Exports metrics as OpenTelemetry observable instruments.
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
@@ -14,10 +14,10 @@ use super::{
     MetricKind, Single, singles,
 };
 
-/// Each instrument is asked by itself, all of them within a moment: they share a report.
+/// A collection calls each instrument separately, in quick succession, so they share a report up to this age.
 const FRESH: Duration = Duration::from_millis(500);
 
-/// Looks at the instance when the last look is old.
+/// Caches the last report.
 struct Look {
     handle: MetricsHandle,
     last: Mutex<Option<(Instant, Arc<Vec<Single>>)>>,
@@ -68,7 +68,7 @@ impl MetricsHandle {
     }
 }
 
-/// As the standard writes it (UCUM).
+/// Returns the UCUM symbol of a unit, as OpenTelemetry requires.
 fn unit(unit: &'static str) -> &'static str {
     match unit {
         "seconds" => "s",
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::metrics::counters::Metrics;
 
-    /// The sum under a name.
+    /// Returns the total of the counter with this name.
     fn sum(collected: &[ResourceMetrics], name: &str) -> Option<f64> {
         let metrics = collected.iter().flat_map(ResourceMetrics::scope_metrics);
         let mut metrics = metrics.flat_map(|scope| scope.metrics());

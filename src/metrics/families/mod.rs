@@ -1,4 +1,4 @@
-//! Which metrics are there, under which names? For whoever hands them on; `docs/metrics.md` lists them.
+//! The names, types and labels of the exported metrics, which `docs/metrics.md` lists.
 
 mod calls;
 mod instance;
@@ -8,7 +8,7 @@ use std::{borrow::Borrow, sync::Arc};
 
 use super::{Histogram, MetricsReport};
 
-/// Begins every name.
+/// The prefix of every metric name.
 const PREFIX: &str = "millstream";
 
 /// The metric type.
@@ -81,7 +81,7 @@ impl MetricsReport {
     }
 }
 
-/// How a metric comes out of a part of the report; `None`: it is not known.
+/// The definition of a metric. `value` extracts it from a part of the report, or returns `None` if it is unknown.
 struct Metric<T> {
     kind: MetricKind,
     name: &'static str,
@@ -109,7 +109,6 @@ impl<T> Metric<T> {
     }
 }
 
-/// A metric of something that only grows.
 fn counter<T>(
     name: &'static str,
     unit: &'static str,
@@ -126,7 +125,6 @@ fn counter<T>(
     }
 }
 
-/// A metric of how something is now.
 fn gauge<T>(
     name: &'static str,
     unit: &'static str,
@@ -143,7 +141,7 @@ fn gauge<T>(
     }
 }
 
-/// A metric of how long something took.
+/// Defines a histogram of durations.
 fn times<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<MetricValue>) -> Metric<T> {
     let (kind, unit) = (MetricKind::Histogram, "seconds");
     Metric {

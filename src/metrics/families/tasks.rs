@@ -1,4 +1,4 @@
-//! Metrics of tasks, of the partitions they read, and of their stores. They keep their labels when the task changes threads.
+//! Metrics of tasks, their input partitions and their stores. Labels stay the same when a task changes threads.
 
 use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, times, whole};
 use crate::metrics::{Holdup, MetricsReport, PartitionReport, StoreReport, TaskReport};

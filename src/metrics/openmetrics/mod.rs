@@ -1,4 +1,4 @@
-//! What does Prometheus read? OpenMetrics text: descriptors of each family, then its samples.
+//! Formats metrics as OpenMetrics text: the descriptors of each family, then its samples.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ impl MetricsReport {
     /// Formats the report as OpenMetrics text for Prometheus.
     pub fn openmetrics(&self) -> String {
         let mut text = String::new();
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _never = self
             .families()
             .iter()
@@ -62,7 +62,7 @@ fn write_histogram(text: &mut String, name: &str, labels: &str, histogram: &Hist
     writeln!(text, "{name}_sum{labels} {}", real(histogram.sum_seconds))
 }
 
-/// With a point, also where it is whole: that is how bounds of buckets have to look.
+/// Formats a number with a decimal point even if it is whole, as bucket bounds require.
 fn real(value: f64) -> String {
     match value.is_infinite() {
         true if value > 0.0 => "+Inf".to_owned(),
@@ -85,7 +85,7 @@ fn braced(labels: &str) -> String {
     format!("{{{labels}}}")
 }
 
-/// Names of stores may be anything.
+/// Escapes a label value. Store names may contain any character.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -1,4 +1,4 @@
-//! The text against the rules of OpenMetrics 1.0, read by a parser that forgives nothing.
+//! Validates the output with a strict OpenMetrics 1.0 parser.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ struct Sample {
 }
 
 struct Parsed {
-    /// Kind of each family.
+    /// The type of each family.
     kinds: BTreeMap<String, String>,
     samples: Vec<Sample>,
 }
@@ -24,7 +24,7 @@ fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_lowercase()) && name.chars().all(word)
 }
 
-/// The labels, and what follows the closing brace.
+/// Parses labels, and returns them with the text after the closing brace.
 fn labels(mut rest: &str) -> (Vec<(String, String)>, &str) {
     let mut labels = Vec::new();
     loop {
@@ -99,7 +99,7 @@ fn parse(text: &str) -> Parsed {
     parsed
 }
 
-/// One of everything, with a name that has to be escaped.
+/// Returns a report with one of everything, and a name that needs escaping.
 fn report() -> MetricsReport {
     let mut samples = Samples::default();
     samples.add(std::time::Duration::from_millis(7));

@@ -1,8 +1,8 @@
-//! In which order is a group told which of its topics are joined?
+//! Lists the orders in which a group may have stored the topology's copartition groups.
 //!
-//! Coordinators take a member only if it describes the topology as the group has it, list by list, and do not say how they have the
-//! joined topics. Kafka Streams tells them in the order of its hash sets; a group may also have them sorted, from Millstream 0.1.
-//! Each order means the same, so a member that is refused tries the next one.
+//! The coordinator admits a member only if its description matches the group's, list by list, but does not reveal the
+//! copartition groups. Kafka Streams sends them in the order of its hash sets, and Millstream 0.1 sorted them. All
+//! orders are equivalent, so a rejected member tries the next one.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
     dsl::engine::Topology,
 };
 
-/// The description with its joined topics in every order that a group may have, the most likely one first.
+/// Returns the description in every possible order, the most likely one first.
 pub(crate) fn arrangements(
     description: &Arc<TopologyDescription>,
     topology: &Topology,
@@ -85,7 +85,7 @@ mod tests {
         prices.merge(&orders).to("out");
     }
 
-    /// As Millstream 0.1 has told a group its topology.
+    /// Millstream 0.1 sent sorted copartition groups.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_group_that_has_them_sorted_is_joined_all_the_same() {
         let cluster = MemoryCluster::new();

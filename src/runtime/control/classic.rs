@@ -1,4 +1,4 @@
-//! The members of a classic group, each over a connection of its own.
+//! Drives the members of a classic group, each over its own connection.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,18 +44,18 @@ use crate::{
     },
 };
 
-/// What members of this library's groups call their protocol: others in the group are refused.
+/// The protocol name of Millstream members. The coordinator rejects members without a protocol in common.
 const PROTOCOL: &str = "millstream";
-/// Kafka Streams' name for the same bytes.
+/// Kafka Streams' name for the same protocol.
 const PROTOCOL_OF_JAVA: &str = "stream";
-/// Only heartbeats tell of a rebalance, and brokers do not mind frequent ones.
+/// Short, because only heartbeats announce a rebalance, and they are cheap for brokers.
 const BEAT: Duration = Duration::from_millis(500);
-/// How long a first join waits for the state on the disk to be looked at.
+/// How long the first join waits for the scan of the state directory.
 const SURVEY: Duration = Duration::from_secs(30);
-/// How long a member that wants all others to stop waits until they have heard it.
+/// How long a member that requests an application shutdown waits for the request to reach the others.
 const FAREWELL: Duration = Duration::from_secs(10);
-/// How often a member joins again before it accepts a rejection. A static member first inherits the assignment of its predecessor,
-/// and a broker may not know a new internal topic yet.
+/// How often a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
+/// predecessor, and a broker may not know a new internal topic yet.
 const REJOINS: u32 = 3;
 
 pub(crate) struct ClassicParts {
@@ -70,12 +70,12 @@ pub(crate) struct ClassicParts {
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) session_timeout: Duration,
     pub(crate) missing_topic_patience: Duration,
-    /// Members may be those of a Kafka Streams application.
+    /// Whether the group may contain Kafka Streams members.
     pub(crate) with_java: bool,
     pub(crate) positions: Arc<Positions>,
     pub(crate) state: Arc<StateMachine>,
     pub(crate) places: Arc<Places>,
-    /// Wakes whoever steps the control.
+    /// Wakes the control thread.
     pub(crate) waker: Arc<dyn Waker>,
 }
 
@@ -90,7 +90,7 @@ impl ClassicParts {
 /// Drives every [`ClassicMembership`] of the process.
 pub(crate) struct ClassicControl {
     parts: ClassicParts,
-    /// Every topic the application reads.
+    /// All input topics of the application.
     topics: Vec<String>,
     commands: Receiver<ToControl>,
     leader: LeaderHandle,
@@ -103,14 +103,14 @@ struct Member {
     joining: Joining,
     membership: ClassicMembership,
     client: Box<dyn ClassicMember>,
-    /// What each of its tasks reads, those that it had and is about to have included.
+    /// The input partitions of its past, current and pending tasks.
     inputs: BTreeMap<TaskId, Vec<TopicPartition>>,
     running: Vec<TaskId>,
-    /// Moves with each join, so that a wish for a rebalance is noticed.
+    /// The source of [`Subscription::unique`].
     joins: i8,
-    /// The last join, until it is answered: repeated with the same bytes, it costs the others nothing.
+    /// The last join, until it succeeds. A retry with the same bytes causes no extra rebalance.
     last_join: Option<(i32, TaskLists, Vec<u8>)>,
-    /// All members of this generation have the same fingerprint.
+    /// Whether all members of this generation have the same fingerprint.
     uniform: bool,
     /// An assignment that is being verified, and the result once it is known.
     unverified: Option<Instructions>,
@@ -120,7 +120,7 @@ struct Member {
     address_checked: bool,
     complaints: Complaints,
     heartbeats: Heartbeats,
-    /// The application is to stop: this member leaves when all have heard it, or then.
+    /// Set while this member requests an application shutdown. It leaves once the group confirms that, or at this time.
     farewell: Option<Duration>,
     finished: bool,
 }
@@ -265,7 +265,7 @@ impl ClassicControl {
                 plan,
                 inputs,
             } => {
-                // The group keeps the offsets of topics for as long as a member says that it reads them.
+                // The group retains a topic's offsets only while a member subscribes to it.
                 let more = inputs.iter().any(|topic| !self.topics.contains(topic));
                 if more {
                     self.topics = inputs;
@@ -291,7 +291,7 @@ impl ClassicControl {
         }
     }
 
-    /// What has arrived for a member, and what follows from it.
+    /// Passes any response to a member's state machine, and performs the resulting actions.
     fn serve(&mut self, index: usize, now: Now) {
         let Self {
             parts,
@@ -312,7 +312,8 @@ impl ClassicControl {
             None => member.verified(&parts.places, now),
         };
         let actions = member.membership.step(millis(now.elapsed), answer);
-        // Before the news: who hears of an assignment may commit at once, who hears of a loss must not.
+        // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
+        // lost them.
         let membership = &member.membership;
         let shared = &member.joining.shared;
         if shared.publish(membership.identity(), membership.is_settled()) {
@@ -363,7 +364,7 @@ impl ClassicControl {
     }
 }
 
-/// A leader that is back takes the assignment over that stands.
+/// Returns whether a restarted leader has inherited the current assignment.
 fn membership_leads_without_plan(membership: &ClassicMembership, assignments: &[(String, Vec<u8>)]) -> bool {
     membership.is_leader() && assignments.is_empty()
 }
@@ -396,7 +397,7 @@ impl Member {
         })
     }
 
-    /// What it tells the leader.
+    /// Encodes the member's subscription.
     fn subscribe(
         &mut self,
         identity: &ClassicIdentity,
@@ -424,12 +425,12 @@ impl Member {
     }
 
     fn leave(&mut self, identity: ClassicIdentity) {
-        // The next answer must be that of this request.
+        // A pending verification must not be mistaken for the response to this request.
         self.unverified = None;
         self.client.send(ClassicRequest::Leave(identity));
     }
 
-    /// None: the response is an assignment that has to be verified first.
+    /// Converts a response. Returns `None` for an assignment that must be verified first.
     fn read(
         &mut self,
         answer: ClassicResponse,
@@ -463,7 +464,7 @@ impl Member {
         })
     }
 
-    /// The answer to the last sync, once its assignment has been verified.
+    /// Returns the response to the last sync, once its assignment has been verified.
     fn verified(&mut self, places: &Places, now: Now) -> Option<Result<Answer, ClusterError>> {
         let verdict = self.verdict.take()?;
         let instructions = self.unverified.take()?;
@@ -511,7 +512,8 @@ impl Member {
         }
     }
 
-    /// Tasks that go on with other partitions are given back first: the machine sees that they are missing, and has them taken again.
+    /// Revokes the tasks whose input partitions have changed. The state machine then finds them missing and reassigns
+    /// them.
     fn renew(&self, instructions: &Instructions) {
         let has_changed = |(task, inputs): &&(TaskId, Vec<TopicPartition>)| {
             self.running.contains(task) && self.inputs.get(task).is_some_and(|before| before != inputs)
@@ -526,7 +528,7 @@ impl Member {
         }
     }
 
-    /// What the leader says beside the tasks.
+    /// Handles the status and the error code of an assignment.
     fn told(&mut self, instructions: &Instructions, now: Now) {
         let plain = |code, detail: &str| {
             vec![GroupStatus {
@@ -583,7 +585,7 @@ impl Member {
     }
 }
 
-/// None: the bytes are no assignment.
+/// Decodes an assignment, or logs why it is invalid.
 fn decode(bytes: &[u8]) -> Option<Instructions> {
     let log = |error: &PayloadError| match bytes.is_empty() {
         true => tracing::debug!(%error, "the leader of the group did not know this member yet"),
@@ -592,7 +594,7 @@ fn decode(bytes: &[u8]) -> Option<Instructions> {
     Instructions::decode(bytes).inspect_err(log).ok()
 }
 
-/// Kafka Streams knows processes by UUID. Any other text stands for itself by its hash.
+/// Converts a process ID to the UUID that the protocol requires. An ID that is not a UUID is hashed.
 pub(super) fn bytes_of(process_id: &str) -> [u8; 16] {
     let digits: String = process_id.chars().filter(|c| *c != '-').collect();
     match u128::from_str_radix(&digits, 16) {

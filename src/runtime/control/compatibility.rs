@@ -1,8 +1,9 @@
 //! Keeps incompatible versions of an application apart in a classic group, whose coordinator knows no topology.
 //!
-//! Two versions are compatible if each task number stands for the same source, repartition and changelog topics in both. Members
-//! send a fingerprint of these as a client tag, and the leader assigns tasks only to members with its own. Earlier releases and
-//! Kafka Streams send none and check none, so while one of them is in the group, members verify what the leader has assigned.
+//! Two versions are compatible if each task ID has the same source, repartition and changelog topics in both. Members
+//! send a fingerprint of these as a client tag, and the leader assigns tasks only to members with its own. Earlier
+//! releases and Kafka Streams neither send nor check it, so while one of them is in the group, members verify what the
+//! leader has assigned.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,7 @@ const DIFFERS: &str = "its sub-topologies differ in their order, source topics, 
 const UNVERIFIED: &str =
     "it runs an earlier release of Millstream, which neither reports its topology nor checks its tasks";
 
-/// The topics behind each task number of this version.
+/// The topics of each sub-topology in this version.
 pub(crate) struct Compatibility {
     fingerprint: String,
     /// The topics that each sub-topology reads by name.
@@ -85,7 +86,7 @@ impl Compatibility {
         &self.fingerprint
     }
 
-    /// The sub-topology that reads a topic.
+    /// Returns the sub-topology that reads a topic.
     fn reader(&self, topic: &str) -> Option<u32> {
         let by_name = self.sources.iter().find(|(_, names)| names.contains(topic));
         by_name
@@ -149,8 +150,8 @@ impl Compatibility {
         (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED)
     }
 
-    /// Checks a member's assignment, and those of the whole `group` as far as they are known, against this topology.
-    /// `counts`: the partitions of each topic.
+    /// Checks a member's assignment, and any known assignments of the `group`, against this topology. `counts` has the
+    /// partition count of each topic.
     pub(super) fn verify(
         &mut self,
         own: &Instructions,
@@ -218,7 +219,7 @@ impl Admission {
     }
 }
 
-/// Ends the membership of an instance whose topology is not the group's.
+/// Returns the error that ends the membership of an instance with an incompatible topology.
 pub(super) fn rejection(reason: &str) -> ClusterError {
     ClusterError::new(ErrorClass::Fatal, STREAMS_INVALID_TOPOLOGY, reason.to_owned())
 }
@@ -227,7 +228,7 @@ pub(super) fn is_rejection(error: &ClusterError) -> bool {
     error.code == STREAMS_INVALID_TOPOLOGY
 }
 
-/// The error that a stream thread ends with when its membership has failed.
+/// Converts a membership failure into the error of its stream thread.
 pub(super) fn membership_error(error: ClusterError, group: &str) -> Error {
     if !is_rejection(&error) {
         return error.into();

@@ -1,7 +1,7 @@
-//! The work of a classic group's leader: looking up topics, creating the application's own, and sharing the tasks out.
+//! The leader of a classic group: looks up topics, creates the internal ones and assigns the tasks.
 //!
-//! It waits for brokers, and heartbeats must not wait for it: so it is a machine of its own. For the same reason it also
-//! verifies the assignments of a leader that may run another version.
+//! These steps block on brokers, so they run on their own thread and cannot delay heartbeats. For the same reason, this
+//! thread verifies assignments from a leader that may run another version.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,17 +32,16 @@ use crate::{
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// The whole group waits for the leader, and committed offsets only improve its plan.
 const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
-/// Between two attempts.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How often topics are looked at while something is wrong with them.
+/// The interval of metadata checks while topics are missing or misconfigured.
 const IN_TROUBLE: Duration = Duration::from_millis(500);
-/// After this time topics that could not be created are tried again.
+/// The interval at which failed topic creation is retried.
 const CREATE_AGAIN: Duration = Duration::from_secs(10);
-/// Refused for their settings: INVALID_CONFIG, POLICY_VIOLATION.
+/// INVALID_CONFIG and POLICY_VIOLATION, which reject a topic's settings.
 const REFUSED_SETTINGS: [i32; 2] = [40, 44];
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
 const FORBIDDEN: [i32; 2] = [29, 31];
-/// What every managed cluster lets an application decide. Some refuse a topic for `segment.bytes` or `min.compaction.lag.ms`, which
+/// The topic settings that every managed cluster allows. Some reject `segment.bytes` or `min.compaction.lag.ms`, which
 /// only save space or time.
 const ESSENTIAL: [&str; 4] = [
     "cleanup.policy",
@@ -51,17 +50,17 @@ const ESSENTIAL: [&str; 4] = [
     "max.message.bytes",
 ];
 
-/// Assignments for members, by member id.
+/// The encoded assignment of each member ID.
 pub(super) type Assignments = Vec<(String, Vec<u8>)>;
 
 pub(super) enum ToLeader {
-    /// A member has become the leader of this generation.
+    /// A member was elected leader and needs an assignment for the group.
     Plan {
         member: u64,
         generation: i32,
         members: Vec<JoinedMember>,
     },
-    /// A member leads and has nothing to work out.
+    /// A member became the leader of an existing assignment, so only the topics need monitoring.
     Watch {
         member: u64,
     },
@@ -70,7 +69,7 @@ pub(super) enum ToLeader {
         member: u64,
         instructions: Box<Instructions>,
     },
-    /// No member of this process leads.
+    /// No member of this process is the leader.
     Rest,
     Stop,
 }
@@ -80,7 +79,7 @@ pub(super) enum FromLeader {
         member: u64,
         generation: i32,
         plan: Result<Assignments, ClusterError>,
-        /// Every topic that the application reads.
+        /// All input topics of the application.
         inputs: Vec<String>,
     },
     /// The result of [`ToLeader::Verify`].
@@ -88,11 +87,11 @@ pub(super) enum FromLeader {
         member: u64,
         result: Result<(), ClusterError>,
     },
-    /// The topics are not those any more that this member has shared out.
+    /// The topics have changed since this member assigned the tasks.
     TopicsChanged { member: u64 },
 }
 
-/// Reaches the leader's machine.
+/// The control thread's channels to and from the [`GroupLeader`].
 pub(crate) struct LeaderHandle {
     pub(super) requests: Sender<ToLeader>,
     pub(super) answers: Receiver<FromLeader>,
@@ -110,7 +109,7 @@ impl LeaderHandle {
 pub(crate) struct LeaderParts {
     pub(crate) group_id: String,
     pub(crate) admin: Box<dyn Admin>,
-    /// None: the cluster does not tell what members have been told.
+    /// `None` if the cluster cannot describe the members' assignments.
     pub(crate) groups: Option<Box<dyn GroupAdmin>>,
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) patterns: Arc<Patterns>,
@@ -118,9 +117,9 @@ pub(crate) struct LeaderParts {
     /// Source topics that serve as changelogs.
     pub(crate) source_changelogs: BTreeSet<Arc<str>>,
     pub(crate) settings: Settings,
-    /// How long a generation may take to be shared out.
+    /// The time limit for computing one assignment.
     pub(crate) patience: Duration,
-    /// How often the topics are looked at.
+    /// The interval of metadata checks.
     pub(crate) interval: Duration,
 }
 
@@ -132,14 +131,14 @@ struct Planning {
     give_up_at: Duration,
 }
 
-/// The topics that tasks were shared out for.
+/// The topic metadata that the current assignment is based on.
 struct Watching {
     member: u64,
-    /// None: a former self has shared them out.
+    /// `None` if the assignment was inherited from before a restart.
     counts: Option<Counts>,
     look_at: Duration,
     interval: Duration,
-    /// Then the tasks are shared out anew, whatever the topics look like.
+    /// When to rebalance even if the topics are unchanged.
     again_at: Option<Duration>,
 }
 
@@ -154,18 +153,18 @@ pub(crate) struct GroupLeader {
     watching: Option<Watching>,
 }
 
-/// How an attempt ended, if not with an error.
+/// The result of a successful attempt to assign the tasks.
 enum Attempt {
     Done {
         assignments: Assignments,
         inputs: Vec<String>,
     },
-    /// Topics have been created: once more.
+    /// Topics were created, so their metadata must be fetched again.
     Again,
 }
 
 impl GroupLeader {
-    /// `waker` wakes whoever steps it, `control` the thread that is answered.
+    /// `waker` wakes the leader's thread, and `control` the thread that receives its responses.
     pub(crate) fn new(parts: LeaderParts, waker: Arc<dyn Waker>, control: Arc<dyn Waker>) -> (Self, LeaderHandle) {
         let (to_leader, requests) = std::sync::mpsc::channel();
         let (answers, from_leader) = std::sync::mpsc::channel();
@@ -244,7 +243,7 @@ impl GroupLeader {
         }
     }
 
-    /// The current assignment of each member, by member ID. None: the cluster does not report them.
+    /// Returns the current assignment of each member ID, or `None` if the cluster does not report them.
     fn assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
         let Some(groups) = &mut self.parts.groups else {
             return Ok(None);
@@ -298,7 +297,7 @@ impl GroupLeader {
     }
 
     fn attempt(&mut self, planning: &Planning, now: Now) -> Result<Attempt, ClusterError> {
-        // First: a version that is rejected must not create its topics.
+        // Admission comes first, because a rejected version must not create its topics.
         let admission = self.parts.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.look_up()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
@@ -326,7 +325,7 @@ impl GroupLeader {
         })
     }
 
-    /// The topology with the topics that its patterns mean, and the partitions of all of its topics.
+    /// Returns the topology with its patterns resolved, and the partition counts of its topics.
     fn look_up(&mut self) -> Result<(Arc<TopologyDescription>, Counts), ClusterError> {
         let LeaderParts {
             admin,
@@ -343,7 +342,7 @@ impl GroupLeader {
         Ok((topology, counts.into_iter().collect()))
     }
 
-    /// None: they are there. Else why they cannot be created, as a status of the group.
+    /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let admin = self.parts.admin.as_mut();
         let mut created = admin.create_topics(missing, REQUEST_LIMIT);
@@ -402,7 +401,7 @@ impl GroupLeader {
             .collect()
     }
 
-    /// Without the ends every task stays where it is.
+    /// Fetches the end offsets of the changelogs. Without them, the assignor moves no task.
     fn find_ends(&mut self, tasks: &mut BTreeMap<TaskId, TaskFacts>) {
         let changelogs: Vec<TopicPartition> = tasks
             .values()
@@ -454,8 +453,7 @@ impl GroupLeader {
         });
     }
 
-    /// Whether members of the group have been told to read every partition. One that came while the leader was restarted would
-    /// belong to nobody.
+    /// Returns whether every input partition is assigned. One that was added while the leader restarted has no owner.
     fn are_all_read(&mut self, inputs: &[String], counts: &Counts) -> Result<bool, ClusterError> {
         let Some(assignments) = self.assignments()? else {
             return Ok(true);
@@ -472,7 +470,7 @@ impl GroupLeader {
         Ok(all.into_iter().all(|partition| read.contains(&partition)))
     }
 
-    /// Have topics grown, appeared or vanished?
+    /// Requests a rebalance if topics have grown, appeared or been deleted.
     fn look(&mut self, now: Now) {
         if self
             .watching
@@ -510,7 +508,7 @@ fn essential(topic: &TopicInfo) -> TopicInfo {
     topic
 }
 
-/// Nobody gets a task, and everybody hears why.
+/// Returns an empty assignment with `status` for every member.
 fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignments, ClusterError> {
     let error = match status.0 {
         MISSING_SOURCE_TOPICS => Instructions::MISSING_SOURCES,
@@ -528,7 +526,7 @@ fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignmen
         .collect())
 }
 
-/// Lists and names have lengths that the protocol can say.
+/// Converts an encoding error, which means that a list or a name is too long for the protocol.
 pub(super) fn written(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, ClusterError> {
     bytes.map_err(|error| {
         ClusterError::new(
@@ -539,7 +537,7 @@ pub(super) fn written(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, C
     })
 }
 
-/// What each task reads and restores from.
+/// Returns the input and changelog partitions of each task.
 fn facts(topology: &TopologyDescription, layout: &Layout, counts: &Counts) -> BTreeMap<TaskId, TaskFacts> {
     let part_of = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
         let count = |name: &str| counts.get(name).copied().unwrap_or(0);

@@ -1,6 +1,7 @@
-//! Membership of the process in its group, one member per stream thread, by either protocol.
+//! The control thread, which keeps one group member per stream thread.
 //!
-//! Both take the same commands and give the stream threads the same news, so that nobody else has to know which one is spoken.
+//! Both group protocols take the same commands and send the same events, so the stream threads need not know which is
+//! used.
 
 mod arrangements;
 mod classic;
@@ -22,9 +23,9 @@ use super::Next;
 use crate::clock::Now;
 
 pub(crate) enum Control {
-    /// The coordinator shares the tasks out.
+    /// The coordinator assigns the tasks.
     Streams(Box<StreamsControl>),
-    /// A member does.
+    /// The group leader assigns the tasks.
     Classic(Box<ClassicControl>),
 }
 
@@ -37,12 +38,12 @@ impl Control {
     }
 }
 
-/// The clock of the membership machines.
+/// Converts to the time unit of the membership state machines.
 fn millis(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Until a member wants to be stepped. Answers come by the waker; the second is for a patience that runs out meanwhile.
+/// Waits for the next deadline of a member, or for a response. The limit of one second serves status timeouts.
 fn wait_until(wake_ms: i64, now: Now) -> Next {
     let wake_at = u64::try_from(wake_ms.max(0)).map_or(Duration::ZERO, Duration::from_millis);
     Next::WaitUntil(wake_at.min(now.elapsed + Duration::from_secs(1)))

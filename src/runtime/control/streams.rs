@@ -1,4 +1,4 @@
-//! The heartbeats of all members of the process, one member per stream thread.
+//! Drives the members of a streams group, one per stream thread.
 
 use std::{
     sync::{
@@ -36,24 +36,24 @@ use crate::{
 struct Member {
     joining: Joining,
     membership: Membership,
-    /// The heartbeat, or the question for a description, that is under way.
+    /// The heartbeat or describe request in flight.
     in_flight: Option<RequestId>,
-    /// It is the question.
+    /// Whether `in_flight` is a describe request.
     describing: bool,
     complaints: Complaints,
     heartbeats: Heartbeats,
-    /// What it has joined with, of the [`Topologies`] of the process.
+    /// The index into [`Topologies::arrangements`] with which it joined.
     arrangement: usize,
-    /// How many the group has refused in a row.
+    /// The number of consecutive arrangements that the group has rejected.
     refused: usize,
     finished: bool,
 }
 
-/// What members join with.
+/// The topology descriptions with which members try to join.
 pub(crate) struct Topologies {
-    /// Descriptions that mean the same.
+    /// Equivalent descriptions that differ in order.
     pub(crate) arrangements: Vec<Arc<TopologyDescription>>,
-    /// Partitions are declared as they are, because the input has got more.
+    /// Whether existing partition counts are declared explicitly, because the input has grown.
     pub(crate) input_has_grown: bool,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct StreamsControl {
     members: Vec<Member>,
     missing_topic_patience: Duration,
     topologies: Topologies,
-    /// The arrangement that the group has taken last.
+    /// The arrangement that the group last accepted.
     taken: usize,
     state: Arc<StateMachine>,
     places: Arc<Places>,
@@ -219,7 +219,7 @@ fn something_else() -> ClusterError {
 }
 
 impl Member {
-    /// Begins with its arrangement of the topology.
+    /// Restarts the membership with the current arrangement of the topology.
     fn join_with(&mut self, topologies: &Topologies) {
         if let Some(topology) = topologies.arrangements.get(self.arrangement) {
             self.joining.config.topology = topology.clone();
@@ -227,7 +227,7 @@ impl Member {
         }
     }
 
-    /// Nothing can be done about the error, unless the group has the same topology in another order.
+    /// Handles a fatal error. After a topology mismatch, tries the remaining arrangements first.
     fn refused(&mut self, topologies: &Topologies, error: ClusterError) {
         let count = topologies.arrangements.len();
         if is_other_topology(&error) && self.refused + 1 < count {
@@ -242,7 +242,7 @@ impl Member {
         self.finished = true;
     }
 
-    /// Gives what the group will never take.
+    /// Handles a response, and returns any fatal error.
     fn answered(
         &mut self,
         group: &mut dyn GroupClient,
@@ -270,7 +270,8 @@ impl Member {
     ) -> Option<ClusterError> {
         let mut refused = None;
         let actions = self.membership.step(millis(now.elapsed), answer);
-        // Before the news: who hears of an assignment may commit at once, who hears of a loss must not.
+        // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
+        // lost them.
         let changed = self
             .joining
             .shared

@@ -97,7 +97,8 @@ impl Takeover {
         }))
     }
 
-    /// A member has joined or was fenced. Of two processes that start together, the later to join sees the other.
+    /// Schedules a check after a member joined or was fenced. Of two processes that start together, the later to join
+    /// sees the other.
     pub(super) fn membership_changed(&mut self, is_member: bool) {
         self.due = Some(Duration::ZERO);
         self.joined = true;

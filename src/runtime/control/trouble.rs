@@ -1,4 +1,4 @@
-//! What a group complains about: since when, and what it means.
+//! Tracks the group's status and the coordinator's errors, and reports those that persist.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::{
     runtime::state_machine::StateMachine,
 };
 
-/// How long joined topics, or internal topics that cannot be created, may be wrong before that is an error. Brokers try to create
-/// topics every ten seconds: this is three times.
+/// How long incorrect partitioning, or failed topic creation, may last before it is an error. Brokers try to create
+/// topics every ten seconds, so the latter allows three attempts.
 const STATUS_PATIENCE: Duration = Duration::from_secs(3);
 const CREATION_PATIENCE: Duration = Duration::from_secs(25);
-/// A coordinator that starts or moves refuses for so long; nobody has to know.
+/// A coordinator that is starting or moving rejects requests for about this long, which is not worth a warning.
 const COORDINATOR_MOVES: Duration = Duration::from_secs(5);
 /// How long `UNKNOWN_SERVER_ERROR` is retried.
 const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An error to be, and since when.
+/// An error to report if its cause persists, and the time at which it appeared.
 type Trouble = (Error, Duration);
 
-/// What the group complains about to one member.
+/// The problems that the group has reported to one member.
 #[derive(Default)]
 pub(super) struct Complaints {
     trouble: Option<Trouble>,
@@ -49,7 +49,7 @@ impl Complaints {
         })
     }
 
-    /// A new status, complete. True: the application is to stop.
+    /// Handles a new, complete group status. Returns whether it requests an application shutdown.
     pub(super) fn hear(&mut self, member: &str, status: &[GroupStatus], now: Duration) -> bool {
         let mut shutdown = false;
         let mut trouble = None;
@@ -84,7 +84,7 @@ impl Complaints {
         shutdown
     }
 
-    /// Trouble that does not go away is an error, once.
+    /// Takes the pending error if it has outlasted its timeout.
     pub(super) fn over(&mut self, now: Duration, missing_topic_patience: Duration) -> Option<Error> {
         let (error, since) = self.trouble.as_ref()?;
         let patience = match error.kind() {
@@ -98,7 +98,7 @@ impl Complaints {
     }
 }
 
-/// As the broker says it.
+/// Phrases in the broker's status detail.
 pub(super) const NO_RIGHT: &str = "Unauthorized to CREATE";
 pub(super) const NOT_CREATED: &str = "Creation failed";
 
@@ -106,14 +106,14 @@ fn cannot_be_created(detail: &str) -> bool {
     detail.contains(NOT_CREATED) || detail.contains(NO_RIGHT)
 }
 
-/// The time in which no answer of the group coordinator was of use.
+/// A period in which the group coordinator returned only retriable errors.
 #[derive(Default)]
 pub(super) struct Outage {
     since: Option<Duration>,
 }
 
 impl Outage {
-    /// An outage is told once in a while, and remembered for whoever waits for its end.
+    /// Records the result of a request. An outage is logged periodically, and kept for callers that time out waiting.
     pub(super) fn note(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
         let error = error.filter(|e| matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown));
         state.set_trouble(error.map(|e| e.message.clone()));
@@ -130,19 +130,19 @@ impl Outage {
     }
 }
 
-/// The trouble after a new status. `creating`: internal topics are still missing.
+/// Returns the pending error after a new status. `creating` is true while internal topics are missing.
 fn lasting(before: Option<Trouble>, new: Option<Error>, creating: bool, now: Duration) -> Option<Trouble> {
     match (new, before) {
         (Some(new), Some((old, since))) if old.kind() == new.kind() => Some((new, since)),
         (Some(new), _) => Some((new, now)),
-        // Between two attempts to create topics the broker does not say that the last one has failed.
+        // Between two attempts to create topics, the broker's status omits the last failure.
         (None, before) => before.filter(|(error, _)| creating && error.kind() == ErrorKind::Fatal),
     }
 }
 
 const CHANGELOG: &str = "-changelog";
 
-/// The error for "Existing topic <name> has different number of partitions: expected <n>, found <m>"; None: something else is said.
+/// Converts the status "Existing topic NAME has different number of partitions: expected N, found M" into an error.
 fn grown_input(detail: &str) -> Option<Error> {
     let (_, rest) = detail.split_once("Existing topic ")?;
     let (topic, rest) = rest.split_once(" has different number of partitions: expected ")?;

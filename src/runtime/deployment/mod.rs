@@ -1,11 +1,11 @@
-//! Does the group fit this version of the application? Asked before the first thread starts.
+//! Checks at start-up that the group matches this version of the application, and recreates it if necessary.
 //!
-//! A streams group keeps the topology it was made with, and takes members with no other. Another version needs a new group, which
-//! has to begin where the old one stopped: the committed offsets go with it. While there are members nothing is touched. The offsets
-//! lie in a group of their own between the end of the old group and the beginning of the new one, so that an instance that is killed
-//! in between, or a second one that starts at the same time, finds them; it goes only when the new group has every one of them.
+//! A streams group only admits members with the topology it was created with. Another version needs a new group with
+//! the same committed offsets. A group that has members is never changed. During the switch, the offsets are kept in a
+//! backup group, where an instance finds them after a crash or a concurrent start. The backup is deleted only once the
+//! new group has all of them.
 //!
-//! State without any group is the other thing to notice: its input would count a second time.
+//! The check also detects state without a group, whose input would be processed twice.
 
 mod operator;
 
@@ -35,9 +35,9 @@ const FORBIDDEN: [i32; 3] = [
     CLUSTER_AUTHORIZATION_FAILED,
 ];
 
-/// Why an attempt did not come to its end.
+/// The failure of one attempt.
 enum Trouble {
-    /// Passes by itself, perhaps; if not, this is the error.
+    /// Retry until the start-up timeout, then report this error.
     Wait(Error),
     Final(Error),
 }
@@ -53,17 +53,17 @@ impl From<ClusterError> for Trouble {
 
 type Attempt<T = ()> = std::result::Result<T, Trouble>;
 
-/// Brings group and topology together. Stepped until it is done; every step begins with a look at how things are.
+/// Prepares the group for this topology. Every step starts by reading the cluster's current state.
 pub(crate) struct Deployment {
     config: Arc<StreamsConfig>,
-    /// As the topology says it.
+    /// The description of the topology.
     declared: Arc<TopologyDescription>,
-    /// The same, where input has grown with the partition counts that repartition topics have.
+    /// `declared`, with the existing partition counts of repartition topics whose input has grown.
     description: Arc<TopologyDescription>,
-    /// A source topic that is read from its beginning.
+    /// A source topic that is read from its earliest offset.
     source: Option<Arc<str>>,
     began: Option<Duration>,
-    /// The settings of the group have been seen to.
+    /// Whether the group's configuration has been applied.
     configured: bool,
     /// Members with another topology were found in the group.
     pub(super) met_previous_version: bool,
@@ -83,12 +83,12 @@ impl Deployment {
         }
     }
 
-    /// What the application joins its group with.
+    /// Returns the description with which members join.
     pub(crate) fn description(&self) -> Arc<TopologyDescription> {
         self.description.clone()
     }
 
-    /// None: the application may join its group. Some: ask again after this time.
+    /// Returns `None` once the application may join its group, or else the backoff before the next step.
     pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
         if self.description.subtopologies.is_empty() {
             return Ok(None);
@@ -109,7 +109,7 @@ impl Deployment {
         self.configure(operator)?;
         let group = &self.config.application_id;
         let found = match operator.groups.describe(group, REQUEST_LIMIT) {
-            // Whoever joins hears it, too, and knows better what it means.
+            // The join will fail with the same error, and explain it better.
             Err(error) if error.code == UNSUPPORTED_VERSION => return Ok(()),
             found => found?,
         };
@@ -118,7 +118,8 @@ impl Deployment {
         };
         let members = found.members;
         let Some(changes) = self.changes_since(found) else {
-            // A deployment was interrupted. If a member that had lost its session recreated the group, only the copy has the offsets.
+            // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
+            // has the offsets.
             if !self.copy(operator)?.is_empty() {
                 self.finish(operator)?;
             }
@@ -139,7 +140,7 @@ impl Deployment {
         self.take_over(operator, &changes)
     }
 
-    /// What the application asks of its group lies with the brokers. Who may not change it goes on with what is there.
+    /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
     fn configure(&mut self, operator: &mut Operator<'_>) -> Attempt {
         let configs = self.config.group.of_streams_group();
         if std::mem::replace(&mut self.configured, true) || configs.is_empty() {
@@ -165,7 +166,7 @@ impl Deployment {
         }
     }
 
-    /// A classic group knows no topology. Only members of the other protocol stand in the way.
+    /// A classic group has no topology, so only members of a streams group can conflict with it.
     fn in_classic_group(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
         let members = self.streams_group(operator)?.map_or(0, |group| group.members);
@@ -179,7 +180,7 @@ impl Deployment {
         self.without_group(operator)
     }
 
-    /// The group as its coordinator describes it. For an application with a classic group it need not be there, nor be known.
+    /// Describes the streams group. With the classic protocol, a broker without streams groups is not an error.
     fn streams_group(&self, operator: &mut Operator<'_>) -> Attempt<Option<GroupDescription>> {
         match operator.groups.describe(&self.config.application_id, REQUEST_LIMIT) {
             Err(error) if error.code == UNSUPPORTED_VERSION && self.config.group.is_classic() => Ok(None),
@@ -190,8 +191,8 @@ impl Deployment {
     fn changes_since(&self, group: GroupDescription) -> Option<Changes> {
         let mut old = group.topology?;
         if group.members == 0 {
-            // A number that this start has declared for an input that has grown may be the one that the coordinator had derived.
-            // Then the group would refuse it.
+            // A partition count declared for grown input may equal the one that the coordinator derived. The group
+            // would still reject it, so it must count as a change.
             forget_derived(&mut old, &self.declared);
         }
         changes(&old, &self.description)
@@ -208,7 +209,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// What the group holds against this version, and why it is not changed.
+    /// Returns an error that lists the changes, and the reason why the group is not recreated.
     fn refused(&self, why: &str, changes: &Changes) -> Error {
         const MOST: usize = 8;
         let mut list = changes
@@ -226,7 +227,7 @@ impl Deployment {
         Error::new(ErrorKind::TopologyChanged, message)
     }
 
-    /// Whether everything that is there has its place in the new version.
+    /// Fails if `topology_changes` forbids the change, by default because state or records would be lost.
     fn check(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
         match self.config.topology_changes {
             TopologyChanges::Always => return Ok(()),
@@ -270,7 +271,7 @@ impl Deployment {
             "recreating the group for this topology"
         );
         for (topic, settings) in &changes.settings {
-            // Topics keep the settings they were created with, whatever the group says.
+            // The group applies settings only when it creates a topic.
             if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_LIMIT) {
                 tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
             }
@@ -279,7 +280,7 @@ impl Deployment {
         if !offsets.is_empty() {
             operator.groups.commit(&self.copy_name(), &offsets, REQUEST_LIMIT)?;
         }
-        // Another instance may have done all this meanwhile, and gone on.
+        // Another instance may have recreated the group and resumed processing in the meantime.
         let again = operator.committed(group)?;
         let same = operator.groups.describe(group, REQUEST_LIMIT)?;
         let still = same.is_some_and(|group| self.changes_since(group).is_some());
@@ -290,7 +291,7 @@ impl Deployment {
         self.finish(operator)
     }
 
-    /// Gives the group what the copy has and the group has not.
+    /// Commits the backed-up offsets that the group lacks, then deletes the backup.
     fn finish(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
         let copy = self.copy(operator)?;
@@ -316,7 +317,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// The first start; or the group was deleted: by a deployment that was interrupted, or by somebody.
+    /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
     fn without_group(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
         if !self.copy(operator)?.is_empty() {
@@ -338,7 +339,7 @@ impl Deployment {
         if with_rows.is_empty() {
             return self.begin(operator);
         }
-        // Asked again: another instance may have made the group, and rows, in between.
+        // Check again, because another instance may have created the group and written state in the meantime.
         if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_LIMIT)?.is_some() {
             return Err(self.again());
         }
@@ -350,8 +351,8 @@ impl Deployment {
         Err(Trouble::Final(Error::new(ErrorKind::OffsetsLost, message)))
     }
 
-    /// Brokers forget a group without members and offsets within minutes. One that failed before its first commit would look like one
-    /// that was deleted: so there is an offset from the beginning, that of the first record of some partition.
+    /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
+    /// an application that failed before its first commit would otherwise seem to have lost its offsets.
     fn begin(&self, operator: &mut Operator<'_>) -> Attempt {
         let Some(source) = &self.source else { return Ok(()) };
         let Some((partition, (first, _))) = operator.bounds(source)?.into_iter().next() else {
@@ -366,7 +367,7 @@ impl Deployment {
             .groups
             .commit(&self.config.application_id, &[offset], REQUEST_LIMIT);
         match committed {
-            // A classic group with members: one of them has been here.
+            // The classic group has members, so one of them has already done this.
             Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),
             committed => Ok(committed?),
         }
@@ -380,14 +381,14 @@ impl Deployment {
         Trouble::Wait(Error::new(ErrorKind::Retry, message))
     }
 
-    /// The group that keeps the offsets meanwhile.
+    /// Returns the ID of the group that holds the offsets during a deployment.
     fn copy_name(&self) -> String {
         format!("{}-topology-change", self.config.application_id)
     }
 
     fn copy(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
         match operator.committed(&self.copy_name()) {
-            // Who has no right to it has not made one either.
+            // Without access to the backup group, the application cannot have created it.
             Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
             committed => Ok(committed?),
         }
@@ -404,13 +405,13 @@ fn read_from_its_beginning(topology: &Topology) -> Option<Arc<str>> {
     })
 }
 
-/// The group was made with another topology, or with the same one in another order.
+/// Returns whether the group was created with another topology, or with the same one in another order.
 pub(super) fn is_other_topology(error: &ClusterError) -> bool {
     error.code == INVALID_REQUEST && error.message.contains("Topology updates")
 }
 
-/// The error of a member that its group will never take. The group may hold against it what no description shows.
-/// `input_has_grown`: numbers of partitions are declared that the group may have derived.
+/// Explains a join that was rejected permanently, possibly for a difference that the group's description does not show.
+/// `input_has_grown` is true if the member declared partition counts that the group may have derived.
 pub(super) fn refused_join(error: ClusterError, input_has_grown: bool) -> Error {
     if !is_other_topology(&error) {
         return error.into();

@@ -1,4 +1,4 @@
-//! What is asked of a cluster before the application takes part in it.
+//! The admin requests that precede joining the group.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,14 +6,14 @@ use crate::cluster::{Admin, GroupAdmin, Isolation, OffsetToCommit, Result, Topic
 
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// The cluster, from outside of any group.
+/// Admin access to the cluster, without group membership.
 pub(crate) struct Operator<'a> {
     pub(crate) groups: &'a mut dyn GroupAdmin,
     pub(crate) admin: &'a mut dyn Admin,
 }
 
 impl Operator<'_> {
-    /// First offset and end of each partition of a topic; nothing if it does not exist.
+    /// Returns the start and end offsets of each partition, or nothing if the topic does not exist.
     pub(super) fn bounds(&mut self, topic: &str) -> Result<Vec<(TopicPartition, (i64, i64))>> {
         let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_LIMIT)?;
         if partitions.is_empty() {
@@ -25,7 +25,7 @@ impl Operator<'_> {
         Ok(partitions.into_iter().zip(offsets).collect())
     }
 
-    /// Those of the topics that hold anything.
+    /// Returns the topics that are not empty.
     pub(super) fn with_records(&mut self, topics: &[String]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for topic in topics {
@@ -36,7 +36,7 @@ impl Operator<'_> {
         Ok(found)
     }
 
-    /// How many offsets of a topic are behind what is committed.
+    /// Returns the total lag of a topic.
     pub(super) fn unprocessed(&mut self, topic: &str, committed: &[OffsetToCommit]) -> Result<i64> {
         let left = self.bounds(topic)?.into_iter().map(|(partition, (first, end))| {
             let known = committed.iter().find(|o| o.partition == partition);
@@ -45,7 +45,7 @@ impl Operator<'_> {
         Ok(left.sum())
     }
 
-    /// What a group has committed, in order. Without topics that have been deleted: their offsets are of no use, and cannot be
+    /// Returns a group's committed offsets, sorted. Those of deleted topics are omitted, because they cannot be
     /// committed again.
     pub(super) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let mut offsets = self.groups.committed(group, REQUEST_LIMIT)?;

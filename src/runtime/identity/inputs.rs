@@ -19,7 +19,7 @@ enum Missing {
     Lost(Option<i64>),
 }
 
-/// What a task's state says about its past.
+/// What a task's state reveals about its earlier input.
 struct History<'a> {
     local: Option<&'a Lineage>,
     /// No other instance has written to the changelogs since the local lineage was recorded.
@@ -116,7 +116,7 @@ impl Survey<'_> {
             .local
             .filter(|_| history.holds_input)
             .and_then(|lineage| lineage.position(topic));
-        // An outdated directory cannot tell whether another instance has processed the new topic.
+        // An outdated directory does not show whether another instance has processed the new topic.
         let local = local.filter(|known| history.local_is_current || is_same(known));
         let known: Vec<LogPosition> = self.committed_positions(topic).chain(local).collect();
         let last = known.iter().copied().filter(is_same).map(|known| known.offset).max();

@@ -1,4 +1,4 @@
-//! Checks, when a task is opened, that its committed offsets and its local state belong to the logs that the brokers have now.
+//! Checks, when a task is opened, that its committed offsets and its local state belong to the brokers' current logs.
 
 mod inputs;
 mod stores;
@@ -58,7 +58,7 @@ pub(crate) struct Identified {
     pub(super) is_wiped: bool,
 }
 
-/// What the brokers say about the logs of a task.
+/// The brokers' metadata for the logs of a task.
 pub(super) struct Survey<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
@@ -166,7 +166,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Returns what the task's committed offsets say about a topic.
+    /// Returns the positions in `topic` that the task's offset metadata records.
     fn committed_positions(&self, topic: &str) -> impl Iterator<Item = LogPosition> {
         self.committed
             .values()

@@ -12,12 +12,12 @@ use crate::{
 const CLOCK_MARGIN_MS: i64 = 120_000;
 
 impl Survey<'_> {
-    /// Fails if the changelog no longer has the state that the committed offsets stand for.
+    /// Fails if the changelog no longer has the state that matches the committed offsets.
     pub(super) fn check_changelog(&self, changelog: &Changelog) -> Result<(), Error> {
         let (topic, end) = (&changelog.partition.topic, changelog.bounds.end);
         for known in self.committed_positions(topic) {
             let is_recreated = LogId::differ(known.id, self.ids.of(topic));
-            // A task stops when its changelog goes back, so it has not written this much itself.
+            // A task stops when its changelog is truncated, so it cannot have written this much itself.
             if is_recreated && end >= known.offset.max(1) {
                 tracing::warn!(
                     topic = &**topic,

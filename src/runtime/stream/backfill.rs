@@ -22,7 +22,7 @@ use crate::{
 const MAX_ATTEMPTS: u32 = 10;
 
 enum Stage {
-    /// Commits the marker first, so that a partly written changelog is never taken for a complete one.
+    /// Commits the marker first, so that a partly written changelog is never mistaken for a complete one.
     Begin,
     AwaitCommit,
     /// Logs the rows of the local store, which may have some that retention has deleted from the source topic.
@@ -49,7 +49,7 @@ struct Backfill {
 #[derive(Default)]
 pub(super) struct Backfills {
     pending: BTreeMap<TaskId, Vec<Backfill>>,
-    /// How often each changelog partition was begun.
+    /// The number of attempts for each changelog partition.
     attempts: BTreeMap<TopicPartition, u32>,
 }
 
@@ -89,7 +89,8 @@ impl Backfills {
         }
     }
 
-    /// Writes one batch. None: the task has nothing to backfill and may process input. Otherwise, whether there was progress.
+    /// Writes one batch and returns whether there was progress, or `None` if the task has nothing to backfill and may
+    /// process input.
     pub(super) fn step(
         &mut self,
         task: &mut Task,
@@ -241,7 +242,7 @@ impl Backfill {
     }
 }
 
-/// Passes one batch to `each`. None: nothing has arrived. Otherwise, whether `end` is reached.
+/// Passes one batch to `each`. Returns whether `end` is reached, or `None` if nothing has arrived.
 fn read(
     consumer: &mut dyn Consumer,
     partition: &TopicPartition,

@@ -1,8 +1,8 @@
 //! Bounds the downstream work that waits in the record caches of a thread.
 //!
-//! A commit needs empty caches, so it cannot interrupt their flush. Instead, each flush is timed, and the caches hold no more
-//! updates than can be flushed within a part of the transaction timeout. Beyond that the oldest updates leave round by round,
-//! like records. Cheap work never reaches the budget. A cache that fills before its first flush is sampled.
+//! A commit needs empty caches, so it cannot interrupt their flush. Instead, each flush is timed, and the caches hold
+//! no more updates than can be flushed within a fraction of the transaction timeout. The oldest excess updates are
+//! flushed round by round. Cheap work never reaches the budget. A cache that fills before its first flush is sampled.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,13 +18,13 @@ use crate::{
     task::Task,
 };
 
-/// A cache of unknown cost gives up one update for every so many that wait in its sub-topology.
+/// A cache of unknown cost flushes one sample for this many updates that wait in its sub-topology.
 const UPDATES_PER_SAMPLE: usize = 64;
-/// After so many flushed updates the cost counts as known.
+/// The number of flushed updates after which the cost counts as known.
 const SAMPLES: usize = 32;
-/// Earlier measurements weigh at most as much as so many updates.
+/// The maximum weight of earlier measurements, in updates.
 const HISTORY: usize = 1024;
-/// With room for so many updates, the caches are checked after a batch and not after each record.
+/// With room for this many updates, the caches are checked after each batch instead of each record.
 const AMPLE_ROOM: usize = 64 * BATCH;
 
 /// Measurements of one cache, shared by the tasks of a sub-topology. They outlive an abort.
@@ -32,13 +32,13 @@ const AMPLE_ROOM: usize = 64 * BATCH;
 struct Cost {
     /// Updates flushed so far.
     flushed: usize,
-    /// The number of updates that the averages stand for.
+    /// The number of updates that the averages represent.
     weight: usize,
     /// Average seconds to flush one update.
     own: f64,
     /// Average number of updates that one update adds to each cache of the task.
     spills: Vec<f64>,
-    /// `own`, and the cost of `spills`.
+    /// `own` plus the cost of `spills`.
     total: f64,
     /// Updates in this cache in all tasks.
     waiting: usize,
@@ -136,12 +136,12 @@ impl CacheBudget {
                 .sum::<f64>()
     }
 
-    /// Whether the task has to flush before it takes more records.
+    /// Returns whether the task has to flush before it takes more records.
     pub(super) fn blocks(&self, task: &Task) -> bool {
         cached_updates(task.graph()) > 0 && task.is_dirty() && self.seconds_left() < 0.0
     }
 
-    /// Returns the number of [`cached_updates`] at which the task has to end its batch, if it may get there.
+    /// Returns the number of [`cached_updates`] at which the task must end its batch, if that is within reach.
     pub(super) fn limit(&self, task: &Task) -> Option<usize> {
         let left = self.seconds_left().max(0.0);
         let room = self.caches(task).map(|(cache, cost)| match cost.next_sample(cache) {
@@ -214,7 +214,7 @@ impl CacheBudget {
         for (before, after) in spills.iter_mut().zip(&self.counted) {
             *before = after.saturating_sub(*before);
         }
-        // A flush that has failed because its transaction timed out is the most important one to learn from.
+        // Measure failed flushes too: one whose transaction timed out is the most important sample.
         let updates = match &result {
             Ok(()) => held.min(most),
             Err(_) => held.saturating_sub(cache.updates()).max(1),

@@ -1,4 +1,4 @@
-//! Commits of a thread: when, of what, and what follows from each outcome.
+//! Schedules the commits of a stream thread and handles their outcomes.
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
@@ -14,25 +14,25 @@ use crate::{
     runtime::{Next, updater::Command},
 };
 
-/// What a commit under way is for.
+/// The reason for the commit in progress.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    /// Making the first producer ready.
+    /// Initializes the first producer.
     Init,
     Regular,
-    /// These tasks are given back afterwards.
+    /// Precedes the revocation of these tasks.
     Revoke(TaskLists),
-    /// Undoing everything since the last commit.
+    /// Discards all work since the last commit.
     Abort,
 }
 
-/// After so many commits that came to nothing, one after the other, the thread gives up.
+/// The thread fails after this many consecutive aborts.
 const MAX_ABORTS: u32 = 20;
-/// The backoff grows with each of the first so many aborts.
+/// The number of aborts over which the backoff grows.
 const BACKOFF_STEPS: u32 = 10;
 /// The errors of a commit by a member that the group has removed.
 const REMOVED: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
-/// Longest sleep while a commit is under way, in case a client forgets to wake us.
+/// The longest wait during a commit, in case a client misses a wake-up.
 const POLL: Duration = Duration::from_millis(20);
 
 impl StreamThread {
@@ -59,7 +59,7 @@ impl StreamThread {
     }
 
     pub(super) fn begin_commit(&mut self, purpose: Purpose, now: Now) -> Result<()> {
-        // First: should flushing fail, the tasks are still to be given back when that is undone.
+        // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
         self.commit_requested = false;
         let span = self.notes.commit_begins(self.cx.index, now);
@@ -90,16 +90,16 @@ impl StreamThread {
         Ok(())
     }
 
-    /// Of this thread in [`Metrics::committing`](crate::metrics::counters::Metrics).
+    /// Returns this thread's bit in [`Metrics::committing`](crate::metrics::counters::Metrics).
     fn bit(&self) -> u64 {
         1 << (self.cx.index % 64)
     }
 
-    /// Nothing since the last commit is to take effect.
+    /// Starts discarding all work since the last commit.
     pub(super) fn abort(&mut self, cause: ClusterError) {
         tracing::warn!(thread = self.cx.index, error = %cause, class = ?cause.class, "everything since the last commit is undone");
         self.purpose = match std::mem::replace(&mut self.purpose, Purpose::Abort) {
-            // They are given back when everything is undone: the group waits for that.
+            // The group is waiting for these tasks, so revoke them after the abort.
             Purpose::Revoke(lists) => Purpose::Revoke(lists),
             _ => Purpose::Abort,
         };
@@ -143,9 +143,9 @@ impl StreamThread {
                     .is_committed(self.slots.values().filter_map(Slot::running), now);
                 for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                     let positions = self.output.take_positions(task.id());
-                    // Who commits has the task, and with it the newest state there is.
+                    // A successful commit proves ownership, so this state is the latest.
                     task.graph().state().is_whole_at_ms(now.wall_ms);
-                    // A failure leaves the purpose as it is: tasks to be given back are given back after the recovery.
+                    // An error leaves `purpose` unchanged, so a pending revocation follows the recovery.
                     task.committed(positions)?;
                     for (partition, offset) in task.committed_offsets() {
                         self.cx.updater.processed.is_committed(partition, offset);
@@ -192,7 +192,7 @@ impl StreamThread {
         })
     }
 
-    /// Nothing took effect: every task starts again from what is committed. Whether it is still ours, the next heartbeat says.
+    /// Restarts every task from its last commit. The next heartbeat shows whether it is still assigned.
     fn undone(&mut self, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.

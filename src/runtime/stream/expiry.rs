@@ -1,9 +1,11 @@
-//! Keeps the offsets of quiet partitions from expiring, and makes it detectable when one expires all the same.
+//! Keeps the offsets of idle partitions from expiring, and makes an expiry detectable.
 //!
-//! A task without stores has no memory other than its offset, yet its output may be part of the state downstream. So each thread
-//! probes which source partitions of the application have an offset (the coverage), and every offset carries that in its metadata.
+//! A stateless task remembers only its offset, yet its output may be part of the state downstream. Each thread
+//! therefore probes which source partitions of the application have an offset (the coverage), and stores that in the
+//! metadata of every offset.
 //!
-//! Offsets are committed again only after a probe has succeeded: an idle application outlasts any outage, and a commit does not.
+//! Offsets are recommitted only after a successful probe, because a commit would fail during an outage that an idle
+//! application can otherwise survive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,7 +58,7 @@ impl Expiry {
         }
     }
 
-    /// Probes now and then at growing intervals, because other members may be committing start positions, too.
+    /// Probes immediately, then at growing intervals, because other members may also be committing start positions.
     pub(super) fn probe_soon(&mut self, now: Now) {
         (self.probe_at, self.backoff) = (now.elapsed, BACKOFF);
     }

@@ -14,10 +14,10 @@ use crate::{
     task::{LogId, Resume, Task},
 };
 
-/// How often a partition that is missing is asked for.
+/// The retry interval for a missing partition.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Takes what has arrived for partitions with room.
+/// Moves fetched records into the task's input buffers that have room.
 pub(super) fn fetch(
     task: &mut Task,
     consumer: &mut dyn Consumer,
@@ -75,8 +75,8 @@ pub(super) fn fetch(
     Ok(())
 }
 
-/// Passes the result of a fetch on if it continues the log that the task has read. Otherwise assigns the partition again where the
-/// task continues, and returns `Fetched::Nothing`.
+/// Returns the result of a fetch if it continues the log that the task has read. Otherwise reassigns the partition at
+/// the task's next offset, and returns `Fetched::Nothing`.
 fn check(
     task: &mut Task,
     consumer: &mut dyn Consumer,
@@ -134,7 +134,7 @@ fn refused(
     Ok(())
 }
 
-/// The brokers know no such partition: a topic that is being created anew is no reason to give up.
+/// Waits up to `timeout` for a partition that is unknown to the brokers, because its topic may be being recreated.
 fn wait_for(
     task: &mut Task,
     input: usize,

@@ -206,7 +206,7 @@ impl StreamThread {
         Ok((processed, now))
     }
 
-    /// Returns whether tasks wait for each other as long as it takes, which helps only if this thread has all of them.
+    /// Returns whether tasks wait for each other indefinitely, which helps only if this thread has all of them.
     fn waiting_policy(&self) -> (bool, Timeouts) {
         let (config, topology) = (&self.cx.config, &self.cx.topology);
         let has_all_tasks = topology.subtopologies().iter().all(|part| {
@@ -317,8 +317,8 @@ impl Pass<'_> {
         Ok(records)
     }
 
-    /// Cached updates that could become late leave before the next task runs. Others leave once in each commit interval of
-    /// event time, as they do with live input.
+    /// Flushes cached updates that could become late before the next task runs. Others are flushed once per commit
+    /// interval of event time, as with live input.
     fn flush_delayed(&mut self, task: &Task, group: &mut Group) -> Result<()> {
         let stream_time = task.graph().stream_time();
         let flushed_at = group.flushed_at.entry(task.id()).or_insert(stream_time);

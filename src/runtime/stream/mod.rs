@@ -1,4 +1,4 @@
-//! A stream thread as a stepped machine: news of the group, fetch, process a bounded batch, punctuate, maybe commit.
+//! The loop of a stream thread: handle group events, fetch, process a bounded batch, punctuate, and commit if due.
 
 mod assignment;
 mod backfill;
@@ -64,12 +64,13 @@ use crate::{
     task::Output,
 };
 
-/// Records of one task that are processed before anything else is looked at.
+/// The maximum number of records that a task processes in one turn.
 const BATCH: usize = 1000;
 const BACKOFF: Duration = Duration::from_millis(100);
-/// What a commit may take after its transaction can have timed out.
+/// How much longer than the transaction timeout a commit may take.
 const BEYOND_THE_TRANSACTION: Duration = Duration::from_secs(5);
-/// How long the cluster may be out of reach before a thread gives up: the default of `task.timeout.ms` in Kafka Streams.
+/// How long the cluster may be unreachable before a thread fails. This is the default `task.timeout.ms` of Kafka
+/// Streams.
 const ENDURANCE: Duration = Duration::from_secs(300);
 
 /// What a thread shares with the rest of the instance.
@@ -93,21 +94,21 @@ pub(crate) struct ThreadContext {
     pub(crate) sources: Arc<SourceCounts>,
 }
 
-/// How a thread ended.
+/// The result of a thread that has stopped.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) failure: Option<(Error, UncaughtAction)>,
 }
 
-/// What a thread does about an error.
+/// The response to an error.
 enum Recovery {
     Abort(ClusterError),
     Fail(Error),
 }
 
-/// One stream thread.
+/// Processes and commits the tasks that are assigned to one group member.
 pub(crate) struct StreamThread {
-    // Tasks hold lent batches of the consumer: they go first.
+    // Tasks borrow batches from the consumer, so they must be dropped first.
     slots: BTreeMap<TaskId, Slot>,
     consumer: Box<dyn Consumer>,
     output: Rc<Output>,
@@ -115,7 +116,7 @@ pub(crate) struct StreamThread {
     cx: ThreadContext,
     link: MemberLink,
     news: VecDeque<ToThread>,
-    /// Standbys and warm-ups: the state updater keeps copies of their state.
+    /// The standby and warm-up tasks, which the state updater maintains.
     passive: TaskLists,
     asking: Asking,
     starts: starts::Starts,
@@ -127,28 +128,28 @@ pub(crate) struct StreamThread {
     overlap: overlap::Overlap,
     next_commit: Duration,
     commit_requested: bool,
-    /// Those of [`StopFlags`] that have been answered.
+    /// The number of commit requests in [`StopFlags`] that have been served.
     commits_wanted: u64,
     aborts_in_a_row: u32,
     /// The identity under which the group rejected the last commit.
     rejected_as: Option<crate::cluster::GroupIdentity>,
-    /// Of the last commit.
+    /// The signature of the last commit.
     signature: i64,
     resume_at: Duration,
-    /// The task at which time was up in the last round.
+    /// The task at which the last round ran out of time.
     worked_last: Option<TaskId>,
-    /// No round begins earlier.
+    /// The earliest start of the next round.
     next_round: Duration,
     caches: CacheBudget,
     interleaving: interleave::Interleaving,
     /// The longest step since the last commit or abort.
     longest_step: Duration,
-    /// Since when it has been stopping.
+    /// When the shutdown began.
     leaving: Option<Duration>,
     failing: Option<Failing>,
     ended: Option<Ended>,
     sent_seen: u64,
-    /// Tasks whose state has to be wiped when they are closed.
+    /// Tasks with corrupt state, which is wiped when they are closed.
     damaged: Vec<String>,
     backfills: backfill::Backfills,
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
@@ -168,7 +169,7 @@ impl StreamThread {
         let mut commit = CommitMachine::new(Settings {
             exactly_once,
             backoff: BACKOFF,
-            // By then the coordinator has rolled back what it was not told to commit: asking costs nothing any more.
+            // By then the coordinator has aborted an unfinished transaction, so fencing it loses nothing.
             patience: cx.config.transaction_timeout + BEYOND_THE_TRANSACTION,
             endurance: ENDURANCE,
         });
@@ -216,7 +217,7 @@ impl StreamThread {
         }
     }
 
-    /// As much as can be done without waiting, but no more than a batch of each task.
+    /// Does as much as possible without blocking, but processes at most one batch per task.
     pub(crate) fn step(&mut self, now: Now) -> Next {
         if self.ended.is_some() {
             return Next::Stopped;
@@ -244,7 +245,7 @@ impl StreamThread {
         if self.cx.stop.kill() {
             return Ok(self.killed());
         }
-        // Who has said goodbye goes, although somebody may want the thread again: another one takes its place.
+        // Shutdown is irreversible: a later scale-up starts a new thread.
         let leaves = self.leaving.is_some() || self.cx.stop.requested_of(self.cx.index);
         if leaves && self.begins_to_leave(now) {
             return Ok(self.killed());
@@ -253,7 +254,7 @@ impl StreamThread {
         self.offsets.pump();
         self.hear_of_failure()?;
         if self.commit.is_flushing() && self.news.iter().any(|news| matches!(news, ToThread::Lost)) {
-            // At least once, nothing else keeps our old values from being written behind those of the new owner.
+            // Under at-least-once, only an abort keeps stale values from being written after those of the new owner.
             self.abort(lost());
         }
         if !self.commit.is_idle() {
@@ -266,7 +267,7 @@ impl StreamThread {
         }
         if let Err(e) = self.output.serve() {
             match e.class {
-                // A right that is missing is still missing when everything is done once more.
+                // Reprocessing cannot fix a fatal error such as a missing ACL.
                 ErrorClass::Fatal => self.fail(e.into(), now),
                 _ => self.abort(e),
             }
@@ -301,7 +302,7 @@ impl StreamThread {
         })
     }
 
-    /// A group that will never take us is no reason to wait for the first producer, which may not get ready either.
+    /// Reports a rejected membership without waiting for the first producer, which may never become ready either.
     fn hear_of_failure(&mut self) -> Result<()> {
         let failed = |news: &ToThread| matches!(news, ToThread::Failed(_));
         if matches!(self.purpose, Purpose::Init)
@@ -314,8 +315,8 @@ impl StreamThread {
         Ok(())
     }
 
-    /// Errors of the producer and of a database mean "undo and continue"; everything else ends the thread. `can_abort`: the
-    /// error is not that of a commit itself.
+    /// Chooses an abort for errors of the producer or a database, and fails the thread for all others. `can_abort` is
+    /// false for an error of the commit itself.
     fn recovery_from(&mut self, error: Error, can_abort: bool) -> Recovery {
         match self.output.error() {
             Some(cause) if cause.class != ErrorClass::Fatal && can_abort => {
@@ -387,15 +388,15 @@ impl StreamThread {
     }
 }
 
-/// Where the numbers begin that tell the commits of this thread from all others: far from where any other thread begins.
+/// Returns a pseudo-random start for this thread's commit signatures, so that they differ from those of other threads.
 fn first_signature(cx: &ThreadContext, now: Now) -> i64 {
     let mut hasher = DefaultHasher::new();
     (&*cx.process_id, cx.index, now.wall_ms, now.elapsed).hash(&mut hasher);
     hasher.finish().cast_signed()
 }
 
-/// A database that failed is closed and opened again, with everything since the last commit undone: recovery decides from what is
-/// on disk and in the changelog.
+/// Returns whether a database failed. The thread then aborts and reopens it, which recovers from the disk and the
+/// changelog.
 fn may_reopen(error: &Error) -> bool {
     let failed = matches!(
         error.state_error(),
@@ -417,7 +418,7 @@ fn state_failed(error: &Error) -> ClusterError {
     ClusterError {
         class: ErrorClass::Corrupted,
         code: 0,
-        // What the disk said is what helps whoever reads the log.
+        // The storage error is the most useful part of the log entry.
         message: match error.state_error() {
             Some(cause) => format!("{error}: {cause}"),
             None => error.to_string(),

@@ -1,4 +1,4 @@
-//! The thread's own connection to the group coordinator: commits and fetches of offsets.
+//! The stream thread's own connection to the group coordinator, for committing and fetching offsets.
 
 use rustc_hash::FxHashMap;
 
@@ -9,7 +9,7 @@ use crate::{
     task::Output,
 };
 
-/// Keeps answers until somebody asks for them.
+/// Buffers each response until its requester takes it.
 pub(super) struct OffsetClient {
     group: Box<dyn GroupClient>,
     answers: FxHashMap<RequestId, Result<GroupResponse, ClusterError>>,
@@ -54,7 +54,7 @@ impl OffsetClient {
     }
 }
 
-/// The outside world of the commit machine.
+/// Connects the commit state machine to the thread's clients.
 pub(super) struct Io<'a> {
     pub(super) output: &'a Output,
     pub(super) offsets: &'a mut OffsetClient,

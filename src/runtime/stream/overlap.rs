@@ -8,9 +8,10 @@ use std::time::Duration;
 use super::{Recovery, StreamThread, commits::Purpose, slot::Slot, work::Work};
 use crate::{clock::Now, cluster::ErrorClass, error::Result, runtime::Next, task::Task};
 
-/// The commit's next request waits for the end of a round.
+/// Short, because the commit's next request waits for the end of a round.
 const ROUND: Duration = Duration::from_millis(2);
-/// Work that a commit cannot interrupt may take this part of the transaction timeout. Longer steps could make it expire.
+/// Work that a commit cannot interrupt may take the transaction timeout divided by this. Longer steps could make it
+/// expire.
 const TIMEOUT_SHARE: u32 = 20;
 
 #[derive(Default)]
@@ -27,7 +28,7 @@ impl Overlap {
 }
 
 impl StreamThread {
-    /// Runs one round if the commit allows it. `next` is what the commit asks for.
+    /// Runs one round if the commit allows it. `next` is the commit's own wake-up.
     pub(super) fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
         match self.overlap_round(now) {
@@ -79,7 +80,7 @@ impl StreamThread {
             return Ok(());
         };
         self.overlap.is_staged = true;
-        // Rounds end at `uncommitted_bytes`. Only a single record with very much output gets as far as this.
+        // Rounds end at `uncommitted_bytes`, so only a single record with a huge output can reach this limit.
         self.output
             .begin_overlap(commit, self.cx.config.uncommitted_limit().saturating_mul(2));
         self.slots
@@ -88,7 +89,7 @@ impl StreamThread {
             .try_for_each(Task::stage)
     }
 
-    /// The commit has succeeded, and the tasks have applied it.
+    /// Sends the held output, after the commit has succeeded and the tasks have applied it.
     pub(super) fn end_overlap(&mut self) {
         self.overlap.is_staged = false;
         if self.overlap.recovery.is_some() {
@@ -102,7 +103,7 @@ impl StreamThread {
         }
     }
 
-    /// All work since the last commit was undone.
+    /// Discards the held output after an abort.
     pub(super) fn cancel_overlap(&mut self) {
         self.overlap.is_staged = false;
         self.output.cancel_overlap();

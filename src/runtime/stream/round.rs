@@ -1,24 +1,25 @@
-//! How long may a round take? Whatever else is due waits for its end: a commit, the group, a punctuation, a stop.
+//! Limits the duration of a processing round, which delays commits, group events, punctuations and shutdown.
 
 use std::time::Duration;
 
 use super::StopFlags;
 use crate::{clock::Now, runtime::pace::Pace};
 
-/// As long as it takes, the record in hand on top of it. Far below a commit interval, far above what looking around costs.
+/// The usual length of a round, plus the record in progress. It is far below a commit interval and far above the
+/// overhead of the thread's loop.
 pub(super) const LONGEST: Duration = Duration::from_millis(20);
 
-/// A round visits every task, with or without records. These keep the visits a small part of the work of many tasks.
+/// A round visits every task, with or without records. These constants keep that overhead small with many tasks.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
 const PAUSE_PER_TASK: Duration = Duration::from_micros(15);
 const MANY_TASKS: usize = 64;
 
-/// The length of a round that would take `usual` with few tasks.
+/// Returns the length of a round that would take `usual` with few tasks.
 pub(super) fn length(usual: Duration, tasks: usize) -> Duration {
     usual.max(LENGTH_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
-/// How long records may collect after a round that found hardly any.
+/// Returns how long to let records accumulate after a round that found few.
 pub(super) fn pause(tasks: usize, records: u64) -> Duration {
     if tasks < MANY_TASKS || records >= 2 * tasks as u64 {
         return Duration::ZERO;
@@ -32,7 +33,7 @@ pub(super) struct Round<'a> {
     stop: &'a StopFlags,
     seen: u64,
     ends_at: Duration,
-    /// The time, as far as it is known.
+    /// The latest known time.
     pub(super) at: Duration,
     pub(super) is_over: bool,
 }
@@ -49,7 +50,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Asked after each record: whether there is time for another one.
+    /// Returns whether there is time for another record. Cheap enough to call after each one.
     pub(super) fn goes_on(&mut self) -> bool {
         if let Some(at) = self.pace.look(&mut self.seen) {
             self.advance(at);
@@ -57,7 +58,7 @@ impl<'a> Round<'a> {
         !self.is_over
     }
 
-    /// The same after a punctuation or a part of a cache flush.
+    /// Returns whether there is time left, by the exact clock. Call after a punctuation or a partial cache flush.
     pub(super) fn has_time(&mut self) -> bool {
         self.advance(self.pace.now());
         !self.is_over

@@ -1,12 +1,12 @@
-//! A task of the thread, from its assignment to its end.
+//! The lifecycle of a task on its stream thread.
 
 use crate::task::{Phase, Task};
 
-/// Where a task is, with what it has there.
+/// A task in one of its phases.
 pub(super) enum Slot {
     /// Its committed offsets are not known yet.
     Created,
-    /// With the state updater, under this ticket.
+    /// Being restored by the state updater, under this ticket.
     Restoring(u64),
     Running(Box<Task>),
 }
@@ -38,7 +38,7 @@ impl Slot {
         }
     }
 
-    /// The next station of its life; gives the last one. A step that the table does not have is a defect of ours.
+    /// Enters the next phase and returns the previous one. An invalid transition is a bug.
     pub(super) fn become_(&mut self, next: Slot) -> Slot {
         debug_assert!(
             self.phase().may_become(next.phase()),

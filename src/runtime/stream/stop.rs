@@ -1,4 +1,4 @@
-//! How a stream thread ends: asked to, by an error, or at once.
+//! Stops a stream thread: gracefully, after an error, or immediately.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
@@ -31,39 +31,39 @@ pub enum UncaughtAction {
     ShutdownApplication,
 }
 
-/// Wishes of the instance to its threads.
+/// Requests from the instance to its stream threads.
 #[derive(Debug, Default)]
 pub(crate) struct StopFlags {
     requested: AtomicBool,
-    /// All instances of the application are to stop.
+    /// Whether to request a shutdown of all instances of the application.
     of_all: AtomicBool,
     kill: AtomicBool,
-    /// Nobody leaves the group.
+    /// Whether members stay in the group when they stop.
     stay: AtomicBool,
-    /// How often somebody asked for a commit before it is due.
+    /// The number of explicit commit requests so far.
     commits_wanted: AtomicU64,
-    /// No record is processed until somebody says otherwise.
+    /// Whether processing is paused.
     paused: AtomicBool,
-    /// How many stream threads there are to be; those with higher numbers leave. 0: nobody has changed it.
+    /// The requested number of stream threads, or 0 if unchanged. Threads with higher indices stop.
     threads: AtomicUsize,
-    /// The operators of so many stages close all their windows.
+    /// The number of stages whose operators close all their windows.
     finished_stages: AtomicU32,
 }
 
 impl StopFlags {
-    /// Commit, give everything back, leave.
+    /// Requests a graceful stop: commit, revoke all tasks and leave the group.
     pub(crate) fn request(&self) {
         self.requested.store(true, SeqCst);
     }
 
-    /// Commit and close everything, but remain a member of the group.
+    /// Requests a graceful stop without leaving the group.
     pub(crate) fn request_staying(&self) {
-        // In this order: who sees the request must not leave.
+        // Store `stay` first, so that a thread that sees the request does not leave.
         self.stay.store(true, SeqCst);
         self.requested.store(true, SeqCst);
     }
 
-    /// Commit soon: somebody waits for results.
+    /// Requests a commit before it is due.
     pub(crate) fn request_commit(&self) {
         self.commits_wanted.fetch_add(1, SeqCst);
     }
@@ -92,17 +92,17 @@ impl StopFlags {
         self.threads.store(count, SeqCst);
     }
 
-    /// How many stream threads somebody wants.
+    /// Returns the requested number of stream threads, if it was changed.
     pub(crate) fn threads_wanted(&self) -> Option<usize> {
         Some(self.threads.load(SeqCst)).filter(|count| *count > 0)
     }
 
-    /// Whether the stream thread of this number (from 0) has to leave.
+    /// Returns whether the stream thread with this zero-based index must stop.
     pub(super) fn requested_of(&self, thread: usize) -> bool {
         self.requested() || self.threads_wanted().is_some_and(|count| thread >= count)
     }
 
-    /// Who leaves the group now says that everybody should.
+    /// Makes leaving members request a shutdown of the whole application.
     pub(crate) fn request_of_all(&self) {
         self.of_all.store(true, SeqCst);
     }
@@ -115,9 +115,9 @@ impl StopFlags {
         self.requested.load(SeqCst)
     }
 
-    /// Stop where you are.
+    /// Requests an immediate stop without a commit.
     pub(crate) fn request_kill(&self) {
-        // In this order: who sees the request must not take it for the gentle one.
+        // Store `kill` first, so that a thread that sees the request does not stop gracefully.
         self.kill.store(true, SeqCst);
         self.requested.store(true, SeqCst);
     }
@@ -127,7 +127,7 @@ impl StopFlags {
     }
 }
 
-/// A thread that winds up after an error.
+/// A thread that is shutting down after an error.
 pub(super) struct Failing {
     error: Error,
     action: UncaughtAction,
@@ -137,12 +137,12 @@ pub(super) struct Failing {
 
 const WIND_UP: Duration = Duration::from_secs(3);
 
-/// How long a thread may take to stop because another one has failed. What it waits for may never come: the brokers may be the
-/// reason for the failure.
+/// How long a thread may take to stop after another has failed. It could wait forever if the brokers caused the
+/// failure.
 const BESIDE_A_FAILURE: Duration = Duration::from_secs(10);
 
 impl StreamThread {
-    /// The instance stops. True: there is no more time for doing it in order.
+    /// Starts or continues the shutdown. Returns whether the time for a graceful stop has run out.
     pub(super) fn begins_to_leave(&mut self, now: Now) -> bool {
         let since = match self.leaving {
             Some(since) => since,
@@ -156,7 +156,7 @@ impl StreamThread {
         now.elapsed >= since + BESIDE_A_FAILURE && self.cx.state.error().is_some()
     }
 
-    /// No record is begun any more. Who leaves is asked for the tasks by the group's side; who stays ends by itself.
+    /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
     pub(super) fn wind_up(&mut self, now: Now) -> Result<Next> {
         let stays = self.cx.stop.stay.load(SeqCst);
         if (stays || self.commit_is_due(now)) && self.anything_to_commit() {
@@ -186,7 +186,8 @@ impl StreamThread {
         });
     }
 
-    /// Gives back what is left, ends an open transaction so that nobody has to wait for its time-out, leaves the group.
+    /// Releases the remaining tasks, aborts any open transaction so that consumers need not wait for its timeout, and
+    /// leaves the group.
     pub(super) fn step_failing(&mut self, now: Now) -> Next {
         let news: Vec<ToThread> = self.link.news.try_iter().chain(self.news.drain(..)).collect();
         let Some(failing) = &mut self.failing else {

@@ -1,5 +1,5 @@
-//! What the topics of an application need now and then. Done by the thread of the state updater, which may wait for brokers: no
-//! heartbeat and no record waits with it.
+//! Periodic topic maintenance. It runs on the state updater's thread, where waiting for brokers delays neither
+//! heartbeats nor processing.
 
 mod partitions;
 mod purge;
@@ -15,10 +15,10 @@ use replicas::Replicas;
 use super::{Next, assembly::Blueprint, updater::sooner};
 use crate::cluster::Admin;
 
-/// Waiting for an answer holds up tasks that are being restored.
+/// Short, because a request blocks restoration.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
-/// Something that is done again and again.
+/// A periodic timer.
 struct Every {
     interval: Duration,
     next: Option<Duration>,
@@ -29,7 +29,7 @@ impl Every {
         Self { interval, next: None }
     }
 
-    /// Whether it is time; for the first time one interval after the first look.
+    /// Returns whether the interval has passed. The first one starts with the first call.
     fn is_due(&mut self, now: Duration) -> bool {
         let due = now >= *self.next.get_or_insert(now + self.interval);
         if due {
@@ -58,7 +58,7 @@ impl Upkeep {
         }
     }
 
-    /// `running`: tasks have been opened, so that all internal topics exist.
+    /// `running` is true once tasks have been opened, which implies that all internal topics exist.
     pub(super) fn step(&mut self, admin: &mut dyn Admin, running: bool, now: Duration) -> Next {
         if running {
             self.replicas.look(admin);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{super::Next, Every, REQUEST_LIMIT};
 use crate::{cluster::Admin, hosting::views::Views, task::KnownCounts};
 
-/// Asks for the partition counts of all topics that are written to or read.
+/// Periodically fetches the partition counts of all source and sink topics.
 pub(super) struct Partitions {
     known: Arc<KnownCounts>,
     views: Arc<Views>,

@@ -1,7 +1,6 @@
-//! Records of repartition topics are deleted once they have been processed: these topics have no retention, and would fill the disks
-//! of the brokers.
+//! Deletes processed records from repartition topics, which have unlimited retention and would fill the brokers' disks.
 //!
-//! Only up to offsets that this instance has seen committed, and only of topics the topology itself made.
+//! It purges only the topology's own topics, and only up to offsets that this instance has committed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +20,7 @@ use crate::{
 /// Committed offsets by partition.
 type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// How far repartition topics are processed: told by the stream threads, of what they have committed.
+/// The offsets that the stream threads have committed for repartition topics.
 #[derive(Debug, Default)]
 pub(crate) struct Processed {
     topics: BTreeSet<Arc<str>>,
@@ -36,7 +35,7 @@ impl Processed {
         }
     }
 
-    /// The coordinator has accepted this offset. Of other topics nothing is remembered.
+    /// Records a committed offset, if it belongs to a repartition topic.
     pub(crate) fn is_committed(&self, partition: &TopicPartition, offset: i64) {
         if self.topics.contains(&partition.topic) {
             self.lock().insert(partition.clone(), offset);
@@ -51,7 +50,7 @@ impl Processed {
         std::mem::take(&mut *self.lock())
     }
 
-    /// For the next time, unless more has been committed since.
+    /// Keeps offsets for the next attempt, unless newer ones have been committed since.
     fn put_back(&self, offsets: Offsets) {
         let mut committed = self.lock();
         for (partition, offset) in offsets {
@@ -60,11 +59,11 @@ impl Processed {
     }
 }
 
-/// Deletes what was processed, again and again.
+/// Periodically deletes processed records.
 pub(super) struct Purge {
     processed: Arc<Processed>,
     every: Every,
-    /// It has been said why nothing is deleted.
+    /// Whether a permanent failure has been logged.
     said: bool,
 }
 
@@ -98,7 +97,7 @@ impl Purge {
         let below: Vec<(TopicPartition, i64)> = offsets.iter().map(|(p, o)| (p.clone(), *o)).collect();
         match admin.delete_records(&below, REQUEST_LIMIT) {
             Ok(()) => tracing::debug!(topic, "processed records were deleted"),
-            // The topic was made anew; what is committed of the new one will be told.
+            // The topic was recreated. The next commit reports an offset of the new one.
             Err(e) if e.code == OFFSET_OUT_OF_RANGE || e.is_unknown_topic() => {
                 tracing::debug!(topic, error = %e, "nothing to delete");
             }
@@ -109,7 +108,8 @@ impl Purge {
         }
     }
 
-    /// Once for all topics: what is missing is a right, mostly, and the application works without it.
+    /// Logs a failure. It warns only once, because the usual cause is a missing ACL and the application works without
+    /// it.
     fn say(&mut self, topic: &str, error: &ClusterError) {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || std::mem::replace(&mut self.said, true) {
             tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");

@@ -1,11 +1,11 @@
-//! Would the loss of one broker take state with it?
+//! Warns if the loss of one broker would lose state.
 
 use super::REQUEST_LIMIT;
 use crate::{cluster::Admin, dsl::engine::Topology};
 
-/// Says once which changelogs have a single replica.
+/// A one-time check for changelogs with a single replica.
 pub(super) struct Replicas {
-    /// Empty once somebody has looked.
+    /// Empty after the check.
     changelogs: Vec<String>,
 }
 

@@ -1,10 +1,10 @@
-//! Numbers, texts and lists: big-endian, with lengths in front.
+//! Big-endian encoding of integers, and of length-prefixed strings and lists.
 use super::PayloadError;
 use crate::cluster::TaskId;
 
 type Result<T> = std::result::Result<T, PayloadError>;
 
-/// What has not been read yet.
+/// A cursor over a payload.
 pub(super) struct Reader<'a> {
     left: &'a [u8],
 }
@@ -46,19 +46,20 @@ impl<'a> Reader<'a> {
         Ok(first)
     }
 
-    /// A text behind its length in two bytes.
+    /// Reads a string with a two-byte length prefix.
     pub(super) fn short_text(&mut self) -> Result<&'a str> {
         let length = u16::from_be_bytes(self.array()?);
         text(self.slice(length.into())?)
     }
 
-    /// A text behind its length in four bytes.
+    /// Reads a string with a four-byte length prefix.
     pub(super) fn long_text(&mut self) -> Result<&'a str> {
         let length = length(self.i32()?)?;
         text(self.slice(length)?)
     }
 
-    /// A list. Memory is taken as entries are read, not as the number in front of them promises: each takes bytes of the input.
+    /// Reads a list. The count is untrusted, so memory is allocated only as entries are read, each of which consumes
+    /// input.
     pub(super) fn list<T>(&mut self, mut entry: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let count = length(self.i32()?)?;
         let mut list = Vec::new();
@@ -84,7 +85,7 @@ fn text(bytes: &[u8]) -> Result<&str> {
     std::str::from_utf8(bytes).map_err(|_| PayloadError::Text)
 }
 
-/// What has been written.
+/// A buffer for an encoded payload.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) bytes: Vec<u8>,

@@ -1,6 +1,6 @@
-//! The envelope of consumer groups: brokers and tools read the topics and partitions in it.
+//! The consumer protocol's envelope, from which brokers and tools read topics and partitions.
 //!
-//! It is written by `kafka-protocol`, but not read by it: that takes memory for as many entries as a number in the input promises.
+//! `kafka-protocol` only encodes it. Its decoder would allocate as many entries as an untrusted count claims.
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -17,10 +17,10 @@ use crate::cluster::TopicPartition;
 
 type Result<T> = std::result::Result<T, PayloadError>;
 
-/// The newest version, and the one that is written.
+/// The latest version, which is used for encoding.
 const VERSION: i16 = 3;
 
-/// What the envelope of a subscription tells.
+/// A decoded subscription envelope.
 pub(super) struct Joining<'a> {
     pub(super) topics: Vec<String>,
     pub(super) user_data: &'a [u8],
@@ -61,12 +61,12 @@ pub(super) fn write_assignment(partitions: &[TopicPartition], user_data: Vec<u8>
 fn written(envelope: &impl Encodable) -> Result<Vec<u8>> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(VERSION);
-    // Nothing but lengths can go wrong.
+    // Encoding fails only if a length overflows.
     envelope.encode(&mut bytes, VERSION).map_err(|_| PayloadError::Long)?;
     Ok(bytes.into())
 }
 
-/// Topics and their partitions, both in order.
+/// Groups partitions by topic, and sorts both.
 fn by_topic(partitions: &[TopicPartition]) -> Vec<(TopicName, Vec<i32>)> {
     let mut sorted: Vec<_> = partitions.iter().collect();
     sorted.sort();
@@ -98,7 +98,7 @@ pub(super) fn read_subscription(bytes: &[u8]) -> Result<Joining<'_>> {
     })
 }
 
-/// Partitions in the order of (topic, number), and the data behind them.
+/// Returns the sorted partitions and the user data.
 pub(super) fn read_assignment(bytes: &[u8]) -> Result<(Vec<TopicPartition>, &[u8])> {
     let mut reader = Reader::new(bytes);
     read_version(&mut reader)?;
@@ -107,7 +107,7 @@ pub(super) fn read_assignment(bytes: &[u8]) -> Result<(Vec<TopicPartition>, &[u8
     Ok((partitions, read_user_data(&mut reader)?))
 }
 
-/// Newer versions than ours only add fields at the end.
+/// Accepts newer versions too, because they only append fields.
 fn read_version(reader: &mut Reader<'_>) -> Result<i16> {
     let version = reader.i16()?;
     if version < 0 {

@@ -1,4 +1,4 @@
-//! `AssignmentInfo`: what the leader tells a member.
+//! Encodes and decodes the assignment that the leader sends to a member.
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
@@ -8,16 +8,16 @@ use super::{
 };
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
-/// In front of what only this library writes.
+/// The prefix of Millstream's extension to the format.
 const STATUS: [u8; 4] = *b"mill";
 
 type Result<T> = std::result::Result<T, PayloadError>;
 
-/// In the place of a time: do not join again.
+/// The rebalance time that means that none is scheduled.
 const NEVER: i64 = i64::MAX;
 
 impl Instructions {
-    /// The bytes of the assignment, envelope included. A task without partitions is not in them.
+    /// Encodes the assignment, including its envelope. Tasks without partitions are omitted.
     pub fn encode(&self) -> Result<Vec<u8>> {
         // One entry per partition, in the order in which the receiver sorts the partitions of the envelope.
         let mut active: Vec<(&TopicPartition, TaskId)> = Vec::new();
@@ -55,7 +55,7 @@ impl Instructions {
         envelope::write_assignment(&partitions, writer.bytes)
     }
 
-    /// Reads what [`Self::encode`] or Kafka Streams has written.
+    /// Decodes an assignment written by [`Self::encode`] or by Kafka Streams.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let (partitions, user_data) = envelope::read_assignment(bytes)?;
         let mut reader = Reader::new(user_data);
@@ -101,7 +101,7 @@ fn read_task(reader: &mut Reader<'_>) -> Result<TaskId> {
     }
 }
 
-/// An error: there is none.
+/// Fails if the payload has no status.
 fn read_status(reader: &mut Reader<'_>) -> Result<(i8, String)> {
     if reader.slice(STATUS.len())? != STATUS {
         return Err(PayloadError::Short);
@@ -109,7 +109,7 @@ fn read_status(reader: &mut Reader<'_>) -> Result<(i8, String)> {
     Ok((reader.i8()?, reader.long_text()?.to_owned()))
 }
 
-/// Names of topics with numbers, then where which of their partitions are active, and where they are standby.
+/// Writes a topic dictionary, then the active and the standby partitions of each endpoint.
 fn write_endpoints(writer: &mut Writer, endpoints: &[QueryEndpoint]) -> Result<()> {
     let mut numbers = BTreeMap::<&str, i32>::new();
     for partition in endpoints.iter().flat_map(|e| e.active.iter().chain(&e.standby)) {
@@ -150,7 +150,7 @@ fn read_endpoints(reader: &mut Reader<'_>) -> Result<Vec<QueryEndpoint>> {
             ))
         })?;
         for (host, port, partitions) in hosts {
-            // Who says something that is no port cannot be asked.
+            // An endpoint with an invalid port cannot be queried.
             let Ok(number) = u16::try_from(port) else { continue };
             let endpoint = endpoints.entry((host.clone(), port)).or_insert_with(|| QueryEndpoint {
                 host,

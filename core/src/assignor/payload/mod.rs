@@ -1,8 +1,7 @@
-//! What members and their leader tell each other, in the bytes of Kafka Streams' protocol, version 11.
+//! Subscriptions and assignments in version 11 of the Kafka Streams protocol.
 //!
-//! Its data lies in the envelope that all members of consumer groups use. Whoever wrote the bytes may be of another release or another
-//! program: anything gives a value or an error. Kafka Streams ignores
-//! what is behind its last field, so there is room for more.
+//! They are the user data of the consumer protocol's envelope. The sender may be another release or another program, so
+//! decoding must not panic on any input. Kafka Streams ignores trailing bytes, which leaves room for extensions.
 mod bytes;
 mod envelope;
 mod instructions;
@@ -12,10 +11,10 @@ mod tests;
 
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
-/// The one version of Kafka Streams' data that is written and read.
+/// The only supported version of the Kafka Streams protocol.
 const VERSION: i32 = 11;
 
-/// Why bytes are no subscription, or no instructions.
+/// The reason why a subscription or an assignment cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
     #[error("it ends before its last field")]
@@ -42,64 +41,64 @@ pub enum PayloadError {
     Long,
 }
 
-/// How far the state of a task on the disk of a process has come.
+/// The progress of a task's local state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// The task runs there.
+    /// The task is active in this process.
     Running,
-    /// There is state, nobody knows how far it has come.
+    /// State exists, but its offsets are unknown.
     Unknown,
-    /// Sum of the offsets its stores have been written up to.
+    /// The sum of the changelog offsets of its stores.
     At(i64),
 }
 
-/// What a member says when it joins.
+/// The metadata that a member sends with `JoinGroup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// Every topic the application reads.
+    /// All input topics of the application.
     pub topics: Vec<String>,
-    /// What it still reads.
+    /// The partitions that the member still consumes.
     pub owned: Vec<TopicPartition>,
-    /// The generation it got that in.
+    /// The generation in which `owned` was assigned.
     pub generation: i32,
-    /// The process it lives in: the UUID of the state directory.
+    /// The UUID of the state directory.
     pub process_id: [u8; 16],
-    /// Where it answers queries.
+    /// The endpoint for interactive queries.
     pub endpoint: Option<(String, u16)>,
-    /// State of tasks on the disk of its process.
+    /// The tasks for which the process has local state.
     pub positions: Vec<(TaskId, Position)>,
-    /// Another value in each join, so that a wish to share out anew is noticed.
+    /// Differs in each join, so that the coordinator starts a rebalance.
     pub unique: i8,
-    /// The application is to stop.
+    /// Requests a shutdown of the whole application.
     pub shutdown: bool,
     /// `client.tag.*`
     pub tags: Vec<(String, String)>,
 }
 
-/// What the leader tells one member.
+/// The assignment that the leader sends to one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instructions {
-    /// Tasks to run, each with the partitions it reads.
+    /// The active tasks and their input partitions.
     pub active: Vec<(TaskId, Vec<TopicPartition>)>,
-    /// Tasks to keep a copy of, each with the partitions the task reads.
+    /// The standby tasks and their input partitions.
     pub standby: Vec<(TaskId, Vec<TopicPartition>)>,
-    /// When to join again, by the wall clock; 0: at once. None: when something happens.
+    /// The wall-clock time of a follow-up rebalance, if one is scheduled. 0 means immediately.
     pub join_again_ms: Option<i64>,
-    /// 0, or why there is nothing to do; see [`Self::MISSING_SOURCES`] and the others.
+    /// [`Self::NONE`], or the reason for an empty assignment, such as [`Self::MISSING_SOURCES`].
     pub error: i32,
-    /// Code and text of a status of the group, as a streams group has it. Kafka Streams does not see it.
+    /// The code and detail of a group status, as in a streams group. Kafka Streams ignores it.
     pub status: Option<(i8, String)>,
-    /// Who answers queries for which partitions.
+    /// The query endpoints and the partitions that they host.
     pub endpoints: Vec<QueryEndpoint>,
 }
 
 impl Instructions {
-    /// All is well.
+    /// No error.
     pub const NONE: i32 = 0;
-    /// A topic that the application reads does not exist.
+    /// A source topic does not exist.
     pub const MISSING_SOURCES: i32 = 1;
-    /// The leader could not share the tasks out.
+    /// The leader could not assign the tasks.
     pub const ASSIGNMENT_FAILED: i32 = 3;
-    /// A member wants the whole application to stop.
+    /// A member requested a shutdown of the whole application.
     pub const SHUTDOWN: i32 = 4;
 }

@@ -1,4 +1,4 @@
-//! `SubscriptionInfo`: what a member tells the leader.
+//! Encodes and decodes the `SubscriptionInfo` that a member sends to the leader.
 use super::{
     Instructions, PayloadError, Position, Subscription, VERSION,
     bytes::{Reader, Writer},
@@ -11,12 +11,12 @@ const RUNNING: i64 = -2;
 const UNKNOWN: i64 = -3;
 
 impl Subscription {
-    /// The bytes of the subscription, envelope included.
+    /// Encodes the subscription, including its envelope.
     pub fn encode(&self) -> Result<Vec<u8>> {
         envelope::write_subscription(self, self.user_data()?)
     }
 
-    /// Reads what [`Self::encode`] or Kafka Streams has written.
+    /// Decodes a subscription written by [`Self::encode`] or by Kafka Streams.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let envelope = envelope::read_subscription(bytes)?;
         let mut reader = Reader::new(envelope.user_data);
@@ -33,7 +33,7 @@ impl Subscription {
             endpoint: read_endpoint(reader.long_text()?)?,
             positions: reader.list(|r| {
                 let entry = (r.task()?, read_position(r.i64()?));
-                // The name of a topology, which is null.
+                // The topology name, which must be null.
                 if r.i16()? < 0 {
                     Ok(entry)
                 } else {
@@ -86,7 +86,7 @@ fn read_position(sum: i64) -> Position {
     }
 }
 
-/// An IPv6 address has colons of its own and is put in brackets.
+/// Formats `HOST:PORT`, with brackets around an IPv6 address.
 fn write_endpoint((host, port): &(String, u16)) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")

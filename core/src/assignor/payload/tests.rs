@@ -1,4 +1,4 @@
-//! Bytes of Kafka Streams 4.3.1, recorded or made with its own classes, and anything else that may arrive.
+//! Tests the codec with payloads of Kafka Streams 4.3.1, recorded or built with its classes, and with arbitrary bytes.
 use std::sync::Arc;
 
 use kafka_protocol::{
@@ -26,7 +26,7 @@ fn tp(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition::new(Arc::from(topic), partition)
 }
 
-/// User data without the envelope, as Java's classes write it, in an envelope of `version`.
+/// Wraps user data from Java's classes in an envelope of `version`.
 fn subscription_of(version: i16, user_data: &str) -> Vec<u8> {
     let data = bytes(user_data);
     let length = i32::try_from(data.len()).unwrap().to_be_bytes();
@@ -213,7 +213,7 @@ fn a_plain_consumer_is_no_member_of_ours() {
 
 #[test]
 fn a_list_takes_no_more_memory_than_its_entries() {
-    // Two thousand million topics are promised, one is there.
+    // The count claims two billion topics, but only one follows.
     assert_eq!(
         Subscription::decode(&bytes("0003 7fffffff 0001 61")),
         Err(PayloadError::Short)
@@ -276,7 +276,7 @@ prop_compose! {
     }
 }
 
-/// One for each address, in their order.
+/// Generates endpoints with distinct, sorted addresses.
 fn endpoints() -> impl Strategy<Value = Vec<QueryEndpoint>> {
     let partitions = || proptest::option::of(partitions()).prop_map(Option::unwrap_or_default);
     let of_host = (partitions(), partitions());
@@ -308,7 +308,7 @@ prop_compose! {
     }
 }
 
-/// The same cases in each run, few enough to be done within a moment.
+/// A small, deterministic set of cases.
 fn quick() -> ProptestConfig {
     ProptestConfig {
         cases: 64,

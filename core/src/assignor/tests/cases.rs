@@ -1,4 +1,4 @@
-//! Cases that a reader wants to see, one by one.
+//! Examples of the assignor's behaviour.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -10,7 +10,7 @@ use crate::{
     cluster::{TaskId, TopicPartition, classic::JoinedMember},
 };
 
-/// More than a process may lack to take a task over.
+/// A changelog that is longer than the acceptable recovery lag.
 const LONG: Option<i64> = Some(1_000_000);
 
 fn active(told: &Instructions) -> Vec<TaskId> {
@@ -21,7 +21,7 @@ fn standby(told: &Instructions) -> Vec<TaskId> {
     told.standby.iter().map(|(task, _)| *task).collect()
 }
 
-/// Tasks of each member.
+/// Returns the number of active tasks of each member.
 fn running(world: &World) -> Vec<usize> {
     world.threads.values().map(|thread| thread.active.len()).collect()
 }
@@ -234,7 +234,7 @@ fn nothing_moves_while_the_ends_of_changelogs_are_unknown() {
     assert_eq!(plan.instructions["001-0"].join_again_ms, Some(NOW_MS + 600_000));
 }
 
-/// Members 1 and 2 say that they read the same task, in these generations.
+/// Returns the active tasks of two members that claim the same task in these generations.
 fn two_claims(generations: [i32; 2]) -> [Vec<TaskId>; 2] {
     let world = World::new([subtopology(0, 1, None), subtopology(1, 1, None)]);
     let owned = world.tasks[&task(0, 0)].inputs.clone();
@@ -264,7 +264,7 @@ fn of_two_claims_of_one_generation_both_are_given_back() {
 
 #[test]
 fn a_claim_to_a_part_of_a_task_holds_it_back() {
-    // As when a topic moves from one subtopology to another.
+    // This happens when a topic moves to another sub-topology.
     let world = World::new([subtopology(0, 1, None)]);
     let [a, b] = [0, 1].map(|at| vec![world.tasks[&task(0, 0)].inputs[at].clone()]);
     let joined = [(1, a), (2, b)].map(|(process, owned)| {

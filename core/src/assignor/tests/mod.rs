@@ -1,4 +1,4 @@
-//! Whole groups, from what members say to what they do about the answer.
+//! Tests the assignor on simulated groups.
 mod cases;
 mod random;
 mod rules;

@@ -1,4 +1,4 @@
-//! Random groups, in which processes come and go, and lose their disks.
+//! Property tests with groups whose processes start, stop and lose their disks.
 use std::collections::BTreeSet;
 
 use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
@@ -14,18 +14,18 @@ use crate::{
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// Another process, or one that comes back.
+    /// A process starts or restarts.
     Start(u8, usize),
     Stop(u8),
-    /// A process is gone, and its disk with it.
+    /// A process stops and loses its disk.
     Lose(u8),
     /// One thread dies.
     Kill(prop::sample::Index),
-    /// So many records are written to each changelog while nobody reads them.
+    /// Each changelog grows by this many records, which no replica reads.
     Write(i64),
-    /// So many records are read into each copy.
+    /// Each replica reads this many records.
     Read(i64),
-    /// One thread does not hear of the outcome of a rebalance.
+    /// One thread misses the result of a rebalance.
     Miss(prop::sample::Index),
 }
 
@@ -98,7 +98,7 @@ fn apply(world: &mut World, change: Change) {
     }
 }
 
-/// What members say that have nothing to do with each other.
+/// Generates arbitrary, possibly conflicting subscriptions.
 fn claims() -> impl Strategy<Value = Vec<Claims>> {
     let claims = (
         0..4_u8,
@@ -138,7 +138,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
     }
 }
 
-/// The same cases in each run, few enough to be done within a moment.
+/// A small, deterministic set of cases.
 fn quick() -> ProptestConfig {
     ProptestConfig {
         cases: 60,

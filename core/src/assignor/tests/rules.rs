@@ -1,4 +1,4 @@
-//! What holds for every plan, and for every group that has settled.
+//! The invariants of every assignment, and of every settled group.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{LAG, NOW_MS, World};
@@ -77,7 +77,7 @@ pub(super) fn always(world: &World, plan: &Plan) {
     assert!(plan.instructions.values().filter(looks).count() <= 1);
 }
 
-/// Members come in any order.
+/// Checks that the join order does not affect the assignment.
 pub(super) fn order_does_not_matter(world: &World) {
     let mut joined = world.joined();
     joined.reverse();

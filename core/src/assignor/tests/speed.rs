@@ -1,4 +1,4 @@
-//! Members wait for the leader: it must not take long.
+//! Bounds the assignor's running time, during which all members wait.
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::world::{NOW_MS, World, subtopology};
 use crate::assignor::plan;
 
-/// Unlike the wall clock, it does not depend on what else the machine runs.
+/// Returns the thread's CPU time, which does not depend on other load.
 fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
@@ -24,12 +24,12 @@ fn a_thousand_tasks_of_fifty_members_are_shared_out_within_a_moment() {
         world.follow(&plan);
         world.catch_up();
     };
-    // All start at once, one comes later, a fifth is lost.
+    // All processes start together, one joins later, then a fifth of them fail.
     step(&mut world);
     world.start(49, 1);
     step(&mut world);
     (0..10).for_each(|process| world.stop(process));
     step(&mut world);
-    // Optimised it takes 20 ms. This is for builds without.
+    // An optimised build takes 20 ms. The limit allows for debug builds.
     assert!(!slowest.is_zero() && slowest < Duration::from_secs(5), "{slowest:?}");
 }

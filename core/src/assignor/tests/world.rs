@@ -1,4 +1,4 @@
-//! A group whose members do what they are told: they give tasks back, take others, and write state to their disks.
+//! A simulated group whose members follow their assignments and write state to their disks.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,7 +17,7 @@ pub(super) fn task(subtopology: u32, partition: i32) -> TaskId {
     TaskId { subtopology, partition }
 }
 
-/// Tasks of one subtopology. `end`: of the changelog; None: they have no state.
+/// Creates the tasks of a sub-topology. `end` is the changelog's end offset, or `None` for stateless tasks.
 pub(super) fn subtopology(number: u32, partitions: i32, end: Option<i64>) -> BTreeMap<TaskId, TaskFacts> {
     let on = |name: &str, partition| TopicPartition::new(Arc::from(format!("{name}-{number}")), partition);
     let facts = |partition| TaskFacts {
@@ -42,11 +42,11 @@ pub(super) struct Thread {
 pub(super) struct World {
     pub(super) tasks: BTreeMap<TaskId, TaskFacts>,
     pub(super) settings: Settings,
-    /// By member id.
+    /// By member ID.
     pub(super) threads: BTreeMap<String, Thread>,
-    /// Of each process: how far the state of its tasks has been written.
+    /// The changelog position of each task, by process.
     pub(super) disks: BTreeMap<u8, BTreeMap<TaskId, i64>>,
-    /// Of processes.
+    /// The zone of each process.
     pub(super) zones: BTreeMap<u8, String>,
     pub(super) generation: i32,
 }
@@ -152,7 +152,7 @@ impl World {
         plan(&self.joined(), &self.tasks, &self.settings, NOW_MS)
     }
 
-    /// Members do what they are told. True if one of them joins again at once.
+    /// Applies the assignments. Returns whether a member rejoins immediately.
     pub(super) fn follow(&mut self, plan: &Plan) -> bool {
         self.generation += 1;
         let mut again = false;
@@ -178,7 +178,8 @@ impl World {
         again
     }
 
-    /// Rebalances until nobody joins again at once; each is held against the rules. Returns how many there were, and the last plan.
+    /// Rebalances until no member rejoins immediately, checking the invariants each time. Returns the number of
+    /// rebalances and the last plan.
     pub(super) fn rebalance(&mut self) -> (usize, Plan) {
         for number in 1..10 {
             let plan = self.plan();
@@ -190,7 +191,7 @@ impl World {
         panic!("the group does not come to rest: {self:?}");
     }
 
-    /// Everybody reads so many records of each changelog.
+    /// Advances every replica by this many records.
     pub(super) fn read(&mut self, records: i64) {
         for thread in self.threads.values() {
             let disk = self.disks.get_mut(&thread.process).unwrap();
@@ -206,7 +207,7 @@ impl World {
         self.read(i64::MAX);
     }
 
-    /// Rebalances and catches up until nobody wants to look again. Returns how often copies had to catch up.
+    /// Rebalances and catches up until no probing rebalance is scheduled. Returns the number of probing rounds.
     pub(super) fn settle(&mut self) -> usize {
         for rounds in 0..1_000 {
             let (_, plan) = self.rebalance();
@@ -218,7 +219,7 @@ impl World {
         panic!("the group does not settle: {self:?}");
     }
 
-    /// Process of each running task.
+    /// Returns the process of each active task.
     pub(super) fn places(&self) -> BTreeMap<TaskId, u8> {
         self.threads
             .values()
@@ -226,7 +227,7 @@ impl World {
             .collect()
     }
 
-    /// Processes with a copy of each task.
+    /// Returns each standby task with its process.
     pub(super) fn standbys(&self) -> BTreeSet<(TaskId, u8)> {
         self.threads
             .values()

@@ -1,4 +1,4 @@
-//! What an answer of the coordinator changes.
+//! Handles the coordinator's responses and errors.
 use super::{
     Answer, Assigned, ClassicAction,
     machine::{Asked, ClassicMembership, Kind, Phase, UnderWay},
@@ -9,12 +9,12 @@ use crate::{
     membership::{Timing, tasks},
 };
 
-/// Who is fenced three times in so many sessions shares its state directory with somebody.
+/// Being fenced three times within this many session timeouts means that another process shares the state directory.
 const FENCED_SESSIONS: i64 = 3;
-/// Members of another kind that were stopped without a word are gone after their session; the rest is for slow ones.
+/// The margin for slow members of another protocol. Those that were killed expire after one session timeout.
 const OTHERS_LEAVE_MS: i64 = 15_000;
-/// How long a leave that fails is repeated, because the tasks lie idle until the session ends otherwise; and how long others are
-/// held up by a member that is about to leave.
+/// How long a failed leave is retried, since the tasks would otherwise idle until the session expires. Also how long a
+/// leaving member may delay a rebalance.
 const LEAVE_PATIENCE_MS: i64 = 3_000;
 
 impl ClassicMembership {
@@ -26,7 +26,7 @@ impl ClassicMembership {
         actions: &mut Vec<ClassicAction>,
     ) {
         self.failures = 0;
-        // The session begins anew when a heartbeat arrives, but when a join or a sync is answered.
+        // The coordinator renews the session when it receives a heartbeat, but when it responds to a join or a sync.
         self.heard_ms = match request.kind {
             Kind::Beat => request.since_ms,
             _ => now_ms,
@@ -34,12 +34,12 @@ impl ClassicMembership {
         match answer {
             Answer::Joined(group) => self.joined(now_ms, group, actions),
             Answer::Named(member_id) => {
-                // Every rebalance waits for whoever has got an id, so it is used at once.
+                // Rebalances wait for every member that was given an ID, so rejoin immediately.
                 self.member_id = member_id;
                 self.join_at(now_ms);
             }
             Answer::Synced(assigned) => self.synced(now_ms, assigned, actions),
-            // Whatever else has come up meanwhile goes out at once.
+            // The phase changed during the heartbeat, so do not delay the next request.
             Answer::Beaten if !matches!(self.phase, Phase::Stable | Phase::Planning) => {}
             Answer::Beaten => self.next_ms = now_ms + self.config.beat_interval_ms,
             Answer::Left => self.finish(actions),
@@ -48,8 +48,8 @@ impl ClassicMembership {
 
     fn joined(&mut self, now_ms: i64, group: JoinedGroup, actions: &mut Vec<ClassicAction>) {
         self.member_id.clone_from(&group.member_id);
-        // Each generation hears of what its members own when they join. This member has not joined some, and still is one: a copy
-        // of a join from before the last assignment has arrived late and has told too little.
+        // The member skipped a generation without being removed. A delayed duplicate of an earlier join must have stood
+        // in for it, and claimed fewer tasks than it owns now.
         if self.outdated_join_ms.is_some() && group.generation > self.generation + 1 {
             self.overtaken.get_or_insert(self.assigned_in);
         }
@@ -57,13 +57,13 @@ impl ClassicMembership {
         self.protocol.clone_from(&group.protocol);
         self.leads = group.leader == group.member_id;
         self.assignments.clear();
-        // Brokers without `skip_assignment` tell a leader that was restarted that its former self leads. Then nobody watches the
-        // topics, until a join with other bytes makes the group elect again.
+        // Brokers without `skip_assignment` name a restarted leader's old member ID as the leader. No member would then
+        // monitor the topics, so force an election by joining with a different subscription.
         self.wish |= self.assigned_in < 0 && !self.leads && self.was(&group.leader);
         if self.leads && !group.skip_assignment {
             actions.push(ClassicAction::Plan(group.clone()));
             self.begin_planning(now_ms, group);
-            // A leader is silent for longer than a session if topics take long to create.
+            // Creating topics can outlast the session timeout, so the leader keeps sending heartbeats.
             self.next_ms = now_ms + self.config.beat_interval_ms;
         } else {
             self.phase = Phase::Syncing;
@@ -71,7 +71,7 @@ impl ClassicMembership {
         }
     }
 
-    /// The broker makes the id of a static member from its instance id.
+    /// Returns whether `member_id` was derived from this member's instance ID.
     fn was(&self, member_id: &str) -> bool {
         let made_of = member_id.strip_prefix(self.config.instance_id.as_str());
         made_of.is_some_and(|rest| rest.starts_with('-'))
@@ -80,7 +80,7 @@ impl ClassicMembership {
     fn synced(&mut self, now_ms: i64, assigned: Option<Assigned>, actions: &mut Vec<ClassicAction>) {
         self.refused_since_ms = None;
         let Some(assigned) = assigned else {
-            // Nothing was said about the tasks, so they stay. A leader that does not know us may do so again and again.
+            // Without an assignment the member keeps its tasks. Back off, because the leader may omit it repeatedly.
             let wait_ms = match self.left_out {
                 0 => 0,
                 times => Timing::default().retry_ms(times),
@@ -95,12 +95,12 @@ impl ClassicMembership {
         self.target = tasks::normalized(assigned.tasks);
         self.assigned_in = self.generation;
         self.join_again_ms = assigned.join_again_ms.unwrap_or(i64::MAX);
-        // Compared with what was claimed, not with what is owned: something may have been given back since, and the group does
-        // not know. Nobody waits for copies.
+        // Compare with the claimed tasks, not the owned ones: the group does not know of revocations since the join.
+        // Standbys need no handover.
         self.hands_over = !tasks::minus(&self.claimed, &self.target).active.is_empty();
         if self.overtaken.is_some() {
-            // Somebody else has the tasks, or had them: what was done meanwhile would undo the work of the other. What is ours
-            // comes back with the next `Assign`.
+            // The tasks have had another owner, whose work a commit would undo. The next `Assign` reopens those that
+            // are still assigned.
             self.drop_everything(actions);
             self.overtaken = self.overtaken.filter(|_| self.asked == Asked::Drop);
         }
@@ -132,7 +132,7 @@ impl ClassicMembership {
             (_, FENCED_INSTANCE_ID) => self.replaced(&error, now_ms, actions),
             (_, UNKNOWN_MEMBER_ID) if !self.member_id.is_empty() => self.lose_everything(now_ms, actions),
             (Kind::Beat, GROUP_ID_NOT_FOUND) => self.lose_everything(now_ms, actions),
-            // Still a member, with all it owns.
+            // The member is still in the group and keeps its tasks.
             (Kind::Beat | Kind::Sync, ILLEGAL_GENERATION) => {
                 self.heard_ms = now_ms;
                 self.join_at(now_ms);
@@ -155,17 +155,17 @@ impl ClassicMembership {
         }
     }
 
-    /// The same request a little later.
+    /// Schedules a retry of the request after a backoff.
     fn again(&mut self, now_ms: i64, request: UnderWay, error: &ClusterError) {
-        // A member counts as alive while a join or a sync of it waits, which may be longer than a session. So the silence begins
-        // with the end of that wait, if there was one: a broken connection, or the word of a broker that hands the group over.
+        // The session does not expire while a join or a sync is pending, which may take longer than its timeout. It
+        // resumes when that wait ends, with a broken connection or an error from a coordinator that is moving.
         let waited = matches!(request.kind, Kind::Join | Kind::Sync) && (error.code == LOST || error.code > 0);
         if waited && self.failures == 0 {
             self.heard_ms = now_ms;
         }
         if self.assigned_in < 0 && error.code != FENCED_INSTANCE_ID {
-            // Two ways to be fenced by oneself: a first join that was given up arrives after its repetition, and gets a newer id.
-            // Or the coordinator moves, and the new one knows only our former id: ids are written down with an assignment.
+            // A member can fence itself in two ways. An abandoned first join may arrive after its retry and get a newer
+            // ID. Or a new coordinator knows only the former ID, because IDs are persisted only with an assignment.
             self.in_doubt_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
         }
         if request.kind == Kind::Join && error.code < 0 && error.code != NOT_SENT {
@@ -191,8 +191,8 @@ impl ClassicMembership {
         }
     }
 
-    /// Whoever has taken the place of this member may be a late join of an earlier life. That one says nothing more, while another
-    /// process would take the place again and again.
+    /// Records a fencing, and returns whether a delayed join of an earlier process could explain it. Such a join fences
+    /// once, whereas a live process with the same instance ID would do so repeatedly.
     fn is_haunted(&mut self, now_ms: i64) -> bool {
         let [earlier, last] = self.fenced_ms;
         self.fenced_ms = [last, now_ms];
@@ -200,7 +200,7 @@ impl ClassicMembership {
     }
 
     fn replaced(&mut self, error: &ClusterError, now_ms: i64, actions: &mut Vec<ClassicAction>) {
-        // Who leaves is out, whoever has come instead.
+        // Being fenced while leaving is not an error.
         if !self.leaving {
             self.failure = Some(ClusterError {
                 class: ErrorClass::Fatal,
@@ -216,22 +216,22 @@ impl ClassicMembership {
         self.lose_everything(now_ms, actions);
     }
 
-    /// Nothing will help without a person. What is owned is given back in order, and the group is left, before the driver hears of
-    /// it: the others would wait for one session otherwise.
+    /// Starts leaving after a fatal error. The driver receives the error only after the tasks are revoked and the
+    /// member has left, so that the others need not wait for the session timeout.
     pub(super) fn fail(&mut self, error: ClusterError) {
         if !self.leaving {
             self.leaving = true;
             self.failure = Some(error);
         }
         if self.phase == Phase::Planning {
-            // The last commit would wait for the end of this round. An assignment for nobody ends it, and all others join again.
+            // The final commit would wait for this rebalance. An empty assignment ends it and makes the others rejoin.
             self.planning = None;
             self.phase = Phase::Syncing;
             self.next_ms = i64::MIN;
         }
     }
 
-    /// The group has given the tasks away: no commit would be accepted any more.
+    /// Drops all tasks after the group has reassigned them. No commit would be accepted.
     pub(super) fn lose_everything(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         self.member_id.clear();
         self.generation = -1;
@@ -263,8 +263,8 @@ impl ClassicMembership {
         self.next_ms = at_ms;
     }
 
-    /// Who is about to leave does not join for it: the group waits for the leave then, instead of making two rounds. If the last
-    /// commit takes long it joins all the same. The group would go on without it in the end, and give its tasks away.
+    /// Rejoins, unless the member is leaving: the group then waits for the leave, which saves one rebalance. If the
+    /// final commit is slow the member rejoins anyway, or the group would eventually remove it and reassign its tasks.
     fn join_or_stay(&mut self, now_ms: i64, at_ms: i64) {
         self.join_at(at_ms);
         if self.leaving && now_ms < *self.held_up_ms.get_or_insert(now_ms) + LEAVE_PATIENCE_MS {

@@ -1,38 +1,38 @@
-//! What a member knows, and what its driver may ask and tell it.
+//! The state of a classic group member, and the interface for its driver.
 use super::{Answer, ClassicAction, ClassicConfig};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, TaskLists, classic::JoinedGroup},
     membership::{Timing, tasks},
 };
 
-/// How long sharing out is tried again while all others wait for it. They commit nothing meanwhile, and some abort a transaction
-/// for it after five seconds.
+/// How long the leader retries computing an assignment. Other members cannot commit meanwhile, and some abort their
+/// transaction after five seconds.
 const PLAN_PATIENCE_MS: i64 = 3_000;
 
-/// What comes next between the member and its group.
+/// The member's stage in the group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// A join.
+    /// Sending `JoinGroup`.
     Joining,
-    /// This member leads, and the tasks are being shared out.
+    /// Computing the assignment as the leader.
     Planning,
-    /// The assignment.
+    /// Sending `SyncGroup`.
     Syncing,
-    /// Heartbeats.
+    /// Sending heartbeats.
     Stable,
     /// Left or failed.
     Finished,
 }
 
-/// What the driver was asked to do and has not acknowledged yet.
+/// The action that the driver has not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     Nothing,
-    /// To commit and close these.
+    /// Commit and close these tasks.
     GiveBack(TaskLists),
-    /// To take these; it may have them already.
+    /// Open these tasks. The driver may already have done so.
     Take(TaskLists),
-    /// To drop everything. No join before that: it would claim what is not owned any more, or bring it back at once.
+    /// Drop all tasks. A join must wait for this, or it would claim lost tasks or immediately get them back.
     Drop,
 }
 
@@ -44,86 +44,87 @@ pub(super) enum Kind {
     Leave,
 }
 
-/// A request that has not been answered.
+/// A request that awaits its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnderWay {
     pub(super) kind: Kind,
     pub(super) since_ms: i64,
-    /// It is of a membership that was given up since.
+    /// Whether it belongs to a membership that has since ended.
     pub(super) outdated: bool,
 }
 
-/// A plan that is being made.
+/// An assignment that the leader is computing.
 #[derive(Debug)]
 pub(super) struct Planning {
     pub(super) group: JoinedGroup,
     since_ms: i64,
     failures: u32,
-    /// When to ask for it again.
+    /// When to retry.
     pub(super) again_ms: i64,
 }
 
-/// One member of a classic group. Driven as [`Membership`](crate::membership::Membership) is.
+/// A member of a classic group. It is driven like [`Membership`](crate::membership::Membership).
 #[derive(Debug)]
 pub struct ClassicMembership {
     pub(super) config: ClassicConfig,
     pub(super) phase: Phase,
-    /// Given by the broker; empty: not a member.
+    /// Assigned by the broker; empty if not a member.
     pub(super) member_id: String,
-    /// As of the last answer to a join; -1 before.
+    /// From the last join response, or -1.
     pub(super) generation: i32,
     pub(super) protocol: String,
     pub(super) leads: bool,
     pub(super) planning: Option<Planning>,
-    /// Of the leader: goes out with the sync.
+    /// The leader's assignments for the next `SyncGroup`.
     pub(super) assignments: Vec<(String, Vec<u8>)>,
 
     pub(super) asked: Asked,
-    /// What the driver last said it owns.
+    /// The tasks that the driver last acknowledged.
     pub(super) owned: TaskLists,
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
     pub(super) assigned_in: i32,
-    /// When a join was given up that another copy of may still arrive: since the last assignment, and before it.
+    /// When a join that may still arrive was abandoned: since the last assignment, and before it.
     pub(super) given_up_ms: Option<i64>,
     pub(super) outdated_join_ms: Option<i64>,
-    /// Such a copy has counted as the join of this member: what it owns was free for others. The generation it got that in.
+    /// Set if such a delayed join stood in for this member, which freed its tasks for others. Holds the generation in
+    /// which they were assigned.
     pub(super) overtaken: Option<i32>,
-    /// What the last join told that the member owns: nobody else gets it before another join tells otherwise.
+    /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
-    /// The group waits for something that was claimed: join as soon as it has been given back.
+    /// Whether the group is waiting for a claimed task, so that the member must rejoin once it is revoked.
     pub(super) hands_over: bool,
-    /// Join when nothing else is going on.
+    /// Whether to rejoin as soon as no action is pending.
     pub(super) wish: bool,
     pub(super) join_again_ms: i64,
 
     pub(super) under_way: Option<UnderWay>,
-    /// Nothing is sent before.
+    /// The earliest time for the next request.
     pub(super) next_ms: i64,
-    /// Requests in a row without an answer of use.
+    /// The number of consecutive failed requests.
     pub(super) failures: u32,
-    /// Of a request sent before: whoever has taken the place of this member may be itself.
+    /// If a request sent before this time is fenced, the member may have fenced itself.
     pub(super) in_doubt_until_ms: i64,
-    /// When somebody has taken the place of this member, the last two times.
+    /// The last two times that the member was fenced.
     pub(super) fenced_ms: [i64; 2],
-    /// Assignments in a row that left this member out.
+    /// The number of consecutive assignments that omitted this member.
     pub(super) left_out: u32,
-    /// When the coordinator was last known to count this member as alive.
+    /// The last time that the coordinator is known to have renewed the session.
     pub(super) heard_ms: i64,
-    /// Members of another kind are in the group since then.
+    /// Since when the group has had members of another protocol.
     pub(super) refused_since_ms: Option<i64>,
 
     pub(super) leaving: bool,
-    /// Since when the others wait for this member to leave.
+    /// Since when a rebalance has been waiting for this member to leave.
     pub(super) held_up_ms: Option<i64>,
     /// When the first leave was sent.
     pub(super) leave_since_ms: Option<i64>,
-    /// Why it leaves, if that is an error.
+    /// The error that caused the member to leave.
     pub(super) failure: Option<ClusterError>,
 }
 
 impl ClassicMembership {
-    /// A member that has not joined: the first `step` gives the join.
+    /// Creates a member. The first `step` returns the join request.
     pub fn new(config: ClassicConfig) -> Self {
         Self {
             config,
@@ -160,7 +161,7 @@ impl ClassicMembership {
         }
     }
 
-    /// One step. `answer`: what became of the request of the last Join, Sync, Beat or Leave action, once it is known.
+    /// Advances the state machine. `response` is the result of the last request, once it is known.
     pub fn step(&mut self, now_ms: i64, answer: Option<Result<Answer, ClusterError>>) -> Vec<ClassicAction> {
         let mut actions = Vec::new();
         if let Some(answer) = answer
@@ -174,7 +175,7 @@ impl ClassicMembership {
             }
         }
         if now_ms >= self.session_end_ms() {
-            // The group has given the tasks to others by now, or will before it hears of us.
+            // The session has expired, or will before the next request arrives.
             self.lose_everything(now_ms, &mut actions);
         }
         self.reconcile(&mut actions);
@@ -182,21 +183,19 @@ impl ClassicMembership {
         actions
     }
 
-    /// What became of [`ClassicAction::Plan`] of this generation: an assignment for each member of it, by member id. One that
-    /// leaves somebody out does not count. Call `step` soon after.
+    /// Reports the result of [`ClassicAction::Plan`]: an assignment for each member ID. A result that omits a member is
+    /// ignored. Call `step` soon after.
     ///
-    /// After an error of the class `Retry` the same plan is asked for again: the members wait for their leader, and a new join
-    /// would give it the same members with the same claims, after one more round for all of them. If that does not help soon it
-    /// joins again all the same. Between two rounds the others can commit, and a leader whose sync is overdue would be thrown
-    /// out.
+    /// After a retriable error the plan is requested again, because a rejoin would only yield the same members and
+    /// claims after another round. If the errors persist, the leader rejoins anyway: the others can commit between two
+    /// rounds, and a leader whose sync is overdue would be removed.
     pub fn planned(&mut self, now_ms: i64, generation: i32, plan: Result<Vec<(String, Vec<u8>)>, ClusterError>) {
         let current = self.phase == Phase::Planning && generation == self.generation;
         let Some(planning) = self.planning.as_mut().filter(|_| current) else {
             return;
         };
         match plan {
-            // A coordinator that moves may give the same number twice. Members that the first of the two did not have may have
-            // tasks.
+            // After a coordinator change a generation number can repeat, with additional members that may own tasks.
             Ok(assignments) if !is_for(&assignments, &planning.group) => {}
             Ok(assignments) => {
                 self.assignments = assignments;
@@ -224,28 +223,28 @@ impl ClassicMembership {
             Asked::Take(lists) => tasks::is_empty(&tasks::minus(lists, &self.owned)),
             Asked::Drop => tasks::is_empty(&self.owned),
         };
-        // Otherwise it is about something it was asked before: the last thing is still ahead of it.
+        // Otherwise this acknowledges an earlier action, and the latest is still pending.
         if done {
             self.overtaken = self.overtaken.filter(|_| self.asked != Asked::Drop);
             self.asked = Asked::Nothing;
         }
     }
 
-    /// Topics have changed, or a copy has caught up: the tasks are to be shared out anew. Call `step` soon after.
+    /// Requests a rebalance, because topics have changed or a replica has caught up. Call `step` soon after.
     pub fn join_again(&mut self) {
         self.wish = true;
     }
 
-    /// Leaves the group: gives back what is owned ([`ClassicAction::Revoke`]), then [`ClassicAction::Left`]. Call `step` soon
-    /// after.
+    /// Leaves the group: emits [`ClassicAction::Revoke`] for owned tasks, then [`ClassicAction::Left`]. Call `step`
+    /// soon after.
     pub fn leave(&mut self) {
         self.leaving = true;
     }
 
     /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
     ///
-    /// If the group may have given the tasks of this member away without asking it, this stays the old one until they are
-    /// dropped: the new one would let commits through that undo those of the others.
+    /// If the group may have reassigned the tasks without a revocation, this returns the old generation until they are
+    /// dropped. The new one would allow commits that undo those of the new owners.
     pub fn identity(&self) -> Option<GroupIdentity> {
         let member = self.phase != Phase::Finished && self.generation >= 0;
         member.then(|| GroupIdentity {
@@ -255,12 +254,12 @@ impl ClassicMembership {
         })
     }
 
-    /// The tasks that the group has assigned to this member, whether or not it owns them yet.
+    /// Returns the assigned tasks, whether or not the member owns them yet.
     pub fn target(&self) -> &TaskLists {
         &self.target
     }
 
-    /// Everything that was assigned is owned, and the group waits for nothing of this member.
+    /// Returns whether the member owns its whole assignment and has no handover pending.
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Stable
             && self.asked == Asked::Nothing
@@ -269,7 +268,7 @@ impl ClassicMembership {
             && !self.leaving
     }
 
-    /// This member shares out the tasks of its generation, and watches the topics until the next.
+    /// Returns whether this member leads the current generation, and thus monitors the topics.
     pub fn is_leader(&self) -> bool {
         self.leads && self.phase != Phase::Finished
     }

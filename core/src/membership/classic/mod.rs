@@ -1,7 +1,7 @@
-//! One member of a classic group, as a stepped machine; the sibling of [`Membership`](super::Membership).
+//! A member of a classic group, as a sans-I/O state machine like [`Membership`](super::Membership).
 //!
-//! Work goes on through a rebalance: a member tells what it owns when it joins, and nobody else gets that before the member has
-//! given it back and joined again.
+//! Rebalances are cooperative. A member reports its tasks when it joins and keeps processing them. They are reassigned
+//! only after it has revoked them and rejoined.
 mod answers;
 mod machine;
 mod requests;
@@ -15,48 +15,47 @@ use crate::cluster::{
     classic::{ClassicIdentity, JoinedGroup, SyncGroup},
 };
 
-/// What a member is. Nothing of it changes while it lives.
+/// A member's configuration, which is fixed for its lifetime.
 #[derive(Clone, Debug)]
 pub struct ClassicConfig {
     pub group_id: String,
-    /// `<process id>-<thread>`: the same after a restart of the process.
+    /// `<process id>-<thread>`, which is stable across restarts.
     pub instance_id: String,
-    /// Not longer than the rebalance time-out of its joins: the group would go on without a member that still runs its tasks.
+    /// Must not exceed the rebalance timeout, or the group could remove a member that still runs its tasks.
     pub session_timeout_ms: i32,
-    /// Only heartbeats tell of a rebalance.
+    /// Also bounds how late the member learns of a rebalance.
     pub beat_interval_ms: i64,
 }
 
-/// An answer of the coordinator, with the bytes of the assignment read.
+/// A coordinator response, with the assignment decoded.
 #[derive(Clone, Debug)]
 pub enum Answer {
     Joined(JoinedGroup),
     Named(String),
-    /// None: the leader did not know of this member, or wrote something else.
+    /// `None` if the leader omitted this member or sent an invalid assignment.
     Synced(Option<Assigned>),
     Beaten,
     Left,
 }
 
-/// What the leader wants this member to do.
+/// The member's assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assigned {
     pub tasks: TaskLists,
-    /// When to join again, by the clock of `step`. None: when something happens.
+    /// The time of a follow-up rebalance on the clock of `step`, if one is scheduled.
     ///
-    /// A leader that takes a task away has to put "at once" here, for the member that has to give it back. That one joins anyway.
-    /// But if it is restarted before it does, it finds this assignment in a group that is at rest, and only this tells it that
-    /// somebody waits.
+    /// A leader that revokes a task must schedule an immediate one for its owner. The owner would rejoin anyway, but if
+    /// it restarts first, it finds a stable group, and only this field shows that a handover is pending.
     pub join_again_ms: Option<i64>,
 }
 
-/// What the driver has to do. In the order given.
+/// An action for the driver. Perform actions in order.
 #[derive(Clone, Debug)]
 pub enum ClassicAction {
-    /// Send a join that tells of these tasks, which the member got in the generation of `identity` (-1: it never got any).
+    /// Send a join that claims `owned`. `identity` has the generation in which they were assigned, or -1.
     ///
-    /// The subscription has to differ from that of the last join, or the group takes it for a repetition and does nothing. After an
-    /// error it is one: with the same bytes, it costs the others no rebalance.
+    /// The subscription must differ from that of the last join, or the coordinator treats it as a retry and does not
+    /// rebalance. After an error, send the same bytes for exactly that effect.
     Join {
         identity: ClassicIdentity,
         owned: TaskLists,
@@ -64,8 +63,8 @@ pub enum ClassicAction {
     Sync(SyncGroup),
     Beat(ClassicIdentity),
     Leave(ClassicIdentity),
-    /// This member leads: share the tasks out, then call [`ClassicMembership::planned`]. An earlier plan that is still being made
-    /// is of no use any more.
+    /// Compute the assignment as the leader, then call [`ClassicMembership::planned`]. This supersedes any plan in
+    /// progress.
     Plan(JoinedGroup),
     /// As [`super::Action::Revoke`].
     Revoke(TaskLists),
@@ -73,8 +72,7 @@ pub enum ClassicAction {
     Assign(TaskLists),
     /// As [`super::Action::Lost`].
     Lost,
-    /// Nothing will help without a person. The machine is finished: the tasks have been given back, or lost, and the group has
-    /// been left.
+    /// An unrecoverable error ended the state machine. The tasks are revoked or lost, and the member has left.
     Fatal(ClusterError),
     /// As [`super::Action::Left`].
     Left,

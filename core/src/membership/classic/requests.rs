@@ -1,4 +1,4 @@
-//! What a member asks of its driver and of its coordinator next.
+//! Chooses the next action for the driver and the next request to the coordinator.
 use super::{
     ClassicAction,
     machine::{Asked, ClassicMembership, Kind, Phase, UnderWay},
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl ClassicMembership {
-    /// Moves what is owned towards the assignment: first give back, then take.
+    /// Moves the owned tasks towards the assignment, revoking before assigning.
     pub(super) fn reconcile(&mut self, actions: &mut Vec<ClassicAction>) {
         if self.asked != Asked::Nothing || self.phase == Phase::Finished {
             return;
@@ -21,7 +21,7 @@ impl ClassicMembership {
             self.give_back(self.owned.clone(), actions);
             return;
         }
-        // From sending a join on the last assignment is void: what is taken now was not claimed, and may be given to somebody else.
+        // A join invalidates the last assignment. A task opened now would be unclaimed and could go to another member.
         if self.phase != Phase::Stable {
             return;
         }
@@ -91,10 +91,10 @@ impl ClassicMembership {
         }
     }
 
-    /// Goes out beside a join that waits for others: only the leave ends the wait.
+    /// Sends the leave even while a join is pending, because only the leave ends that wait.
     fn send_leave(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         let kind = self.under_way.map(|request| request.kind);
-        // The group may know the member already, although the member does not know its id: the instance id is enough then.
+        // The group may know the member before the member knows its ID. The instance ID then identifies it.
         let joined = !self.member_id.is_empty() || kind == Some(Kind::Join);
         if !joined {
             self.finish(actions);
@@ -122,23 +122,23 @@ impl ClassicMembership {
         }
     }
 
-    /// The driver must act before anything else is sent.
+    /// Returns whether the driver must act before the next request.
     pub(super) fn must_wait(&self) -> bool {
         self.asked == Asked::Drop && self.phase == Phase::Joining
     }
 
-    /// When a stable member joins without being told to.
+    /// Returns when a stable member rejoins on its own initiative.
     pub(super) fn join_due_ms(&self) -> i64 {
         let given_back = || match &self.asked {
             Asked::Nothing => true,
-            // It may be taking what it has to give back next.
+            // The driver may be opening a task that it must revoke next.
             Asked::Take(lists) => tasks::is_empty(&tasks::minus(lists, &self.target)),
             Asked::GiveBack(_) | Asked::Drop => false,
         };
         if self.leaving {
             i64::MAX
         } else if self.hands_over && given_back() {
-            // What it has to take meanwhile is claimed.
+            // The join also claims the tasks that are being opened.
             i64::MIN
         } else if self.asked != Asked::Nothing {
             i64::MAX
@@ -149,7 +149,7 @@ impl ClassicMembership {
         }
     }
 
-    /// When the coordinator gives this member up, as far as it knows.
+    /// Returns the estimated time at which the coordinator expires the session.
     pub(super) fn session_end_ms(&self) -> i64 {
         let waits = matches!(
             self.under_way,
@@ -160,7 +160,7 @@ impl ClassicMembership {
         );
         match self.phase {
             Phase::Finished => i64::MAX,
-            // A member counts as alive while its join or its sync waits.
+            // The session does not expire while a join or a sync is pending.
             _ if waits || self.member_id.is_empty() => i64::MAX,
             _ => self.heard_ms.saturating_add(i64::from(self.config.session_timeout_ms)),
         }

@@ -1,9 +1,9 @@
-//! When the group is asked what it believes, and what comes of the answer.
+//! Tests the describe requests that verify a member's assignment.
 use super::{Script, active, show_tasks};
 use crate::cluster::{ClusterError, ErrorClass, MemberDescription};
 
 impl Script {
-    /// Beats at leisure until it asks what the group believes; gives when that was.
+    /// Responds to heartbeats until the member sends a describe request, and returns that time.
     fn looks(&mut self) -> i64 {
         let patience_ms = self.now_ms + 600_000;
         while !self.log.last().is_some_and(|line| line.ends_with("describe")) {
@@ -30,8 +30,8 @@ impl Script {
     }
 }
 
-/// Found by seeds 3042133, 3044082, 3061553 and 3088206 of the simulator: the group answered a late heartbeat of an incarnation
-/// that had been killed, with a task its successor was to get; nobody heard it, and the task stood still.
+/// The broker can assign a task in its response to a delayed heartbeat of a killed process. Its successor never
+/// receives that response, so without an audit the task would stall.
 #[test]
 fn an_assignment_that_nobody_heard_is_noticed() {
     for (epoch, believed) in [(2, &[0, 1][..]), (2, &[0, 1, 2]), (3, &[0, 1, 2])] {
@@ -102,7 +102,7 @@ fn whoever_joined_again_because_of_what_was_seen_does_not_look_more_often() {
     for _ in 0..4 {
         let before = a.now_ms;
         pauses.push((a.looks() - before + 500) / 1_000);
-        // A group that always believes something else.
+        // The group's description never matches.
         a.described(2, &[0, 1])
             .owns(&[])
             .answer(2, Some(&[0]))

@@ -1,4 +1,4 @@
-//! Golden scripts: what a member does, line by line, as a broker plays its part.
+//! Checks the exact actions of a member against scripted broker responses.
 mod looks;
 
 use std::{fmt::Write, sync::Arc};
@@ -66,7 +66,7 @@ fn show(action: &Action) -> String {
     }
 }
 
-/// A member under a script; `log` is what it did.
+/// A scripted member and the log of its actions.
 struct Script {
     member: Membership,
     now_ms: i64,
@@ -99,7 +99,7 @@ impl Script {
         self
     }
 
-    /// Waits until the member wants to be called.
+    /// Advances to the member's next deadline.
     fn wake(&mut self) -> &mut Self {
         self.now_ms = self.now_ms.max(self.member.next_wake_ms());
         assert_ne!(self.now_ms, i64::MAX, "nothing to wait for");
@@ -173,7 +173,7 @@ fn two_members_share_the_tasks_without_ever_owning_one_twice() {
     b.step(None).answer(3, Some(&[])).wake();
     b.check(&["100 join", "201 beat 3 owned []"]);
 
-    // The epoch does not move when tasks are taken away; it moves with the acknowledgement.
+    // A revocation does not advance the epoch, but its acknowledgement does.
     a.wake().answer(2, Some(&[0, 1]));
     a.check(&["1012 beat 2", "1013 REVOKE [0_2 0_3]"]);
     a.owns(&[0, 1]).answer(3, None);
@@ -216,7 +216,7 @@ fn a_lost_answer_makes_the_member_commit_give_back_and_rejoin_under_the_same_id(
             beat(1_302, "beat 2 owned [0_0 0_1]"),
         ]
     );
-    // The coordinator is back and says nothing about tasks: they may have been in the lost answer.
+    // The coordinator is back and sends no assignment, but the lost response may have had one.
     a.answer(3, None);
     assert_eq!(
         a.member.identity().map(|i| i.member_epoch),
@@ -234,13 +234,13 @@ fn a_lost_answer_makes_the_member_commit_give_back_and_rejoin_under_the_same_id(
     assert!(a.member.is_settled());
 }
 
-/// Found by simulation (seed 1864): the answer took the member back into the membership it had just given up, where the group
-/// believed it to own what it had dropped.
+/// The stale response would restore the old membership, in which the group believes that the member owns the tasks that
+/// it has dropped.
 #[test]
 fn an_answer_from_before_the_rejoin_does_not_cancel_it() {
     let mut a = Script::settled(&[0, 1]);
     a.wake().fail(ErrorClass::Retry, -195).wake().answer(2, None);
-    // The driver commits and gives back; meanwhile a beat goes out.
+    // A heartbeat is sent while the driver commits and revokes.
     a.wake();
     a.log.clear();
     a.owns(&[]);
@@ -263,7 +263,7 @@ fn lists_in_the_next_answer_end_the_doubt_without_a_rejoin() {
     assert!(a.member.is_settled());
 }
 
-/// Found by seed 3050860 of the simulator: the group took what was left out for given back, and two members had the task.
+/// The group treats an omitted task as released, and would assign it to a second member.
 #[test]
 fn what_the_driver_is_about_to_take_counts_as_owned() {
     let mut a = Script::new("a");
@@ -273,7 +273,7 @@ fn what_the_driver_is_about_to_take_counts_as_owned() {
     let beats: Vec<_> = a.log[since..].iter().filter(|line| line.contains("owned")).collect();
     assert_eq!(beats.len(), 1, "{:?}", a.log);
     assert!(beats[0].ends_with("beat 2 owned [0_0 0_1]"), "{}", beats[0]);
-    // The group wants one back meanwhile: first the driver says what it took, then it gives back.
+    // The group revokes one task meanwhile. The driver must acknowledge the assignment before the revocation.
     a.answer(2, Some(&[0]));
     a.log.clear();
     let t = a.now_ms;
@@ -281,7 +281,7 @@ fn what_the_driver_is_about_to_take_counts_as_owned() {
     a.check(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2")]);
 }
 
-/// The driver was told to drop everything while its word on an earlier request was on the way.
+/// The tasks are lost while the acknowledgement of an earlier action is in flight.
 #[test]
 fn an_acknowledgement_of_something_older_does_not_count() {
     let mut a = Script::new("a");

@@ -1,4 +1,4 @@
-//! The coordinator of one classic group, as brokers play it.
+//! A model of the broker's coordinator for one classic group.
 use std::collections::BTreeMap;
 
 use crate::cluster::{
@@ -11,9 +11,9 @@ pub(super) type Token = u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Empty,
-    /// Members join.
+    /// Waiting for joins.
     Preparing,
-    /// The leader shares out.
+    /// Waiting for the leader's assignment.
     Completing,
     Stable,
 }
@@ -41,15 +41,15 @@ struct Group {
 
 pub(super) struct Coordinator {
     group: Group,
-    /// What another broker would find.
+    /// The persisted state, which a new coordinator loads.
     stored: Group,
-    /// End of the phase: whoever is late is left behind.
+    /// The deadline of the current phase.
     until_ms: i64,
     away_until_ms: i64,
     /// Changes when another broker becomes the coordinator.
     pub(super) broker: u32,
     ids: u32,
-    /// JoinGroup 9: a leader that was restarted is told that it leads.
+    /// Whether the broker supports `JoinGroup` version 9, which notifies a restarted leader that it still leads.
     pub(super) skips_assignment: bool,
     pub(super) answers: Vec<(Token, Result<ClassicResponse>)>,
 }
@@ -99,7 +99,7 @@ impl Coordinator {
         known && self.group.state != State::Completing
     }
 
-    /// Another broker takes over, some time later, with what was written last.
+    /// Moves the group to another broker, which loads the persisted state after `for_ms`.
     pub(super) fn move_away(&mut self, now_ms: i64, for_ms: i64) {
         self.away_until_ms = now_ms + for_ms;
         self.broker += 1;
@@ -220,7 +220,7 @@ impl Coordinator {
             joined.skip_assignment = leads && former.is_some() && self.skips_assignment;
             return Ok(Some(ClassicResponse::Joined(joined)));
         }
-        // Nobody answers a join, or a sync, that has been repeated.
+        // A superseded join or sync gets no response.
         member.join = Some(token);
         if self.group.state != State::Preparing {
             self.prepare(now_ms);
@@ -267,7 +267,7 @@ impl Coordinator {
         }
     }
 
-    /// Static members that are late stay, with what they last said.
+    /// Completes the join phase. Late static members stay in the group with their last subscription.
     fn complete(&mut self, now_ms: i64) {
         self.group
             .members

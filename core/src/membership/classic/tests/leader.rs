@@ -1,4 +1,4 @@
-//! What members tell their leader, and a simple way to share tasks out: nobody gets what somebody else claims.
+//! A minimal subscription format and assignor, which never assigns a task that another member claims.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -23,7 +23,7 @@ pub(super) fn tasks(lists: &TaskLists) -> Tasks {
     lists.active.iter().map(|task| task.partition as u8).collect()
 }
 
-/// `unique` makes two subscriptions differ that say the same.
+/// `unique` distinguishes otherwise equal subscriptions.
 pub(super) fn subscription(unique: u8, generation: i32, owned: &TaskLists) -> Vec<u8> {
     let mut bytes = vec![unique];
     bytes.extend(generation.to_be_bytes());
@@ -31,7 +31,7 @@ pub(super) fn subscription(unique: u8, generation: i32, owned: &TaskLists) -> Ve
     bytes
 }
 
-/// The first byte: join again at once.
+/// Decodes an assignment, whose first byte requests an immediate rejoin.
 pub(super) fn assigned(now_ms: i64, bytes: &[u8]) -> Option<Assigned> {
     let (again, tasks) = bytes.split_first()?;
     Some(Assigned {

@@ -1,4 +1,4 @@
-//! One member under scripts, and several of them with a model of their coordinator.
+//! Tests of one member against scripts, and of several against a model of the coordinator.
 mod coordinator;
 mod leader;
 mod process;

@@ -1,4 +1,4 @@
-//! One process: a machine, and a driver that does what it says.
+//! A simulated process: a state machine and its driver.
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
@@ -21,25 +21,23 @@ pub(super) enum Command {
     Lost,
 }
 
-/// One process.
 pub(super) struct Actor {
     pub(super) machine: ClassicMembership,
     pub(super) instance_id: String,
-    /// Tasks that run, each with the commit it began with or made last.
+    /// The running tasks, each with the last commit that it has seen.
     pub(super) owns: BTreeMap<u8, u32>,
-    /// Between the answers to its join and its sync.
+    /// Set between the responses to its join and its sync.
     pub(super) holds_commits: bool,
     pub(super) commands: VecDeque<Command>,
-    /// Asked for something that it has not acknowledged.
+    /// Whether an action is unacknowledged.
     pub(super) busy: bool,
     pub(super) waits_for: Option<Token>,
     pub(super) last_join: Option<(ClassicIdentity, TaskLists)>,
     pub(super) join_failed: bool,
     pub(super) unique: u8,
     pub(super) frozen_until_ms: i64,
-    /// Which broker it takes for the coordinator.
+    /// The broker that it believes to be the coordinator.
     pub(super) broker: u32,
-    /// How it ended.
     pub(super) end: Option<Result<()>>,
     pub(super) log: Vec<(i64, ClassicAction)>,
 }
@@ -72,7 +70,7 @@ impl Actor {
 }
 
 impl World {
-    /// The driver does one thing after the other.
+    /// Completes the driver's oldest command.
     pub(super) fn done(&mut self, number: usize) {
         let actor = self.actors.get_mut(&number).unwrap();
         match actor.commands.pop_front() {
@@ -161,7 +159,7 @@ impl World {
         }
     }
 
-    /// Commits what runs, if the group lets it. Nobody else may have committed it since this process has begun with it.
+    /// Commits the running tasks if the group accepts that, and asserts that no other member has committed them since.
     pub(super) fn commit(&mut self, number: usize) {
         let actor = self.actors.get_mut(&number).unwrap();
         let accepted = actor.machine.identity().is_some_and(|identity| {
@@ -186,7 +184,7 @@ impl World {
         );
     }
 
-    /// Of those that the group counts as members only one runs a task. Whoever was thrown out and does not know can commit nothing.
+    /// Asserts that no other group member runs these tasks. A removed member may still do so, but cannot commit.
     fn check_free(&self, taker: usize, tasks: &Tasks) {
         let member = |a: &Actor| {
             a.machine

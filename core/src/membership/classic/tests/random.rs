@@ -1,7 +1,7 @@
-//! Whatever happens, no task has two owners, and each has one soon after it has stopped happening.
+//! Checks under random faults that no task has two owners, and that each has one soon after the faults end.
 use super::world::{Faults, REBALANCE_MS, SESSION_MS, World};
 
-/// A rebalance ends within its time-out whoever dies, and a few follow; a slow driver is waited for.
+/// Allows for a few rebalances, each of which ends within its timeout, and for a slow driver.
 const SETTLES_MS: i64 = 3 * (REBALANCE_MS as i64 + SESSION_MS as i64) + 20_000;
 
 const RESTS_MS: i64 = REBALANCE_MS as i64 + SESSION_MS as i64;
@@ -66,7 +66,7 @@ fn live(seed: u64) {
         "does not settle: {}",
         world.show()
     );
-    // Whoever is dead or stands still has been noticed by then.
+    // By then every dead or frozen member has been detected.
     world.run(RESTS_MS);
     assert!(
         world.run_until(SETTLES_MS, World::is_settled),
@@ -85,7 +85,7 @@ fn live(seed: u64) {
     }
 }
 
-/// All combinations of faults have their turn in 36 seeds. More of them: `CLASSIC_SEEDS=0..10000`, optimised.
+/// 36 seeds cover all combinations of faults. For more, set `CLASSIC_SEEDS=0..10000` in an optimised build.
 #[test]
 fn no_task_has_two_owners_and_each_has_one_in_the_end() {
     let seeds = std::env::var("CLASSIC_SEEDS").ok();

@@ -1,4 +1,4 @@
-//! What a group sees: several members, and one thing that happens to them.
+//! Scenarios with several members and one event each.
 use super::{
     coordinator::State,
     world::{BEAT_MS, REBALANCE_MS, SESSION_MS, World},
@@ -6,7 +6,7 @@ use super::{
 
 const SOON_MS: i64 = 3 * BEAT_MS;
 
-/// These members have shared out eight tasks.
+/// Returns a settled group with eight tasks.
 fn group(ids: &[&str]) -> (World, Vec<usize>) {
     let mut world = World::new(1, 8);
     let mut numbers = Vec::new();
@@ -22,7 +22,7 @@ fn settles(world: &mut World, within_ms: i64) {
     assert!(world.run_until(within_ms, World::is_settled), "{}", world.show());
 }
 
-/// The group is in this state now, on its way to another.
+/// Runs until the coordinator enters this state.
 fn comes_to(world: &mut World, state: State) {
     let there = world.run_until(SOON_MS, |world| world.coordinator.state() == state);
     assert!(there, "not {state:?}: {}", world.show());
@@ -78,7 +78,7 @@ fn a_restarted_member_finds_its_tasks_again_and_nobody_notices() {
     }
 }
 
-/// Older brokers tell a restarted leader that its former self leads.
+/// Older brokers name a restarted leader's old member ID as the leader.
 #[test]
 fn a_restarted_leader_leads_again() {
     for (skips_assignment, rebalances) in [(true, 0), (false, 1)] {
@@ -98,7 +98,8 @@ fn a_restarted_leader_leads_again() {
     }
 }
 
-/// It finds an assignment without the tasks it had to give back, and nobody else would ask for them.
+/// The restarted member inherits an assignment without the revoked tasks, and no other member would request a
+/// rebalance.
 #[test]
 fn a_member_restarted_while_it_gives_tasks_back_does_not_leave_them_lying() {
     let (mut world, members) = group(&["a"]);
@@ -154,7 +155,7 @@ fn a_leader_that_plans_for_longer_than_a_session_stays() {
     assert!(!world.did(members[0], "LOST"), "{}", world.show());
 }
 
-/// The group goes on without waiting for the tasks, and nobody else gets them before they are closed.
+/// The rebalance completes without the slow member's tasks, which are reassigned only once they are closed.
 #[test]
 fn a_member_may_be_slower_than_the_rebalance_time_out() {
     let (mut world, members) = group(&["a", "b"]);

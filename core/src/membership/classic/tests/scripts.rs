@@ -1,4 +1,4 @@
-//! Golden scripts: what one member does, line by line, as a coordinator plays its part.
+//! Checks the exact actions of one member against scripted coordinator responses.
 use super::{
     coordinator::refusal,
     leader::lists,
@@ -42,7 +42,7 @@ impl Script {
         self
     }
 
-    /// Waits until the member wants to be called.
+    /// Advances to the member's next deadline.
     fn wake(&mut self) -> &mut Self {
         self.now_ms = self.now_ms.max(self.member.next_wake_ms());
         assert_ne!(self.now_ms, i64::MAX, "nothing to wait for");
@@ -101,7 +101,7 @@ impl Script {
         self
     }
 
-    /// A follower in generation 5 with these tasks, and a heartbeat under way.
+    /// Returns a follower in generation 5 with these tasks and a heartbeat in flight.
     fn settled(tasks: &[u8]) -> Self {
         let mut script = Self::new();
         script.joined(5, "b-1").synced(tasks).owns(tasks);
@@ -160,14 +160,14 @@ fn what_the_driver_is_about_to_take_is_claimed_and_nothing_is_taken_after_that()
     let mut a = Script::settled(&[1, 2]);
     a.fail(27).joined(6, "b-1").synced(&[1, 3]).wake().fail(27);
     a.log.clear();
-    // 3 was never claimed: it may be somebody else's by now.
+    // Task 3 was never claimed, so it may have another owner by now.
     a.owns(&[1]).check(&[]);
     a.joined(7, "b-1")
         .synced(&[1, 4])
         .check(&["sync a-1 7", "ASSIGN [4]", "join a-1 7 [1, 4]"]);
 }
 
-/// Otherwise the group would make one round after the other while the driver is slow.
+/// Otherwise the group would rebalance repeatedly while the driver is slow.
 #[test]
 fn what_is_being_taken_is_given_back_before_the_next_join() {
     let mut a = Script::new();
@@ -201,7 +201,7 @@ fn tasks_are_lost_with_the_session() {
         a.fail(-195).wake();
     }
     assert!(a.now_ms <= sent_ms + i64::from(SESSION_MS), "{}", a.now_ms);
-    // The answer that is still on its way is about the membership that was lost.
+    // The response in flight belongs to the lost membership.
     let mut b = Script::settled(&[1]);
     b.wake()
         .owns(&[])
@@ -229,7 +229,7 @@ fn no_assignment_is_not_an_empty_one() {
     a.check(&["join a-1 5 [1]", "sync a-1 6", "join a-1 5 [1]", "sync a-1 7"]);
 }
 
-/// Found with seed 3044 of the model: the late join told that the member owns nothing, and its task went to somebody else.
+/// The delayed join claims no tasks, so the member's task may go to another member.
 #[test]
 fn a_copy_of_an_old_join_that_arrives_late_costs_the_tasks_but_no_commit_of_others() {
     let mut a = Script::new();
@@ -262,7 +262,7 @@ fn leaving_waits_for_nobody() {
     let mut a = Script::settled(&[1]);
     a.fail(27).leave().owns(&[]).answer(Answer::Left);
     a.check(&["join a-1 5 [1]", "REVOKE [1]", "leave a-1 5", "LEFT"]);
-    // Nobody has told it its id yet.
+    // The member does not know its ID yet.
     let mut new = Script::new();
     new.leave().fail(25).check(&["join new -1 []", "leave new -1", "LEFT"]);
 }
@@ -290,7 +290,7 @@ fn a_plan_that_fails_is_made_again_and_in_the_end_with_a_new_join() {
     a.planned(1, Err(refusal(-185))).check(&["join a-1 -1 []"]);
 }
 
-/// Found with seed 16445 of the model: the coordinator had moved between two generations of the same number.
+/// A generation number can repeat after the coordinator has moved.
 #[test]
 fn a_plan_for_other_members_does_not_count() {
     let mut a = Script::new();
@@ -301,7 +301,7 @@ fn a_plan_for_other_members_does_not_count() {
         .check(&["sync a-1 3 with 1"]);
 }
 
-/// The last commit is refused while all wait for the assignment.
+/// The final commit would be rejected while the group waits for the assignment.
 #[test]
 fn a_plan_that_cannot_be_made_ends_the_round_gives_back_and_leaves() {
     let mut a = Script::settled(&[1]);

@@ -1,4 +1,4 @@
-//! Actions as one reads them.
+//! Formats actions for scripts and failure messages.
 use super::leader::tasks;
 use crate::{
     cluster::{TaskLists, classic::ClassicIdentity},

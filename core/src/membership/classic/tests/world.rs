@@ -1,4 +1,4 @@
-//! Processes and one coordinator, with a network between them that may be bad.
+//! Simulated processes and a coordinator, connected by an unreliable network.
 use std::collections::BTreeMap;
 
 use super::{
@@ -42,12 +42,12 @@ pub(super) enum Event {
     Request(Token, ClassicRequest),
     Answer(Token, Result<ClassicResponse>),
     Planned(i32, Result<Vec<(String, Vec<u8>)>>),
-    /// The driver has finished its first command.
+    /// The driver finishes its oldest command.
     Done,
     Acknowledge(TaskLists),
 }
 
-/// What may go wrong, in percent of all requests, and how slow things are at most.
+/// Failure rates in percent, and maximum delays.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Faults {
     pub(super) lost: i64,
@@ -60,17 +60,17 @@ pub(super) struct World {
     seed: u64,
     pub(super) now_ms: i64,
     pub(super) coordinator: Coordinator,
-    /// By number; a restarted process is a new one.
+    /// By number. A restarted process gets a new one.
     pub(super) actors: BTreeMap<usize, Actor>,
     pub(super) random: Random,
     pub(super) faults: Faults,
     pub(super) partitions: u8,
     /// The last commit of each task.
     pub(super) commits: BTreeMap<u8, u32>,
-    /// A request has arrived after it was given up: tasks may run twice for a while, but not commit twice.
+    /// Whether an abandoned request has arrived. A task may then briefly run twice, but must not be committed twice.
     pub(super) arrived_late: bool,
     events: BTreeMap<(i64, u64), (usize, Event)>,
-    /// Who waits for an answer, and whether it will get it.
+    /// The sender of each request, and whether the response will reach it.
     routes: BTreeMap<Token, (usize, bool)>,
     count: u64,
 }
@@ -101,12 +101,12 @@ impl World {
         number
     }
 
-    /// The process is gone without a word. Gives its instance id.
+    /// Kills a process and returns its instance ID.
     pub(super) fn kill(&mut self, number: usize) -> String {
         self.actors.remove(&number).unwrap().instance_id
     }
 
-    /// The process stands still.
+    /// Suspends a process.
     pub(super) fn freeze(&mut self, number: usize, for_ms: i64) {
         let actor = self.actors.get_mut(&number).unwrap();
         actor.frozen_until_ms = actor.frozen_until_ms.max(self.now_ms + for_ms);
@@ -121,7 +121,7 @@ impl World {
         self.actors[&number].owns.keys().copied().collect()
     }
 
-    /// All tasks run, and nothing is on its way.
+    /// Returns whether all tasks are running and no change is pending.
     pub(super) fn is_settled(&self) -> bool {
         let running = self.running();
         let owned: usize = running.iter().map(|number| self.actors[number].owns.len()).sum();
@@ -132,7 +132,7 @@ impl World {
         self.run_until(for_ms, |_| false);
     }
 
-    /// False: it did not come to that.
+    /// Runs until `enough` holds. Returns false on timeout.
     pub(super) fn run_until(&mut self, for_ms: i64, enough: impl Fn(&Self) -> bool) -> bool {
         let end_ms = self.now_ms + for_ms;
         let mut steps_at_once = 0;
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// The process was asked to do this at some time.
+    /// Returns whether the process has had an action that contains `what`.
     pub(super) fn did(&self, number: usize, what: &str) -> bool {
         self.actors[&number]
             .log
@@ -180,7 +180,7 @@ impl World {
             .any(|(_, action)| show(action).contains(what))
     }
 
-    /// What each process did.
+    /// Formats the action log of each process.
     pub(super) fn show(&self) -> String {
         let line = |(at_ms, action): &(i64, ClassicAction)| format!("{at_ms} {}\n", show(action));
         let log = |a: &Actor| a.log.iter().map(line).collect::<String>();
@@ -280,13 +280,13 @@ impl World {
         self.routes.insert(token, (number, fault.is_none()));
         self.after(patience_ms, number, Event::Answer(token, Err(refusal(-185))));
         match fault {
-            // The answer is lost on its way.
+            // The request arrives. With a fault, its response is lost.
             None | Some(0) => self.after(delay_ms, number, Event::Request(token, request)),
-            // The request is.
+            // The request is lost with its connection.
             Some(1) => self.after(delay_ms, number, Event::Answer(token, Err(refusal(-195)))),
-            // Nobody notices.
+            // The request is lost silently.
             Some(2) => {}
-            // It arrives after the connection has been given up, and perhaps after its repetition.
+            // The request arrives after its connection was closed, and perhaps after its retry.
             _ => {
                 self.arrived_late = true;
                 self.routes.remove(&token);
