@@ -268,7 +268,7 @@ impl StreamsConfig {
     }
 
     /// Recovers from a timestamp in the future. A task whose stream time is more than a minute ahead of the wall clock when it
-    /// is opened goes back to this time, in milliseconds since the epoch, and deletes its windows that lie in the future. Each
+    /// is opened goes back to this time, in milliseconds since the epoch, and deletes its windows that are in the future. Each
     /// value takes effect once per task. Default: none.
     pub fn rewind_stream_time(mut self, timestamp_ms: i64) -> Self {
         self.rewind_stream_time = Some(timestamp_ms);

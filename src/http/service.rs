@@ -62,7 +62,7 @@ const KEY_BYTES: usize = 1 << 20;
 /// cluster.create_topics(&["orders"], 3)?;
 ///
 /// let starting = KafkaStreams::builder("shop");
-/// // Before the start, so that probes are answered while state is restored.
+/// // Start the service first, so that it serves probes while state is restored.
 /// tokio::spawn(HttpService::new(starting.handle()).serve(8080));
 /// let app = starting.start_on(cluster, builder.build()?).await?;
 /// # app.close(CloseOptions::default()).await?;

@@ -32,7 +32,7 @@ impl Assembled {
     }
 
     fn failed(&self, error: AssembleError) -> Error {
-        let what = format!("store `{}` cannot answer the query: {error}", self.source.store);
+        let what = format!("store `{}` cannot serve the query: {error}", self.source.store);
         match error {
             AssembleError::State(error) => self.source.failed(error),
             AssembleError::Changing => Error::new(ErrorKind::Retry, what),

@@ -107,7 +107,10 @@ pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, lim
         }
         status => Err(Error::new(
             ErrorKind::State,
-            format!("the instance at {host}:{port} cannot answer ({status}): {}", text()),
+            format!(
+                "the instance at {host}:{port} cannot serve the query ({status}): {}",
+                text()
+            ),
         )
         .advised("check the log of that instance")),
     }

@@ -50,16 +50,13 @@ pub(crate) struct Queries {
     /// The time in milliseconds since the epoch.
     wall_ms: Box<dyn Fn() -> i64 + Send + Sync>,
     /// Fetches partition counts, including those of topics that no local task has read.
-    #[cfg_attr(
-        not(feature = "http"),
-        expect(dead_code, reason = "only for questions to other instances")
-    )]
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for remote queries"))]
     progress: Option<Arc<Progress>>,
     /// The bearer token that clients and other instances must send.
-    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for questions over HTTP"))]
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for queries over HTTP"))]
     pub(crate) token: Option<Arc<str>>,
     /// The advertised address of this instance.
-    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for questions over HTTP"))]
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only for queries over HTTP"))]
     pub(crate) address: Option<(String, u16)>,
 }
 

@@ -121,7 +121,7 @@ impl UpdaterHandle {
         match self.sender.send(command) {
             Ok(()) => self.waker.wake(),
             // The updater has panicked. Dropping the command closes any database in it.
-            Err(_) => tracing::warn!("the state updater has ended"),
+            Err(_) => tracing::warn!("the state updater has stopped"),
         }
     }
 }

@@ -91,7 +91,7 @@ impl CommitIo for Script {
         RequestId(self.sent)
     }
     fn answer(&mut self, id: RequestId) -> Option<Answer<GroupResponse>> {
-        assert_eq!(id, RequestId(self.sent), "asks for the answer to its latest request");
+        assert_eq!(id, RequestId(self.sent), "takes the response to its latest request");
         self.answers.pop_front()
     }
     fn identity(&self) -> Option<GroupIdentity> {
@@ -230,7 +230,7 @@ fn at_least_once_a_new_generation_of_a_classic_group_is_waited_for() {
     };
     assert!(
         matches!(commit(false, &mut s), Outcome::Migrated(_)),
-        "somebody else has joined as this member"
+        "another process has joined as this member"
     );
 }
 

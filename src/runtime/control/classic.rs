@@ -588,7 +588,7 @@ impl Member {
 /// Decodes an assignment, or logs why it is invalid.
 fn decode(bytes: &[u8]) -> Option<Instructions> {
     let log = |error: &PayloadError| match bytes.is_empty() {
-        true => tracing::debug!(%error, "the leader of the group did not know this member yet"),
+        true => tracing::debug!(%error, "the assignment from the group leader omits this member"),
         false => tracing::warn!(%error, "the assignment from the group leader cannot be read"),
     };
     Instructions::decode(bytes).inspect_err(log).ok()

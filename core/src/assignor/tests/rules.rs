@@ -57,7 +57,7 @@ pub(super) fn always(world: &World, plan: &Plan) {
         let Some(place) = running.get(task) else {
             assert!(
                 facts.inputs.iter().any(|input| owned.contains_key(input)),
-                "nobody runs {task:?}"
+                "no member runs {task:?}"
             );
             continue;
         };

@@ -7,12 +7,12 @@ impl Script {
     fn looks(&mut self) -> i64 {
         let patience_ms = self.now_ms + 600_000;
         while !self.log.last().is_some_and(|line| line.ends_with("describe")) {
-            assert!(self.now_ms < patience_ms, "the group is never asked");
+            assert!(self.now_ms < patience_ms, "no describe request is sent");
             if !self.log.last().is_some_and(|line| line.contains(" beat ")) {
                 self.wake();
             } else {
                 let epoch = self.member.identity().map_or(0, |identity| identity.member_epoch);
-                self.answer(epoch, None).log.push("answered".into());
+                self.answer(epoch, None).log.push("responded".into());
             }
         }
         self.log.clear();

@@ -138,7 +138,7 @@ fn the_coordinator_may_move_at_any_time() {
         world.coordinator.move_away(world.now_ms, 1_000);
         settles(&mut world, i64::from(SESSION_MS) + SOON_MS);
         for member in members {
-            assert!(!world.did(member, "LOST"), "work stands still: {}", world.show());
+            assert!(!world.did(member, "LOST"), "processing stalls: {}", world.show());
         }
     }
 }

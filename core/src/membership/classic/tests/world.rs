@@ -159,7 +159,7 @@ impl World {
                 return false;
             }
             steps_at_once = if next_ms > self.now_ms { 0 } else { steps_at_once + 1 };
-            assert!(steps_at_once < 1_000, "somebody spins at {next_ms}: {}", self.show());
+            assert!(steps_at_once < 1_000, "a member spins at {next_ms}: {}", self.show());
             self.now_ms = self.now_ms.max(next_ms);
             self.coordinator.tick(self.now_ms);
             self.deliver();
