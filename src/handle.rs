@@ -14,7 +14,7 @@ use crate::{
     queries::{Local, Queries},
     runtime::{
         Standstill, State,
-        spawn::{Reins, blocking},
+        spawn::{ThreadControls, blocking},
         state_machine::StateMachine,
     },
 };
@@ -32,7 +32,7 @@ pub(crate) struct Running {
     pub(crate) commit_interval: Duration,
     pub(crate) progress: Arc<Progress>,
     pub(crate) queries: Arc<Queries>,
-    pub(crate) reins: Reins,
+    pub(crate) reins: ThreadControls,
 }
 
 /// A non-owning handle to an instance, for interactive queries, health probes and waiting. Cheap to clone.
@@ -138,9 +138,9 @@ impl StreamsHandle {
         let running = self.0.get()?;
         let commits = running
             .state
-            .standstill(running.clock.now().elapsed, running.commit_interval);
+            .stall(running.clock.now().elapsed, running.commit_interval);
         let still = Standstill::of(commits, running.metrics.unreadable());
-        Standstill::with_holdups(still, running.metrics.holdups()).filter(|_| !self.state().is_final())
+        Standstill::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
     }
 
     /// Returns a handle to the instance's metrics.

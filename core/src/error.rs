@@ -298,14 +298,14 @@ impl fmt::Display for Error {
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}: {self}", self.kind)?;
-        let mut said = self.message.clone();
+        let mut printed = self.message.clone();
         let mut cause = std::error::Error::source(self);
         while let Some(error) = cause {
             let text = error.to_string();
             // Many messages already include their cause.
-            if !said.contains(&text) {
+            if !printed.contains(&text) {
                 write!(f, "\n  because: {text}")?;
-                said = text;
+                printed = text;
             }
             cause = error.source();
         }
@@ -320,7 +320,7 @@ impl std::error::Error for Error {
 }
 
 /// The authorization error codes for a topic, a group, the cluster and a transactional ID.
-const NOT_ALLOWED: [i32; 4] = [29, 30, 31, 53];
+const AUTHORIZATION_FAILED: [i32; 4] = [29, 30, 31, 53];
 
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
@@ -334,7 +334,7 @@ impl From<ClusterError> for Error {
             _ => ErrorKind::Fatal,
         };
         let mut own = Self::new(kind, error.message.clone());
-        if NOT_ALLOWED.contains(&error.code) {
+        if AUTHORIZATION_FAILED.contains(&error.code) {
             own = own.advised("grant the user of the application the ACL that the message names, then start again");
         }
         // Another group protocol does not help if the broker lacks some other API.
@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn display_is_a_sentence_with_the_place_and_what_to_do() {
+    fn display_includes_context_and_advice() {
         let e = Error::new(ErrorKind::Processing, "the value cannot be read")
             .task("0_1")
             .at("payments", 1)
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_returned_from_main_says_what_to_do_and_what_is_behind_it() {
+    fn debug_includes_advice_and_causes() {
         let cause = |text: &str| ClusterError::new(ErrorClass::Fatal, 0, text);
         let e = Error::new(ErrorKind::State, "no state").caused_by(cause("disk full"));
         assert_eq!(
@@ -405,14 +405,14 @@ mod tests {
     }
 
     #[test]
-    fn the_innermost_place_wins() {
+    fn innermost_context_wins() {
         let e = Error::new(ErrorKind::Processing, "x").at("inner", 1).at("outer", 2);
         assert_eq!(e.context().topic.as_deref(), Some("inner"));
         assert_eq!(e.context().partition, Some(1));
     }
 
     #[test]
-    fn the_advice_fits_what_happened() {
+    fn advice_depends_on_the_cause() {
         let failed = |class, code| Error::from(ClusterError::new(class, code, "it failed"));
         assert!(
             failed(ErrorClass::Migrated, 90)

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::LOOK;
+use super::POLL_INTERVAL;
 use crate::{
     cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
     error::Result,
@@ -19,7 +19,7 @@ use crate::{
 const READ_LIMIT: Duration = Duration::from_secs(2);
 
 /// A longer range counts as a backlog without being read.
-const MOST_MARKERS: i64 = 100_000;
+const MAX_MARKERS: i64 = 100_000;
 
 /// Connects when it is first needed.
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl MarkerReader {
         application_id: &str,
         unread: &[(TopicPartition, Range<i64>)],
     ) -> Result<bool> {
-        if unread.iter().any(|(_, range)| range.end - range.start > MOST_MARKERS) {
+        if unread.iter().any(|(_, range)| range.end - range.start > MAX_MARKERS) {
             return Ok(false);
         }
         let config = ConsumerConfig {
@@ -79,7 +79,7 @@ fn read(
                 }
             }
             Ok(Fetched::End { position }) => next = position,
-            Ok(Fetched::Nothing) if consumer.serve().is_ok() => waker.wait(LOOK),
+            Ok(Fetched::Nothing) if consumer.serve().is_ok() => waker.wait(POLL_INTERVAL),
             // The records may have been purged since the offsets were read.
             Ok(Fetched::Nothing) | Err(_) => return false,
         }

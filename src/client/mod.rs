@@ -37,9 +37,9 @@ use crate::{
 };
 
 /// The timeout of each call.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait between polls, in case a client misses a wake-up.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Topics and typed records, for every [`Cluster`].
 pub trait ClusterExt: Cluster {
@@ -64,14 +64,16 @@ pub trait ClusterExt: Cluster {
                 configs: Vec::new(),
             })
             .collect();
-        admin.create_topics(&topics, PATIENCE)?;
+        admin.create_topics(&topics, TIMEOUT)?;
         // Brokers learn of a topic shortly after the controller has created it.
         let start = Instant::now();
         while !self::missing(admin.as_mut(), &wanted)?.is_empty() {
-            if start.elapsed() > PATIENCE {
-                return Err(silent("has created the topics, but does not list them in its metadata"));
+            if start.elapsed() > TIMEOUT {
+                return Err(timed_out(
+                    "has created the topics, but does not list them in its metadata",
+                ));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -135,7 +137,7 @@ pub trait ClusterExt: Cluster {
 impl<C: Cluster + ?Sized> ClusterExt for C {}
 
 fn missing(admin: &mut dyn Admin, wanted: &[String]) -> Result<Vec<String>> {
-    let present = admin.partition_counts(wanted, PATIENCE)?;
+    let present = admin.partition_counts(wanted, TIMEOUT)?;
     let is_missing = |name: &&String| !present.iter().any(|(known, _)| known == *name);
     Ok(wanted.iter().filter(is_missing).cloned().collect())
 }
@@ -144,8 +146,8 @@ fn no_topic(topic: &str) -> Error {
     Error::new(ErrorKind::MissingSourceTopic, format!("there is no topic `{topic}`"))
 }
 
-fn silent(what: &str) -> Error {
-    Error::new(ErrorKind::Timeout, format!("after {PATIENCE:?} the cluster {what}"))
+fn timed_out(what: &str) -> Error {
+    Error::new(ErrorKind::Timeout, format!("after {TIMEOUT:?} the cluster {what}"))
 }
 
 /// Deserializes a nullable key or value.

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use super::{LOOK, PATIENCE, markers::MarkerReader, silent};
+use super::{POLL_INTERVAL, TIMEOUT, markers::MarkerReader, timed_out};
 use crate::{
     clock::before,
     cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
@@ -116,7 +116,7 @@ impl Progress {
     /// Partitions of those of the topics that exist.
     #[cfg(feature = "http")]
     pub(crate) fn partition_counts(&self, topics: &[String]) -> Result<Vec<(String, i32)>> {
-        self.with_clients(|clients| Ok(clients.admin.partition_counts(topics, PATIENCE)?))
+        self.with_clients(|clients| Ok(clients.admin.partition_counts(topics, TIMEOUT)?))
     }
 
     /// Records that are in the input topics, and whose processing is not committed.
@@ -160,10 +160,10 @@ impl Progress {
     fn uncommitted(&self, clients: &mut Clients) -> Result<(Vec<Uncommitted>, Vec<OffsetToCommit>)> {
         let mut topics: Vec<String> = self.topics.keys().cloned().collect();
         if !self.patterns.is_empty() {
-            let all = clients.admin.topics(PATIENCE)?.into_iter();
+            let all = clients.admin.topics(TIMEOUT)?.into_iter();
             topics.extend(all.filter(|topic| self.patterns.reader(topic).is_some()));
         }
-        let partitions = clients.admin.partitions(&topics, PATIENCE)?;
+        let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
         // In this order: what the application had written when it committed is then part of the ends, so that a lag of zero
         // over a topic and the repartition topic behind it means that both are worked off.
         let offsets = clients.committed(&partitions)?;
@@ -175,7 +175,7 @@ impl Progress {
             .partition(|p| self.repartition_topics.contains(&*p.topic));
         let mut uncommitted = Vec::new();
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
-            let bounds = clients.admin.offsets(&partitions, isolation, PATIENCE)?;
+            let bounds = clients.admin.offsets(&partitions, isolation, TIMEOUT)?;
             for (partition, (first, end)) in partitions.iter().zip(bounds) {
                 let done = committed.get(partition).or_else(|| self.begin.get(partition));
                 let done = done.copied().unwrap_or(first).max(first);
@@ -218,7 +218,7 @@ impl Progress {
         topics.extend(self.written.topics());
         let topics: Vec<String> = topics.into_iter().collect();
         self.with_clients(|clients| {
-            let partitions = clients.admin.partitions(&topics, PATIENCE)?;
+            let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
             let ends = clients.ends(&partitions, Isolation::ReadUncommitted)?;
             Ok(Results { partitions, ends })
         })
@@ -271,10 +271,10 @@ fn begin_of(
         Some(OffsetReset::ByDuration(age)) => Some(age),
         _ => return Ok(Vec::new()),
     };
-    let partitions = admin.partitions(&[topic.to_owned()], PATIENCE)?;
-    let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, PATIENCE)?;
+    let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT)?;
+    let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
     let since = match age {
-        Some(age) => admin.offsets_since(&partitions, before(now_ms, age), PATIENCE)?,
+        Some(age) => admin.offsets_since(&partitions, before(now_ms, age), TIMEOUT)?,
         None => vec![None; partitions.len()],
     };
     let begin = bounds
@@ -297,14 +297,14 @@ impl Clients {
     }
 
     fn ends(&mut self, partitions: &[TopicPartition], isolation: Isolation) -> Result<Vec<i64>> {
-        let bounds = self.admin.offsets(partitions, isolation, PATIENCE)?;
+        let bounds = self.admin.offsets(partitions, isolation, TIMEOUT)?;
         Ok(bounds.into_iter().map(|(_, end)| end).collect())
     }
 
     /// Returns the committed positions. Nothing has been processed of a topic that was recreated since the commit.
     fn positions(&mut self, offsets: Vec<OffsetToCommit>) -> Result<BTreeMap<TopicPartition, i64>> {
         let topics = offsets.iter().map(|o| o.partition.topic.to_string());
-        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), PATIENCE)?;
+        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), TIMEOUT)?;
         let position = |o: OffsetToCommit| {
             let topic = &o.partition.topic;
             let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
@@ -328,7 +328,7 @@ impl Clients {
             require_stable: false,
         });
         let start = Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < TIMEOUT {
             match self.group.poll() {
                 Some((id, answer)) if id == request => {
                     return match answer? {
@@ -337,9 +337,9 @@ impl Clients {
                     };
                 }
                 Some(_) => {}
-                None => self.waker.wait(LOOK),
+                None => self.waker.wait(POLL_INTERVAL),
             }
         }
-        Err(silent("has not returned the application's committed offsets"))
+        Err(timed_out("has not returned the application's committed offsets"))
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{LOOK, PATIENCE, decode, no_topic, silent};
+use super::{POLL_INTERVAL, TIMEOUT, decode, no_topic, timed_out};
 use crate::{
     cluster::{Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
     dsl::{
@@ -69,14 +69,14 @@ impl<K, V> Reader<K, V> {
         };
         let mut consumer = cluster.consumer(&config, waker.clone())?;
         let mut admin = cluster.admin(&client_id)?;
-        let partitions = admin.partitions(&[topic.to_owned()], PATIENCE)?;
+        let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT)?;
         if partitions.is_empty() {
             return Err(no_topic(topic));
         }
         let mut positions = vec![-1; partitions.len()];
         // Resolve the end offsets now, so that later records are read however late the consumer starts fetching.
         if start == StartOffset::Latest {
-            let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, PATIENCE)?;
+            let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
             positions = bounds.into_iter().map(|(_, end)| end).collect();
         }
         for (partition, position) in partitions.iter().zip(&positions) {
@@ -118,7 +118,7 @@ impl<K, V> Reader<K, V> {
                 if left.is_zero() {
                     return Ok(None);
                 }
-                self.waker.wait(left.min(LOOK));
+                self.waker.wait(left.min(POLL_INTERVAL));
             }
         }
     }
@@ -130,8 +130,8 @@ impl<K, V> Reader<K, V> {
     pub fn read_to_end(&mut self, mut each: impl FnMut(ReceivedRecord<K, V>)) -> Result<()> {
         let bounds = self
             .admin
-            .offsets(&self.partitions, Isolation::ReadCommitted, PATIENCE)?;
-        let mut heard = Instant::now();
+            .offsets(&self.partitions, Isolation::ReadCommitted, TIMEOUT)?;
+        let mut progressed_at = Instant::now();
         loop {
             self.arrived.drain(..).for_each(&mut each);
             let before = self.positions.clone();
@@ -149,11 +149,11 @@ impl<K, V> Reader<K, V> {
                 return Ok(());
             }
             if self.positions != before {
-                heard = Instant::now();
-            } else if heard.elapsed() > PATIENCE {
-                return Err(silent("has not delivered the remaining records"));
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() > TIMEOUT {
+                return Err(timed_out("has not delivered the remaining records"));
             } else {
-                self.waker.wait(LOOK);
+                self.waker.wait(POLL_INTERVAL);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{LOOK, PATIENCE, no_topic, silent};
+use super::{POLL_INTERVAL, TIMEOUT, no_topic, timed_out};
 use crate::{
     cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle},
     dsl::{
@@ -30,7 +30,7 @@ pub struct Writer<K, V> {
     value: SharedSerde<V>,
     without_key: Sticky,
     buffers: (Vec<u8>, Vec<u8>),
-    under_way: bool,
+    in_flight: bool,
 }
 
 impl<K, V> Writer<K, V> {
@@ -67,7 +67,7 @@ impl<K, V> Writer<K, V> {
             value,
             without_key: Sticky::starting_at(0),
             buffers: Default::default(),
-            under_way: false,
+            in_flight: false,
         })
     }
 
@@ -108,13 +108,13 @@ impl<K, V> Writer<K, V> {
     /// Fails if a record could not be delivered, or with `Timeout` after 30 s.
     pub fn flush(&mut self) -> Result<()> {
         // Clear this first, so that `Drop` does not report the same failure again.
-        self.under_way = false;
+        self.in_flight = false;
         let start = Instant::now();
         while let Step::Pending = self.producer.poll_flush()? {
-            if start.elapsed() > PATIENCE {
-                return Err(silent("has not acknowledged what was written"));
+            if start.elapsed() > TIMEOUT {
+                return Err(timed_out("has not acknowledged what was written"));
             }
-            self.waker.wait(LOOK);
+            self.waker.wait(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -147,19 +147,19 @@ impl<K, V> Writer<K, V> {
         let start = Instant::now();
         while let Sent::Full = self.producer.send(&record)? {
             self.producer.serve()?;
-            if start.elapsed() > PATIENCE {
-                return Err(silent("still accepts no more records"));
+            if start.elapsed() > TIMEOUT {
+                return Err(timed_out("still accepts no more records"));
             }
-            self.waker.wait(LOOK);
+            self.waker.wait(POLL_INTERVAL);
         }
-        self.under_way = true;
+        self.in_flight = true;
         Ok(())
     }
 }
 
 impl<K, V> Drop for Writer<K, V> {
     fn drop(&mut self) {
-        if self.under_way
+        if self.in_flight
             && let Err(error) = self.flush()
         {
             tracing::error!(topic = &*self.topic, %error, "records may not have been written");

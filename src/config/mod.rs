@@ -2,8 +2,8 @@
 
 mod cluster;
 mod group;
+mod load;
 mod memory;
-mod outside;
 mod properties;
 mod registry;
 mod reserved;

@@ -1,6 +1,6 @@
 //! Properties that cannot be set directly, their alternatives, and the values that a Java application's file may still
 //! have.
-use super::{StreamsConfig, outside::SETTINGS};
+use super::{StreamsConfig, load::SETTINGS};
 
 /// A property that Millstream sets itself, or that does not apply to its design.
 pub(crate) struct Reserved {
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reserved_properties_say_what_to_use_also_behind_a_prefix() {
+    fn reserved_properties_name_an_alternative_with_or_without_prefix() {
         assert_eq!(instead_of("producer.transactional.id"), instead_of("transactional.id"));
         assert_eq!(
             instead_of("main.consumer.session.timeout.ms"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_one_answer() {
+    fn names_are_unique() {
         let mut seen = BTreeSet::new();
         let settings = SETTINGS.iter().flat_map(|setting| setting.names).copied();
         for name in settings.chain(RESERVED.iter().flat_map(Reserved::names)) {

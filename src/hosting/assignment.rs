@@ -11,7 +11,7 @@ use crate::cluster::{TaskId, TaskLists};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heartbeats {
     sent: u64,
-    answered: u64,
+    succeeded: u64,
     /// When the last request was sent, and the last successful one, in milliseconds since the epoch.
     pub(crate) sent_ms: i64,
     confirmed_ms: i64,
@@ -24,7 +24,7 @@ impl Heartbeats {
     }
 
     pub(crate) fn on_success(&mut self) {
-        self.answered = self.sent;
+        self.succeeded = self.sent;
         self.confirmed_ms = self.sent_ms;
     }
 }
@@ -66,7 +66,7 @@ impl Assignment {
             self.members = members.iter().map(|m| (m.member, m.tasks.clone())).collect();
             self.phase = Phase::Changing;
         }
-        let pending = |(m, sent): (&MemberStatus<'_>, &u64)| m.heartbeats.answered <= *sent;
+        let pending = |(m, sent): (&MemberStatus<'_>, &u64)| m.heartbeats.succeeded <= *sent;
         self.phase = match &self.phase {
             Phase::Stable => return,
             _ if members.is_empty() || members.iter().any(|m| !m.settled) => Phase::Changing,

@@ -1,4 +1,4 @@
 //! Where state can be read. The runtime publishes this, and queries and metrics read it.
 pub(crate) mod assignment;
-pub(crate) mod places;
+pub(crate) mod owners;
 pub(crate) mod views;

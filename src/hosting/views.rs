@@ -51,7 +51,7 @@ impl Views {
     }
 
     /// Publishes a standby replica.
-    pub(crate) fn show_copy(&self, task: TaskId, view: CommittedView) {
+    pub(crate) fn show_standby(&self, task: TaskId, view: CommittedView) {
         self.put(task, Role::Standby(None), view);
     }
 
@@ -64,7 +64,7 @@ impl Views {
         tasks.insert(task, rows);
     }
 
-    pub(crate) fn copy_is_whole(&self, task: TaskId, at_ms: i64) {
+    pub(crate) fn standby_is_complete(&self, task: TaskId, at_ms: i64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(rows) = tasks
             .get_mut(&task)

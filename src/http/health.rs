@@ -6,7 +6,7 @@ use axum::{
 };
 
 use super::{
-    reply::{Refusal, json_text},
+    reply::{ErrorResponse, json_text},
     service::Shared,
 };
 use crate::metrics::MetricsReport;
@@ -40,13 +40,13 @@ fn readiness(shared: &Shared, is_ready: bool) -> Response {
     }
 }
 
-pub(super) async fn metrics(State(shared): State<Shared>) -> Result<Response, Refusal> {
+pub(super) async fn metrics(State(shared): State<Shared>) -> Result<Response, ErrorResponse> {
     let text = shared.handle.metrics()?.report().openmetrics();
     Ok(([(header::CONTENT_TYPE, MetricsReport::OPENMETRICS_TYPE)], text).into_response())
 }
 
 /// Describes the topology as text, or as JSON if the client accepts it.
-pub(super) async fn topology(State(shared): State<Shared>, headers: HeaderMap) -> Result<Response, Refusal> {
+pub(super) async fn topology(State(shared): State<Shared>, headers: HeaderMap) -> Result<Response, ErrorResponse> {
     let topology = shared.handle.topology()?;
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     Ok(match accepted.is_some_and(|accept| accept.contains("json")) {

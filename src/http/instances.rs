@@ -9,16 +9,16 @@ use axum::{
 };
 
 use super::{
-    reply::{Refusal, with_freshness},
+    reply::{ErrorResponse, with_freshness},
     service::Shared,
 };
 use crate::{
     dsl::store::QueryKey,
-    queries::{hop, source::Source},
+    queries::{rpc, source::Source},
 };
 
 #[derive(Debug, serde::Deserialize)]
-pub(super) struct Asked {
+pub(super) struct LookupParams {
     partition: i32,
     #[serde(default)]
     copies: bool,
@@ -33,19 +33,19 @@ pub(super) struct Asked {
 pub(super) async fn rows(
     State(shared): State<Shared>,
     Path(store): Path<String>,
-    Query(asked): Query<Asked>,
+    Query(params): Query<LookupParams>,
     bytes: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     shared.state_is_shown()?;
     let unknown = || {
         let what = "this instance does not support the query: it may run an older version";
-        Refusal(StatusCode::BAD_REQUEST, what.into())
+        ErrorResponse(StatusCode::BAD_REQUEST, what.into())
     };
-    let (question, window) = hop::read(&asked.ask, asked.from, asked.to).ok_or_else(unknown)?;
+    let (query, window) = rpc::read(&params.ask, params.from, params.to).ok_or_else(unknown)?;
     let mut source = Source::of(&shared.handle.running()?.queries, &store)?;
-    source.copies = asked.copies;
-    source.max_staleness = asked.max_staleness_ms.map(Duration::from_millis);
+    source.copies = params.copies;
+    source.max_staleness = params.max_staleness_ms.map(Duration::from_millis);
     let bytes = bytes.to_vec();
-    let (rows, freshness) = source.ask(asked.partition, &QueryKey { bytes, window }, question)?;
-    Ok(with_freshness(freshness, hop::encode(&rows)?))
+    let (rows, freshness) = source.find_in(params.partition, &QueryKey { bytes, window }, query)?;
+    Ok(with_freshness(freshness, rpc::encode(&rows)?))
 }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_is_read_back_and_none_ends_a_script() {
+    fn text_round_trips_and_cannot_end_a_script() {
         for given in ["", "a \"b\" \\ c", "</script><!--", "\n\t\0\u{7f}\u{2028}", "ü €"] {
             let written = text(given).unwrap();
             assert_eq!(serde_json::from_str::<String>(&written).unwrap(), given);

@@ -7,13 +7,13 @@ use axum::{
 use super::json;
 use crate::{
     error::{Error, ErrorKind},
-    queries::{Freshness, hop},
+    queries::{Freshness, rpc},
 };
 
 /// An error response.
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+pub(super) struct ErrorResponse(pub(super) StatusCode, pub(super) String);
 
-impl Refusal {
+impl ErrorResponse {
     pub(super) fn of(error: &Error) -> Self {
         let status = match error.kind() {
             ErrorKind::Retry | ErrorKind::Timeout => StatusCode::SERVICE_UNAVAILABLE,
@@ -28,13 +28,13 @@ impl Refusal {
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
         Self::of(&error)
     }
 }
 
-impl From<serde_json::Error> for Refusal {
+impl From<serde_json::Error> for ErrorResponse {
     fn from(error: serde_json::Error) -> Self {
         Self(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -43,23 +43,27 @@ impl From<serde_json::Error> for Refusal {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let Self(status, text) = self;
         let body = json::text(&serde_json::json!({ "error": text })).unwrap_or_default();
-        let mut answer = (status, json_text(body + "\n")).into_response();
+        let mut response = (status, json_text(body + "\n")).into_response();
         if status == StatusCode::SERVICE_UNAVAILABLE {
-            answer
+            response
                 .headers_mut()
                 .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        answer
+        response
     }
 }
 
 /// Adds the staleness header to a response from a standby replica.
 pub(super) fn with_freshness(freshness: Freshness, response: impl IntoResponse) -> Response {
-    (hop::behind(freshness).map(|behind| [(hop::BEHIND, behind)]), response).into_response()
+    (
+        rpc::behind(freshness).map(|behind| [(rpc::STALENESS_HEADER, behind)]),
+        response,
+    )
+        .into_response()
 }
 
 pub(super) fn json_text(text: String) -> impl IntoResponse {

@@ -21,20 +21,20 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{health, instances, page, reply::Refusal, tables};
+use super::{health, instances, page, reply::ErrorResponse, tables};
 use crate::{
     error::{Error, ErrorKind, Result},
     handle::StreamsHandle,
 };
 
 /// The limit on concurrent connections. Further clients wait.
-const MOST_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 1024;
 /// The time allowed for sending a request's headers.
-const TO_ASK: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is closed between two requests after this time. A client that does not read its response is
 /// disconnected after a further grace period.
-const LIFE: Duration = Duration::from_secs(300);
-const LAST_ANSWER: Duration = Duration::from_secs(30);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(300);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a queried key.
 const KEY_BYTES: usize = 1 << 20;
 
@@ -83,10 +83,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn state_is_shown(&self) -> std::result::Result<(), Refusal> {
+    pub(super) fn state_is_shown(&self) -> std::result::Result<(), ErrorResponse> {
         match self.hides_state {
             false => Ok(()),
-            true => Err(Refusal(
+            true => Err(ErrorResponse(
                 StatusCode::FORBIDDEN,
                 "interactive queries are disabled on this instance".into(),
             )),
@@ -126,7 +126,7 @@ impl HttpService {
             .route("/tables/{store}/{*key}", get(tables::one))
             .route("/instance/rows/{store}", post(instances::rows))
             .layer(DefaultBodyLimit::max(KEY_BYTES))
-            .layer(from_fn_with_state(shared.clone(), only_with_token));
+            .layer(from_fn_with_state(shared.clone(), require_token));
         Router::new()
             .route("/live", get(health::live))
             .route("/ready", get(health::ready))
@@ -160,7 +160,7 @@ impl HttpService {
         if let Ok(address) = listener.local_addr() {
             tracing::info!(%address, "the HTTP service is listening");
         }
-        let (router, room) = (self.router(), Arc::new(Semaphore::new(MOST_CONNECTIONS)));
+        let (router, room) = (self.router(), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
         loop {
             let Ok(place) = room.clone().acquire_owned().await else {
                 return Ok(());
@@ -169,7 +169,7 @@ impl HttpService {
                 Ok((client, _)) => {
                     let router = router.clone();
                     tokio::spawn(async move {
-                        attend(client, router).await;
+                        serve_client(client, router).await;
                         drop(place);
                     });
                 }
@@ -183,18 +183,18 @@ impl HttpService {
     }
 }
 
-async fn attend(client: TcpStream, router: Router) {
+async fn serve_client(client: TcpStream, router: Router) {
     let mut connection = pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(TO_ASK)
+            .header_read_timeout(HEADER_TIMEOUT)
             .serve_connection(TokioIo::new(client), TowerToHyperService::new(router))
     );
     let ended = tokio::select! {
         ended = connection.as_mut() => Ok(ended),
-        () = tokio::time::sleep(LIFE) => {
+        () = tokio::time::sleep(MAX_CONNECTION_AGE) => {
             connection.as_mut().graceful_shutdown();
-            tokio::time::timeout(LAST_ANSWER, connection).await
+            tokio::time::timeout(CLOSE_TIMEOUT, connection).await
         }
     };
     if let Ok(Err(error)) = ended {
@@ -203,7 +203,7 @@ async fn attend(client: TcpStream, router: Router) {
 }
 
 /// Rejects requests without the token, if one is configured.
-async fn only_with_token(
+async fn require_token(
     State(shared): State<Shared>,
     request: Request,
     next: Next,
@@ -211,34 +211,36 @@ async fn only_with_token(
     let token = match shared.handle.running() {
         Ok(running) => running.queries.token.clone(),
         // Before start-up, it is unknown whether a token is required.
-        Err(error) => return Ok(Refusal::of(&error).into_response()),
+        Err(error) => return Ok(ErrorResponse::of(&error).into_response()),
     };
-    if token.is_none_or(|token| knows(request.headers(), &token)) {
+    if token.is_none_or(|token| has_token(request.headers(), &token)) {
         return Ok(next.run(request).await);
     }
     let what = "this instance requires a token: `Authorization: Bearer TOKEN`, or the token as password";
-    let mut refusal = Refusal(StatusCode::UNAUTHORIZED, what.into()).into_response();
+    let mut rejection = ErrorResponse(StatusCode::UNAUTHORIZED, what.into()).into_response();
     let ask = HeaderValue::from_static("Basic realm=\"millstream\", charset=\"UTF-8\"");
-    refusal.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
-    Ok(refusal)
+    rejection.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
+    Ok(rejection)
 }
 
-fn knows(headers: &HeaderMap, token: &str) -> bool {
-    let said = headers.get(header::AUTHORIZATION).and_then(|said| said.to_str().ok());
-    let Some((scheme, said)) = said.and_then(|said| said.split_once(' ')) else {
+fn has_token(headers: &HeaderMap, token: &str) -> bool {
+    let credentials = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|credentials| credentials.to_str().ok());
+    let Some((scheme, credentials)) = credentials.and_then(|credentials| credentials.split_once(' ')) else {
         return false;
     };
-    let said = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => said.trim().as_bytes().to_vec(),
+    let credentials = match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => credentials.trim().as_bytes().to_vec(),
         "basic" => {
-            let decoded = BASE64_STANDARD.decode(said.trim()).unwrap_or_default();
+            let decoded = BASE64_STANDARD.decode(credentials.trim()).unwrap_or_default();
             let password = decoded.iter().position(|byte| *byte == b':').map(|at| at + 1);
             password.and_then(|at| decoded.get(at..)).unwrap_or_default().to_vec()
         }
         _ => return false,
     };
     // Comparing hashes keeps the timing from revealing the token.
-    Sha256::digest(said) == Sha256::digest(token)
+    Sha256::digest(credentials) == Sha256::digest(token)
 }
 
 #[cfg(test)]
@@ -246,15 +248,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_known_in_both_forms_and_no_other() {
+    fn token_is_accepted_only_as_bearer_or_basic_password() {
         let says = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::AUTHORIZATION, HeaderValue::try_from(text).unwrap());
-            knows(&headers, "s3:cret")
+            has_token(&headers, "s3:cret")
         };
         let basic = |text: &str| format!("Basic {}", BASE64_STANDARD.encode(text));
         assert!(says("Bearer s3:cret") && says("bearer  s3:cret ") && says(&basic("anybody:s3:cret")));
         assert!(!says("Bearer s3") && !says("s3:cret") && !says(&basic("s3:cret")) && !says("Basic ???"));
-        assert!(!knows(&HeaderMap::new(), "s3:cret"));
+        assert!(!has_token(&HeaderMap::new(), "s3:cret"));
     }
 }

@@ -9,14 +9,14 @@ use axum::{
 
 use super::{
     json,
-    reply::{Refusal, json_text, with_freshness},
+    reply::{ErrorResponse, json_text, with_freshness},
     service::Shared,
 };
 use crate::{
     dsl::store::QueryKey,
     queries::{
         Freshness,
-        lookup::{FoundRow, Question},
+        lookup::{FoundRow, KeyQuery},
         scan::RawScan,
         source::Source,
     },
@@ -24,17 +24,17 @@ use crate::{
 };
 
 /// The default and the maximum number of rows in a scan.
-const SOME: usize = 100;
-const MOST: usize = 10_000;
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: usize = 10_000;
 /// Lists the partitions that a scan omits because this instance does not host them.
 const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
 /// Reports whether this instance has more rows than the limit allowed.
 const TRUNCATED: &str = "millstream-truncated";
 /// The timeout of a lookup across instances.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the names of the queryable stores.
-pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
+pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     shared.state_is_shown()?;
     let names = shared.handle.running()?.queries.stores();
     Ok(json_text(json::text(&names)?))
@@ -50,7 +50,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    fn apply(&self, mut source: Source) -> Result<Source, Refusal> {
+    fn apply(&self, mut source: Source) -> Result<Source, ErrorResponse> {
         source.partition = self.partition;
         source.copies = self.copies || self.max_staleness_ms.is_some();
         source.max_staleness = self.max_staleness_ms.map(Duration::from_millis);
@@ -72,10 +72,10 @@ pub(super) async fn scan_or_lookup(
     Query(Selection { limit, key }): Query<Selection>,
     times: Query<Times>,
     scope: Query<Scope>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     match key {
         Some(key) => one(State(shared), Path((store, key)), times, scope).await,
-        None if times.as_of.or(times.from).or(times.to).is_some() => Err(Refusal(
+        None if times.as_of.or(times.from).or(times.to).is_some() => Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
             "`as_of`, `from` and `to` need a key".into(),
         )),
@@ -83,20 +83,20 @@ pub(super) async fn scan_or_lookup(
     }
 }
 
-pub(super) async fn missing_key() -> Refusal {
+pub(super) async fn missing_key() -> ErrorResponse {
     let what =
         "the path has no key: use /tables/NAME/KEY, /tables/NAME?key= for the empty key, or /tables/NAME to scan";
-    Refusal(StatusCode::NOT_FOUND, what.into())
+    ErrorResponse(StatusCode::NOT_FOUND, what.into())
 }
 
 /// Scans the first rows on this instance.
-async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope) -> Result<Response, Refusal> {
+async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope) -> Result<Response, ErrorResponse> {
     shared.state_is_shown()?;
-    let limit = limit.unwrap_or(SOME).min(MOST);
+    let limit = limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT);
     let queries = shared.handle.running()?.queries.clone();
     let source = scope.apply(Source::of(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
-    let read = move || -> Result<_, Refusal> {
+    let read = move || -> Result<_, ErrorResponse> {
         let (mut scan, mut rows) = (RawScan::default(), Vec::new());
         while rows.len() < limit
             && let Some((key, window, value)) = scan.next_row(&source)?
@@ -121,7 +121,7 @@ async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope)
     };
     // A scan reads from disk, so it must not block the executor.
     let rows = tokio::task::spawn_blocking(read).await;
-    rows.map_err(|error| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    rows.map_err(|error| ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -139,25 +139,25 @@ pub(super) async fn one(
     Path((store, key)): Path<(String, String)>,
     Query(times): Query<Times>,
     Query(scope): Query<Scope>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     shared.state_is_shown()?;
     let queries = shared.handle.running()?.queries.clone();
     let source = scope.apply(Source::of(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
     let bytes = source.in_application(|| text.key_bytes(&key)).map_err(|error| {
         let what = format!("{key:?} is no key of store `{store}`: {error}");
-        Refusal(StatusCode::BAD_REQUEST, what)
+        ErrorResponse(StatusCode::BAD_REQUEST, what)
     })?;
     let has_windows = matches!(
         source.kind(),
         Some(StoreKind::Window { .. } | StoreKind::Session { .. })
     );
-    let question = match (times.as_of, times.from.or(times.to)) {
-        (Some(time), None) => Question::AsOf(time),
-        (None, None) if !has_windows => Question::Latest,
-        (None, _) => Question::Windows(times.from.unwrap_or(0), times.to.unwrap_or(i64::MAX)),
+    let query = match (times.as_of, times.from.or(times.to)) {
+        (Some(time), None) => KeyQuery::AsOf(time),
+        (None, None) if !has_windows => KeyQuery::Latest,
+        (None, _) => KeyQuery::Windows(times.from.unwrap_or(0), times.to.unwrap_or(i64::MAX)),
         _ => {
-            return Err(Refusal(
+            return Err(ErrorResponse(
                 StatusCode::BAD_REQUEST,
                 "`as_of` excludes `from` and `to`".into(),
             ));
@@ -165,11 +165,11 @@ pub(super) async fn one(
     };
     let key_text = text.key_json(&bytes);
     let key = QueryKey { bytes, window: None };
-    let (partition_bytes, deadline) = (text.partition_bytes(&key.bytes), Instant::now() + PATIENCE);
-    let (rows, freshness) = source.find_anywhere(partition_bytes, &key, question, deadline).await?;
+    let (partition_bytes, deadline) = (text.partition_bytes(&key.bytes), Instant::now() + LOOKUP_TIMEOUT);
+    let (rows, freshness) = source.find_anywhere(partition_bytes, &key, query, deadline).await?;
     let mut fields = vec![("key", key_text)];
-    match (question, &rows[..]) {
-        (Question::Windows(..), rows) => {
+    match (query, &rows[..]) {
+        (KeyQuery::Windows(..), rows) => {
             let window = |row: &FoundRow| {
                 let end = row.to_ms.map_or("null".into(), |end| end.to_string());
                 json::object([
@@ -189,7 +189,7 @@ pub(super) async fn one(
         }
         (_, []) => {
             let what = format!("store `{store}` has no row for this key");
-            return Ok(with_freshness(freshness, Refusal(StatusCode::NOT_FOUND, what)));
+            return Ok(with_freshness(freshness, ErrorResponse(StatusCode::NOT_FOUND, what)));
         }
     }
     if let Freshness::Copy(behind) = freshness {
@@ -199,7 +199,7 @@ pub(super) async fn one(
     Ok(with_freshness(freshness, json_text(json::object(fields)?.to_string())))
 }
 
-fn no_types(store: &str) -> Refusal {
+fn no_types(store: &str) -> ErrorResponse {
     let what = format!("the serdes for the rows of store `{store}` are unknown");
-    Refusal(StatusCode::NOT_FOUND, what)
+    ErrorResponse(StatusCode::NOT_FOUND, what)
 }

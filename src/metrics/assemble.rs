@@ -22,15 +22,15 @@ impl MetricsHandle {
 
 impl Metrics {
     pub(crate) fn report(&self, now_ms: i64) -> MetricsReport {
-        let threads = self.board.threads();
-        let mut dropped = self.board.globals_dropped();
+        let threads = self.registry.threads();
+        let mut dropped = self.registry.globals_dropped();
         threads.iter().for_each(|(_, note)| dropped.add(&note.dropped));
         let tasks = threads.iter().flat_map(|(number, thread)| {
             let report = move |(id, task)| task_report(id, task, number + 1, now_ms);
             thread.tasks.iter().map(report)
         });
         let tasks: Vec<TaskReport> = tasks.collect();
-        let mut memory = self.board.limits.get().copied().unwrap_or_default();
+        let mut memory = self.registry.limits.get().copied().unwrap_or_default();
         memory.uncommitted_bytes = tasks.iter().map(|task| task.uncommitted_bytes).sum();
         MetricsReport {
             at_ms: now_ms,
@@ -39,16 +39,21 @@ impl Metrics {
             threads: threads.iter().map(thread_report).collect(),
             tasks,
             stores: self.stores(),
-            calls: self.board.calls.get().map(|calls| calls.metrics()).unwrap_or_default(),
+            calls: self
+                .registry
+                .calls
+                .get()
+                .map(|calls| calls.metrics())
+                .unwrap_or_default(),
             memory,
             broker_connections: open_connections(),
             unreadable: self.unreadable(),
         }
     }
 
-    pub(crate) fn holdups(&self) -> Vec<super::Holdup> {
+    pub(crate) fn blocked_tasks(&self) -> Vec<super::Holdup> {
         let tasks = self
-            .board
+            .registry
             .threads()
             .into_iter()
             .flat_map(|(_, thread)| thread.tasks.into_values());
@@ -56,15 +61,15 @@ impl Metrics {
     }
 
     pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
-        self.board.read_failures.unreadable(Instant::now())
+        self.registry.read_failures.unreadable(Instant::now())
     }
 }
 
 impl Metrics {
     /// Returns the restoration progress and the size of each store.
     fn stores(&self) -> Vec<StoreReport> {
-        let mut reports = self.board.stores.reports();
-        let sizes = self.board.views.get().map(|views| views.sizes()).unwrap_or_default();
+        let mut reports = self.registry.stores.reports();
+        let sizes = self.registry.views.get().map(|views| views.sizes()).unwrap_or_default();
         for (task, sizes) in sizes {
             let task = task_name(task);
             for report in reports.iter_mut().filter(|report| *report.task == *task) {

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::board::Board;
+use super::registry::Registry;
 
 /// The instance-wide counters, which are updated per batch and never per record.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Metrics {
     pub(crate) failed_threads: AtomicU64,
     /// One bit per stream thread, set during a commit. Queries see the committed rows only once it is cleared.
     pub(crate) committing: AtomicU64,
-    pub(crate) board: Board,
+    pub(crate) registry: Registry,
 }
 
 /// Counters since the start of the instance.

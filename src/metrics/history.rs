@@ -5,8 +5,8 @@ use std::{collections::VecDeque, sync::Mutex, time::Duration};
 use super::{
     DropReason,
     assemble::partition_report,
-    board::{Board, lock},
     counters::Metrics,
+    registry::{Registry, lock},
     thread::ThreadNote,
 };
 use crate::clock::Now;
@@ -52,7 +52,7 @@ impl Metrics {
     /// Adds a sample to the history if one is due.
     pub(crate) fn record_history(&self, now: Now, is_paused: bool) {
         let step = now.elapsed.as_secs() / STEP_SECONDS;
-        let mut samples = lock(&self.board.history.0);
+        let mut samples = lock(&self.registry.history.0);
         if samples.back().is_some_and(|(last, _)| *last == step) {
             return;
         }
@@ -64,7 +64,7 @@ impl Metrics {
 
     fn sample(&self, now: Now, is_paused: bool) -> Sample {
         let (counters, unreadable) = (self.snapshot(), self.unreadable());
-        let mut dropped = self.board.globals_dropped();
+        let mut dropped = self.registry.globals_dropped();
         let mut sample = Sample {
             uptime: now.elapsed.as_secs_f64(),
             processed: counters.records_processed,
@@ -73,7 +73,7 @@ impl Metrics {
             failed_threads: counters.failed_threads,
             ..Sample::default()
         };
-        for (_, thread) in self.board.threads() {
+        for (_, thread) in self.registry.threads() {
             let commits = thread.commit_latency.histogram();
             sample.commits += commits.count;
             sample.commit_seconds += commits.sum_seconds;
@@ -97,7 +97,7 @@ impl Metrics {
     }
 }
 
-impl Board {
+impl Registry {
     /// Returns the number of each stream thread whose metrics are stale, and their age.
     pub(crate) fn blocked_threads(&self, uptime: Duration) -> Vec<(usize, Duration)> {
         let blocked = |(index, thread): (usize, ThreadNote)| Some((index + 1, blocked_for(&thread, uptime)?));
@@ -120,7 +120,7 @@ mod tests {
         for elapsed in (0..=1_000).map(Duration::from_secs) {
             metrics.record_history(Now { elapsed, wall_ms: 0 }, false);
         }
-        let times: Vec<f64> = metrics.board.history.samples().iter().map(|s| s.uptime).collect();
+        let times: Vec<f64> = metrics.registry.history.samples().iter().map(|s| s.uptime).collect();
         assert_eq!(times, (700..=1_000).step_by(5).map(f64::from).collect::<Vec<_>>());
     }
 }

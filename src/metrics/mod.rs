@@ -6,7 +6,6 @@
 #[cfg(any(feature = "metrics", feature = "opentelemetry"))]
 mod adapters;
 mod assemble;
-pub(crate) mod board;
 pub(crate) mod counters;
 mod families;
 mod histogram;
@@ -14,6 +13,7 @@ mod histogram;
 mod history;
 mod memory;
 mod openmetrics;
+pub(crate) mod registry;
 mod report;
 pub(crate) mod stores;
 pub(crate) mod summary;

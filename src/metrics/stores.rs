@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, sync::Mutex, time::Duration};
 
-use super::{board::lock, report::StoreReport};
+use super::{registry::lock, report::StoreReport};
 use crate::{
     cluster::Consumer,
     restore::{RestoringTask, StoreStanding},
@@ -22,7 +22,7 @@ struct StoreNote {
 
 impl StoreNotes {
     /// Records the progress of a task. Call after each restoration step.
-    pub(crate) fn see(&self, task: &RestoringTask, consumer: &dyn Consumer, now: Duration) {
+    pub(crate) fn update(&self, task: &RestoringTask, consumer: &dyn Consumer, now: Duration) {
         let mut notes = lock(&self.0);
         for store in task.standings(consumer) {
             let key = (task.task().clone(), store.index);
@@ -31,10 +31,10 @@ impl StoreNotes {
             let known =
                 known.filter(|n| n.report.is_copy == store.is_copy && n.report.restored_records <= store.restored);
             match known {
-                Some(note) => note.see(&store, now),
+                Some(note) => note.update(&store, now),
                 None => {
                     let mut note = StoreNote::begin(task.task(), &store, now);
-                    note.see(&store, now);
+                    note.update(&store, now);
                     notes.insert(key, note);
                 }
             }
@@ -72,7 +72,7 @@ impl StoreNote {
         }
     }
 
-    fn see(&mut self, store: &StoreStanding<'_>, now: Duration) {
+    fn update(&mut self, store: &StoreStanding<'_>, now: Duration) {
         let remaining = store.end.map(|end| u64::try_from(end - store.position).unwrap_or(0));
         let took = now.saturating_sub(self.began).as_secs_f64();
         let done = (store.position - self.from) as f64;

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_of_the_time_since_the_last_one() {
+    fn summary_covers_the_time_since_the_last_one() {
         let metrics = Metrics::default();
         metrics.records_processed.store(100, Relaxed);
         let first = metrics.report(1_000);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_due_every_two_minutes() {
+    fn summary_is_due_every_two_minutes() {
         let metrics = Metrics::default();
         let at = |seconds: u64| Now {
             elapsed: Duration::from_secs(seconds),

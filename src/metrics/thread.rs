@@ -10,8 +10,8 @@ use tracing::Span;
 
 use super::{
     MemoryReport,
-    board::{Board, lock},
     histogram::Samples,
+    registry::{Registry, lock},
 };
 use crate::{
     clock::Now,
@@ -140,7 +140,7 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    pub(crate) fn new(board: &Board, thread: usize, config: &StreamsConfig) -> Self {
+    pub(crate) fn new(board: &Registry, thread: usize, config: &StreamsConfig) -> Self {
         board.limits.get_or_init(|| MemoryReport::limits(config));
         let cell = board.cell(thread);
         let (processed, dropped) = {

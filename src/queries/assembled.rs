@@ -2,7 +2,7 @@
 use std::{ops::Bound, rc::Rc, sync::Arc};
 
 use super::{
-    lookup::{FoundRow, Question},
+    lookup::{FoundRow, KeyQuery},
     scan::{Order, Range, RawRow},
     source::Source,
 };
@@ -43,11 +43,11 @@ impl Assembled {
         }
     }
 
-    pub(super) fn find(&self, key: &[u8], question: Question) -> Result<Vec<FoundRow>> {
-        let found = self.source.in_application(|| match question {
-            Question::Latest => self.assembler.value(&self.rows, key, None),
-            Question::AsOf(time) => self.assembler.value(&self.rows, key, Some(time)),
-            Question::History(..) | Question::Windows(..) => Err(AssembleError::Unsupported("it has no time ranges")),
+    pub(super) fn find(&self, key: &[u8], query: KeyQuery) -> Result<Vec<FoundRow>> {
+        let found = self.source.in_application(|| match query {
+            KeyQuery::Latest => self.assembler.value(&self.rows, key, None),
+            KeyQuery::AsOf(time) => self.assembler.value(&self.rows, key, Some(time)),
+            KeyQuery::History(..) | KeyQuery::Windows(..) => Err(AssembleError::Unsupported("it has no time ranges")),
         });
         let found = found.map_err(|error| self.failed(error))?;
         Ok(Vec::from_iter(found.map(|(from_ms, value)| FoundRow {
@@ -74,7 +74,7 @@ impl Assembled {
                     Order::Forward => bounds.0 = Bound::Excluded(key.clone()),
                     Order::Backward => bounds.1 = Bound::Excluded(key.clone()),
                 }
-                if let Some(row) = self.find(&key, Question::Latest)?.pop() {
+                if let Some(row) = self.find(&key, KeyQuery::Latest)?.pop() {
                     return Ok(Some((key, None, row.value)));
                 }
             }

@@ -2,8 +2,8 @@
 use std::time::Duration;
 
 use super::{
-    answer::{Answer, Shaping, unreadable},
-    lookup::Question,
+    lookup::KeyQuery,
+    result::{Answer, RowDecoder, unreadable},
     scan::{Order, Range, Scan},
     source::Source,
 };
@@ -107,17 +107,17 @@ impl<K, V> Local<K, V> {
         self.source.in_application(|| self.format.key(key))
     }
 
-    fn shaping(&self) -> Shaping<'_, K, V> {
-        Shaping {
+    fn decoder(&self) -> RowDecoder<'_, K, V> {
+        RowDecoder {
             store: &self.source.store,
             format: &self.format,
         }
     }
 
-    fn ask(&self, key: std::result::Result<QueryKey, SerdeError>, question: Question) -> Result<super::answer::Found> {
-        let key = key.map_err(|error| unwritten(&self.source.store, &error))?;
+    fn find(&self, key: std::result::Result<QueryKey, SerdeError>, query: KeyQuery) -> Result<super::result::Found> {
+        let key = key.map_err(|error| invalid_key(&self.source.store, &error))?;
         self.source
-            .find_here(self.format.partition_bytes(&key.bytes), &key, question)
+            .find_here(self.format.partition_bytes(&key.bytes), &key, query)
     }
 
     /// Returns the latest value of a key, or of a key and window in a windowed table.
@@ -129,7 +129,7 @@ impl<K, V> Local<K, V> {
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
     /// search found different rows in two partitions. `State`: the disk cannot be read.
     pub fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
-        self.shaping().plain(self.ask(self.key(key), Question::Latest)?)
+        self.decoder().plain(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
@@ -137,7 +137,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
-        self.shaping().timed(self.ask(self.key(key), Question::Latest)?)
+        self.decoder().timed(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
     /// Returns a key's rolling features, or its value in a versioned table, as of a time in milliseconds since the epoch.
@@ -145,8 +145,8 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
-        let found = self.ask(self.key(key), Question::AsOf(time_ms))?;
-        self.shaping().version(found)
+        let found = self.find(self.key(key), KeyQuery::AsOf(time_ms))?;
+        self.decoder().version(found)
     }
 
     /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
@@ -154,8 +154,8 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
     pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
-        let found = self.ask(self.key(key), Question::History(from_ms, to_ms))?;
-        self.shaping().versions(found)
+        let found = self.find(self.key(key), KeyQuery::History(from_ms, to_ms))?;
+        self.decoder().versions(found)
     }
 
     /// Scans all local rows, partition by partition, in key byte order. Rows are read in pages, so a slow reader blocks
@@ -196,7 +196,7 @@ impl<K, V> Local<K, V> {
     fn bounds(&self, lo: Option<&K>, hi: Option<&K>) -> Result<Range> {
         let bytes = |key: Option<&K>| {
             let key = key.map(|key| self.key(key)).transpose();
-            let key = key.map_err(|error| unwritten(&self.source.store, &error))?;
+            let key = key.map_err(|error| invalid_key(&self.source.store, &error))?;
             Ok::<_, Error>(key.map(|key| key.bytes))
         };
         Ok(Range::Between(bytes(lo)?, bytes(hi)?))
@@ -226,12 +226,12 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
-        let found = self.ask(self.key_of_windows(key), Question::Windows(from_ms, to_ms))?;
-        self.shaping().windows(found)
+        let found = self.find(self.key_of_windows(key), KeyQuery::Windows(from_ms, to_ms))?;
+        self.decoder().windows(found)
     }
 }
 
-pub(super) fn unwritten(store: &str, error: &SerdeError) -> Error {
+pub(super) fn invalid_key(store: &str, error: &SerdeError) -> Error {
     let what = format!("invalid key for store `{store}`: {error}");
     Error::new(ErrorKind::Processing, what).advised("use a key that the store's serde can serialize")
 }

@@ -6,7 +6,7 @@ use crate::{
 
 /// The kind of a key lookup. Times are milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum KeyQuery {
     /// The latest row, or that of the key's window.
     Latest,
     /// The version that was valid at this time.
@@ -28,39 +28,39 @@ pub(crate) struct FoundRow {
 }
 
 /// Looks a key up, or returns `None` if this kind of store does not support the query.
-pub(crate) fn find(store: &CommittedStore, key: &QueryKey, question: Question) -> Option<Result<Vec<FoundRow>>> {
+pub(crate) fn find(store: &CommittedStore, key: &QueryKey, query: KeyQuery) -> Option<Result<Vec<FoundRow>>> {
     let (bytes, window) = (&key.bytes[..], key.window);
-    Some(match (store, question, window) {
-        (CommittedStore::KeyValue(store), Question::Latest, None) => {
+    Some(match (store, query, window) {
+        (CommittedStore::KeyValue(store), KeyQuery::Latest, None) => {
             let mut value = Vec::new();
             let found = store.get(bytes, &mut value);
             found.map(|row| row.map(|from_ms| at(from_ms, None, value)).into_iter().collect())
         }
-        (CommittedStore::Window(store), Question::Latest, Some(window)) => {
+        (CommittedStore::Window(store), KeyQuery::Latest, Some(window)) => {
             let mut value = Vec::new();
             let found = store.get(bytes, window.start, &mut value);
             let end = window.start.saturating_add(store.window_size_ms());
             found.map(|row| row.map(|_| at(window.start, Some(end), value)).into_iter().collect())
         }
-        (CommittedStore::Session(store), Question::Latest, Some(window)) => {
+        (CommittedStore::Session(store), KeyQuery::Latest, Some(window)) => {
             let mut value = Vec::new();
             let found = store.get(bytes, window.start, window.end, &mut value);
             let row = || at(window.start, Some(window.end), value);
             found.map(|found| found.then(row).into_iter().collect())
         }
-        (CommittedStore::Versioned(store), Question::Latest, None) => store.get(bytes).map(versions),
-        (CommittedStore::Versioned(store), Question::AsOf(time), None) => store.get_as_of(bytes, time).map(versions),
-        (CommittedStore::Versioned(store), Question::History(from, to), None) => {
+        (CommittedStore::Versioned(store), KeyQuery::Latest, None) => store.get(bytes).map(versions),
+        (CommittedStore::Versioned(store), KeyQuery::AsOf(time), None) => store.get_as_of(bytes, time).map(versions),
+        (CommittedStore::Versioned(store), KeyQuery::History(from, to), None) => {
             store.history(bytes, from, to, true).map(versions)
         }
-        (CommittedStore::Window(store), Question::Windows(from, to), None) => {
+        (CommittedStore::Window(store), KeyQuery::Windows(from, to), None) => {
             let size = store.window_size_ms();
             let rows = store
                 .fetch(bytes, from, to, false)
                 .map(|row| row.map(|row| at(row.start, Some(row.start.saturating_add(size)), row.value.to_vec())));
             rows.collect()
         }
-        (CommittedStore::Session(store), Question::Windows(from, to), None) => {
+        (CommittedStore::Session(store), KeyQuery::Windows(from, to), None) => {
             let rows = store.find(Some(bytes), Some(bytes), from, to, false);
             rows.map(|row| row.map(|row| at(row.start, Some(row.end), row.value.to_vec())))
                 .collect()

@@ -3,29 +3,29 @@
 //! Databases hold only committed rows, so queries and processing run concurrently without blocking each other.
 //! - `source`, `search`: which partitions a query needs, and whether their results are complete.
 //! - `local`, `scan`: typed queries in this process; `remote` routes them to the instance that hosts the key.
-mod answer;
 mod assembled;
 mod borrowed;
 #[cfg(feature = "http")]
 mod deferred;
-#[cfg(feature = "http")]
-pub(crate) mod hop;
 mod local;
 pub(crate) mod lookup;
 #[cfg(feature = "http")]
 pub(crate) mod remote;
+mod result;
 #[cfg(feature = "http")]
 mod routing;
+#[cfg(feature = "http")]
+pub(crate) mod rpc;
 pub(crate) mod scan;
 mod search;
 pub(crate) mod source;
 
 use std::sync::Arc;
 
-pub use answer::{Answer, Freshness};
 pub use local::Local;
 #[cfg(feature = "http")]
 pub use remote::Remote;
+pub use result::{Answer, Freshness};
 pub use scan::Scan;
 
 use self::source::Source;
@@ -33,7 +33,7 @@ use crate::{
     client::Progress,
     dsl::{store::Queryable, topology::Topology},
     error::{Error, ErrorKind, Result},
-    hosting::{places::Places, views::Views},
+    hosting::{owners::PartitionOwners, views::Views},
     runtime::{assembly::Blueprint, state_machine::StateMachine},
     state::StoreKind,
 };
@@ -43,7 +43,7 @@ pub(crate) struct Queries {
     pub(crate) topology: Topology,
     pub(crate) application_id: String,
     pub(crate) views: Arc<Views>,
-    pub(crate) places: Arc<Places>,
+    pub(crate) owners: Arc<PartitionOwners>,
     state: Arc<StateMachine>,
     #[cfg(feature = "http")]
     slow_hosts: routing::SlowHosts,
@@ -72,7 +72,7 @@ impl Queries {
             topology: instance.topology.clone(),
             application_id: config.application_id.clone(),
             views: instance.views.clone(),
-            places: instance.places.clone(),
+            owners: instance.places.clone(),
             state: instance.state.clone(),
             #[cfg(feature = "http")]
             slow_hosts: routing::SlowHosts::default(),

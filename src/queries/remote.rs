@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, stream};
 
 use super::{
-    answer::{Answer, Found, Shaping},
     deferred::{Deferred, Setting},
-    local::{Local, unwritten},
-    lookup::Question,
+    local::{Local, invalid_key},
+    lookup::KeyQuery,
+    result::{Answer, Found, RowDecoder},
     search::Search,
     source::{Home, Source},
 };
@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// The default query timeout, which exceeds the time that a task needs to move after a clean shutdown.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff while a task is moving.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// Limits the requests in flight for one lookup.
 const CONCURRENT_REQUESTS: usize = 16;
 
@@ -34,14 +34,14 @@ const CONCURRENT_REQUESTS: usize = 16;
 /// is moving.
 pub struct Remote<K, V> {
     local: Deferred<K, V>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<K, V> Clone for Remote<K, V> {
     fn clone(&self) -> Self {
         Self {
             local: self.local.clone(),
-            patience: self.patience,
+            timeout: self.timeout,
         }
     }
 }
@@ -56,14 +56,14 @@ impl<K, V> Remote<K, V> {
     pub(crate) fn new(store: &str, open: impl Fn() -> Result<Local<K, V>> + Send + Sync + 'static) -> Self {
         Self {
             local: Deferred::new(store, std::sync::Arc::new(open)),
-            patience: PATIENCE,
+            timeout: DEFAULT_TIMEOUT,
         }
     }
 
     /// Sets the query timeout. Default: 5 s, enough for a task to move from an instance that is shutting down.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.patience = timeout;
+        self.timeout = timeout;
         self
     }
 
@@ -97,20 +97,20 @@ impl<K, V> Remote<K, V> {
         self
     }
 
-    fn shaping(&self) -> Result<Shaping<'_, K, V>> {
+    fn decoder(&self) -> Result<RowDecoder<'_, K, V>> {
         let local = self.local.get()?;
-        Ok(Shaping {
+        Ok(RowDecoder {
             store: &local.source.store,
             format: &local.format,
         })
     }
 
-    async fn ask(&self, key: std::result::Result<QueryKey, SerdeError>, question: Question) -> Result<Found> {
+    async fn find(&self, key: std::result::Result<QueryKey, SerdeError>, query: KeyQuery) -> Result<Found> {
         let source = &self.local.get()?.source;
-        let key = key.map_err(|error| unwritten(&source.store, &error))?;
-        let deadline = Instant::now() + self.patience;
+        let key = key.map_err(|error| invalid_key(&source.store, &error))?;
+        let deadline = Instant::now() + self.timeout;
         let partition_bytes = self.local.get()?.format.partition_bytes(&key.bytes);
-        source.find_anywhere(partition_bytes, &key, question, deadline).await
+        source.find_anywhere(partition_bytes, &key, query, deadline).await
     }
 
     /// Returns the latest value of a key, or of a key and window in a windowed table.
@@ -118,8 +118,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// `Retry`, with the reason, if no instance responded in time; `State` if the host cannot read its disk.
     pub async fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
-        self.shaping()?
-            .plain(self.ask(self.local.get()?.key(key), Question::Latest).await?)
+        self.decoder()?
+            .plain(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
 
     /// Like [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
@@ -127,8 +127,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub async fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
-        self.shaping()?
-            .timed(self.ask(self.local.get()?.key(key), Question::Latest).await?)
+        self.decoder()?
+            .timed(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
 
     /// Returns a key's value in a versioned table as of a timestamp, in milliseconds since the epoch.
@@ -136,8 +136,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
-        let found = self.ask(self.local.get()?.key(key), Question::AsOf(time_ms)).await?;
-        self.shaping()?.version(found)
+        let found = self.find(self.local.get()?.key(key), KeyQuery::AsOf(time_ms)).await?;
+        self.decoder()?.version(found)
     }
 
     /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
@@ -145,9 +145,9 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
     pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
-        let question = Question::History(from_ms, to_ms);
-        let found = self.ask(self.local.get()?.key(key), question).await?;
-        self.shaping()?.versions(found)
+        let query = KeyQuery::History(from_ms, to_ms);
+        let found = self.find(self.local.get()?.key(key), query).await?;
+        self.decoder()?.versions(found)
     }
 }
 
@@ -157,9 +157,9 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
-        let question = Question::Windows(from_ms, to_ms);
-        let found = self.ask(self.local.get()?.key_of_windows(key), question).await?;
-        self.shaping()?.windows(found)
+        let query = KeyQuery::Windows(from_ms, to_ms);
+        let found = self.find(self.local.get()?.key_of_windows(key), query).await?;
+        self.decoder()?.windows(found)
     }
 }
 
@@ -169,17 +169,17 @@ impl Source {
         &self,
         partition_bytes: &[u8],
         key: &QueryKey,
-        question: Question,
+        query: KeyQuery,
         deadline: Instant,
     ) -> Result<Found> {
         let Home::Tasks { inputs, .. } = &self.home else {
-            return self.find_here(partition_bytes, key, question);
+            return self.find_here(partition_bytes, key, query);
         };
         self.count_partitions(inputs).await?;
         let ask = |partition: i32| async move {
             (
                 partition,
-                self.ask_hosts(inputs, partition, key, question, deadline).await,
+                self.find_on_hosts(inputs, partition, key, query, deadline).await,
             )
         };
         let mut search = Search::new(&self.store);
@@ -195,12 +195,12 @@ impl Source {
                 search.add(partition, result)?;
             }
             // A last attempt without time for a response would replace the real cause with a timeout.
-            if search.is_decided() || Instant::now() + 3 * BETWEEN_LOOKS >= deadline {
+            if search.is_decided() || Instant::now() + 3 * RETRY_BACKOFF >= deadline {
                 return search
                     .finish()
                     .map_err(|error| error.after("no instance responded in time"));
             }
-            tokio::time::sleep(BETWEEN_LOOKS).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             pending = search.take_unavailable();
         }
     }

@@ -11,16 +11,16 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 
 use super::{
-    answer::Found,
-    hop,
-    lookup::Question,
+    lookup::KeyQuery,
+    result::Found,
+    rpc,
     search::{conclusive, is_unavailable},
     source::Source,
 };
 use crate::{
     dsl::store::QueryKey,
     error::{Error, ErrorKind, Result},
-    hosting::places::Address,
+    hosting::owners::Address,
 };
 
 /// How long a host may take before the next one is queried too.
@@ -48,22 +48,22 @@ impl SlowHosts {
 
 impl Source {
     /// Queries one partition: on this instance, then on those that host it, until all have failed.
-    pub(super) async fn ask_hosts(
+    pub(super) async fn find_on_hosts(
         &self,
         inputs: &[String],
         partition: i32,
         key: &QueryKey,
-        question: Question,
+        query: KeyQuery,
         deadline: Instant,
     ) -> Result<Found> {
-        let local = || conclusive(&self.store, partition, self.ask(partition, key, question));
+        let local = || conclusive(&self.store, partition, self.find_in(partition, key, query));
         let mut last = match local() {
             Err(error) if error.kind() == ErrorKind::NotHere => no_host(self, partition),
             Err(error) if is_unavailable(&error) => error,
             result => return result,
         };
         let remote = |address: Address| async move {
-            let call = hop::Call {
+            let call = rpc::Call {
                 address: &address,
                 store: &self.store,
                 partition,
@@ -71,13 +71,13 @@ impl Source {
                 max_staleness: self.max_staleness,
                 token: self.queries.token.as_deref(),
             };
-            let result = hop::ask(&call, key, question, deadline.saturating_duration_since(Instant::now())).await;
+            let result = rpc::lookup(&call, key, query, deadline.saturating_duration_since(Instant::now())).await;
             // The response has aged in transit, and an older version ignores the bound.
             let result = result.and_then(|found| self.check_staleness(partition, found.1).map(|()| found));
             (address, conclusive(&self.store, partition, result))
         };
         let slow = &self.queries.slow_hosts;
-        let hosts = || slow.put_last(self.queries.places.of(inputs, partition, self.reads_standbys()));
+        let hosts = || slow.put_last(self.queries.owners.of(inputs, partition, self.reads_standbys()));
         let (mut untried, mut awaited, mut requests) = (hosts(), Vec::new(), FuturesUnordered::new());
         loop {
             if let Some(address) = untried.pop_front() {

@@ -3,7 +3,7 @@
 //! Producers choose partitions, and processors choose store keys, so any partition may hold a key. A row in the
 //! partition that murmur2 selects ends the search. A key is absent only if it is absent from every partition.
 use super::{
-    answer::{Found, Freshness},
+    result::{Found, Freshness},
     source::not_caught_up,
 };
 use crate::error::{Error, ErrorKind, Result};

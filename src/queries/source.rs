@@ -3,8 +3,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     Queries,
-    answer::{Found, Freshness},
-    lookup::{Question, find},
+    lookup::{KeyQuery, find},
+    result::{Found, Freshness},
     search::Search,
 };
 use crate::{
@@ -36,7 +36,7 @@ pub(super) enum Home {
         /// All topics that the sub-topology reads by name. The largest determines the number of tasks.
         inputs: Vec<String>,
         /// Whether standby replicas have the store too.
-        in_copies: bool,
+        in_standbys: bool,
     },
 }
 
@@ -80,7 +80,7 @@ impl Source {
                     subtopology,
                     inputs: inputs.map(full_name).collect(),
                     topics: by_name.then(|| topics.iter().map(full_name).collect()),
-                    in_copies: stores.any(|known| {
+                    in_standbys: stores.any(|known| {
                         *known.spec.name == *store && (known.changelog.is_some() || known.source_changelog.is_some())
                     }),
                 }
@@ -145,37 +145,37 @@ impl Source {
                 },
                 None,
             ) => {
-                let Queries { views, places, .. } = &*self.queries;
+                let Queries { views, owners, .. } = &*self.queries;
                 let count = views.partitions(inputs).ok_or_else(|| self.nothing_here())?;
                 // The group may know of new partitions before the next metadata refresh.
-                let assigned = places.assignment().partitions(*subtopology, true).max();
-                let last = assigned.max(places.last_partition(inputs)).unwrap_or(0);
+                let assigned = owners.assignment().partitions(*subtopology, true).max();
+                let last = assigned.max(owners.last_partition(inputs)).unwrap_or(0);
                 Ok((0..=last.max(count - 1)).collect())
             }
         }
     }
 
     /// Looks a key up on this instance.
-    pub(super) fn find_here(&self, partition_bytes: &[u8], key: &QueryKey, question: Question) -> Result<Found> {
+    pub(super) fn find_here(&self, partition_bytes: &[u8], key: &QueryKey, query: KeyQuery) -> Result<Found> {
         let first = self.first_partition(partition_bytes)?;
         let mut search = Search::new(&self.store);
-        search.add(first, self.ask(first, key, question))?;
+        search.add(first, self.find_in(first, key, query))?;
         if !search.has_found() {
             for partition in self.other_partitions(first)? {
-                search.add(partition, self.ask(partition, key, question))?;
+                search.add(partition, self.find_in(partition, key, query))?;
             }
         }
         search.finish()
     }
 
     /// Looks a key up in one partition on this instance.
-    pub(crate) fn ask(&self, partition: i32, key: &QueryKey, question: Question) -> Result<Found> {
+    pub(crate) fn find_in(&self, partition: i32, key: &QueryKey, query: KeyQuery) -> Result<Found> {
         let open = self.open(partition)?;
         if let Some(assembled) = super::assembled::Assembled::of(self, &open.store) {
-            let rows = assembled.find(&key.bytes, question);
+            let rows = assembled.find(&key.bytes, query);
             return self.check_intact(&open).and(rows).map(|rows| (rows, open.freshness));
         }
-        let rows = find(&open.store, key, question).ok_or_else(|| self.unsuitable(question))?;
+        let rows = find(&open.store, key, query).ok_or_else(|| self.unsuitable(query))?;
         let rows = rows.map_err(|error| self.failed(error))?;
         self.check_intact(&open)?;
         Ok((rows, open.freshness))
@@ -224,7 +224,7 @@ impl Source {
         match role {
             // A busy stream thread learns late that it has lost a task.
             Role::Active(member) => {
-                let assignment = self.queries.places.assignment();
+                let assignment = self.queries.owners.assignment();
                 assignment.is_active_on(task, member).then_some(Freshness::Current)
             }
             Role::Standby(caught_up_ms) => self.reads_standbys().then(|| {
@@ -254,7 +254,7 @@ impl Source {
             return Ok(());
         };
         let since_ms = before((self.queries.wall_ms)(), bound);
-        if self.queries.places.assignment().is_confirmed_since(member, since_ms) {
+        if self.queries.owners.assignment().is_confirmed_since(member, since_ms) {
             return Ok(());
         }
         Err(self.retry(format!(
@@ -284,7 +284,7 @@ impl Source {
     }
 
     pub(super) fn reads_standbys(&self) -> bool {
-        self.copies && matches!(self.home, Home::Tasks { in_copies: true, .. })
+        self.copies && matches!(self.home, Home::Tasks { in_standbys: true, .. })
     }
 
     /// Opens the partitions of a scan, in order: all of the store, or else all that a stable assignment puts here.
@@ -312,7 +312,7 @@ impl Source {
         };
         // Also covers stream threads that have not joined the group yet.
         let running = self.queries.state.state() == State::Running;
-        let assignment = self.queries.places.assignment();
+        let assignment = self.queries.owners.assignment();
         if running && assignment.is_stable() {
             return Ok(assignment.partitions(subtopology, self.reads_standbys()).collect());
         }
@@ -325,7 +325,7 @@ impl Source {
 
     fn unreadable(&self, task: TaskId) -> Error {
         let (store, partition) = (&self.store, task.partition);
-        let assignment = self.queries.places.assignment();
+        let assignment = self.queries.owners.assignment();
         let assigned = assignment
             .partitions(task.subtopology, self.reads_standbys())
             .any(|own| own == partition);
@@ -383,11 +383,11 @@ impl Source {
         }
     }
 
-    fn unsuitable(&self, question: Question) -> Error {
-        let lacks = match question {
-            Question::AsOf(_) | Question::History(..) => "keeps no history: make it with Materialized::versioned",
-            Question::Windows(..) => "has no windows",
-            Question::Latest => "has rows by key and window: query the windows of a key",
+    fn unsuitable(&self, query: KeyQuery) -> Error {
+        let lacks = match query {
+            KeyQuery::AsOf(_) | KeyQuery::History(..) => "keeps no history: make it with Materialized::versioned",
+            KeyQuery::Windows(..) => "has no windows",
+            KeyQuery::Latest => "has rows by key and window: query the windows of a key",
         };
         let what = format!("store `{}` {lacks}", self.store);
         Error::new(ErrorKind::Topology, what).advised("use a query that this type of store supports")

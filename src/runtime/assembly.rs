@@ -21,7 +21,6 @@ use super::{
     globals::{GlobalMaker, Globals},
     horizon::HorizonTracker,
     link::{ControlHandle, Joining, MemberLink, MemberShared, ToControl},
-    outdated::DeletionsKept,
     pace::Pace,
     patterns::Patterns,
     positions::Positions,
@@ -30,6 +29,7 @@ use super::{
     standby_offsets::StandbyOffsets,
     state_machine::{State, StateMachine, ThreadState},
     stream::{StopFlags, StreamThread, ThreadContext, UncaughtAction},
+    tombstone_retention::TombstoneRetention,
     updater::{Command, StateUpdater, UpdaterHandle, UpdaterParts},
     upkeep::{Processed, Upkeep},
     wake::Park,
@@ -41,7 +41,7 @@ use crate::{
     config::StreamsConfig,
     dsl::engine::{Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
-    hosting::{places::Places, views::Views},
+    hosting::{owners::PartitionOwners, views::Views},
     membership::{MemberConfig, Timing},
     metrics::counters::Metrics,
     state::StateEngine,
@@ -74,7 +74,7 @@ pub(crate) struct Blueprint {
     pub(crate) calls: Arc<CallRuntime>,
     /// For queries.
     pub(crate) views: Arc<Views>,
-    pub(crate) places: Arc<Places>,
+    pub(crate) places: Arc<PartitionOwners>,
     pub(crate) sources: Arc<SourceCounts>,
     /// Of the topics that are written to.
     pub(crate) counts: Arc<KnownCounts>,
@@ -84,7 +84,7 @@ impl Blueprint {
     /// Creates a consumer whose unreadable partitions show in the metrics and in `standstill()`.
     pub(super) fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
-        consumer.report_failures_to(self.metrics.board.read_failures.clone());
+        consumer.report_failures_to(self.metrics.registry.read_failures.clone());
         Ok(consumer)
     }
 }
@@ -245,7 +245,7 @@ fn make_classic_control(
             probing_interval_ms: i64::try_from(group.probing_interval.as_millis()).unwrap_or(i64::MAX),
         },
         // Who takes longer than the rebalance time-out is thrown out.
-        patience: b.config.rebalance_timeout / 2,
+        timeout: b.config.rebalance_timeout / 2,
         interval: b.config.metadata_max_age,
     };
     let (leader, handle): (GroupLeader, LeaderHandle) = GroupLeader::new(parts, leader_waker, waker.clone());
@@ -264,12 +264,12 @@ fn make_classic_control(
         group_id: b.config.application_id.clone(),
         description: b.description.clone(),
         session_timeout: group.session_timeout(),
-        missing_topic_patience: b.config.missing_topic_timeout,
+        missing_topic_timeout: b.config.missing_topic_timeout,
         instance_name: group.instance_name.clone(),
         with_java: group.with_kafka_streams,
         positions: positions.clone(),
         state: b.state.clone(),
-        places: b.places.clone(),
+        owners: b.places.clone(),
         waker: waker.clone(),
     };
     let control = Control::Classic(Box::new(ClassicControl::new(parts, receiver, handle)));
@@ -307,7 +307,7 @@ fn make_updater(
         batch_records: b.config.restore_batch_records,
         upkeep: Upkeep::new(b, processed.clone()),
         cluster_hash: None,
-        deletions_kept: DeletionsKept::default(),
+        tombstone_retention: TombstoneRetention::default(),
         positions,
         patterns: b.patterns.clone(),
         views: b.views.clone(),
@@ -536,7 +536,7 @@ impl ThreadMaker {
         })));
         MemberLink {
             member,
-            news,
+            events: news,
             control: self.control.clone(),
             shared,
         }

@@ -57,9 +57,9 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    pub(crate) fn tell(&self, news: ToThread) {
-        tracing::debug!(member = self.config.member_id, ?news, "group");
-        if self.to_thread.send(news).is_err() {
+    pub(crate) fn notify(&self, event: ToThread) {
+        tracing::debug!(member = self.config.member_id, ?event, "group");
+        if self.to_thread.send(event).is_err() {
             tracing::debug!("received a message for a thread that has ended");
         }
         self.waker.wake();
@@ -86,7 +86,7 @@ impl MemberShared {
         self.settled.load(SeqCst)
     }
 
-    pub(crate) fn read(&self, inputs: &BTreeMap<TaskId, Vec<TopicPartition>>) {
+    pub(crate) fn set_inputs(&self, inputs: &BTreeMap<TaskId, Vec<TopicPartition>>) {
         self.inputs
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -113,7 +113,7 @@ impl MemberShared {
 /// The stream thread's end of the link.
 pub(crate) struct MemberLink {
     pub(crate) member: u64,
-    pub(crate) news: Receiver<ToThread>,
+    pub(crate) events: Receiver<ToThread>,
     pub(crate) control: ControlHandle,
     pub(crate) shared: Arc<MemberShared>,
 }

@@ -14,9 +14,7 @@ pub(crate) mod deployment;
 pub(crate) mod globals;
 mod horizon;
 pub(crate) mod identity;
-mod leftovers;
 pub(crate) mod link;
-mod outdated;
 pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;
@@ -26,19 +24,21 @@ mod source_tables;
 pub(crate) mod spawn;
 pub(crate) mod spill;
 mod staleness;
+pub(crate) mod stall;
 pub(crate) mod standby;
 mod standby_offsets;
-pub(crate) mod standstill;
 pub(crate) mod startup;
+mod state_cleaner;
 pub(crate) mod state_dir;
 pub(crate) mod state_machine;
 pub(crate) mod stream;
+mod tombstone_retention;
 pub(crate) mod topology;
 pub(crate) mod updater;
 pub(crate) mod upkeep;
 pub(crate) mod wake;
 
-pub use standstill::Standstill;
+pub use stall::Standstill;
 pub use state_machine::State;
 
 /// When to call a state machine's `step` again.

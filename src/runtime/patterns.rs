@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Kafka's internal topics, which Kafka Streams also excludes.
-const OF_KAFKA: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const KAFKA_INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 #[derive(Debug)]
 struct Pattern {
@@ -35,7 +35,7 @@ impl Patterns {
     /// Compiles the patterns of a topology. Fails with `ErrorKind::Topology` if one is invalid.
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
-        let mut named: BTreeSet<String> = OF_KAFKA.map(str::to_owned).into();
+        let mut named: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
         let global = topology.global_stores().iter();
         named.extend(global.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
         for subtopology in topology.subtopologies() {
@@ -102,7 +102,7 @@ mod tests {
     use crate::dsl::prelude::*;
 
     #[test]
-    fn a_pattern_means_whole_names_of_topics_that_nobody_else_reads() {
+    fn pattern_matches_whole_names_except_reserved_topics() {
         let builder = StreamsBuilder::new();
         let logs = Consumed::<Option<String>, String>::pattern("log-.*|app-.*|__.*");
         builder.stream(logs).to("out");

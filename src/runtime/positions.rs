@@ -50,19 +50,19 @@ impl Positions {
         self.surveyed.load(SeqCst)
     }
 
-    pub(crate) fn survey_is_over(&self) {
+    pub(crate) fn finish_survey(&self) {
         self.surveyed.store(true, SeqCst);
     }
 
     /// Sets the active stateful tasks of a member.
-    pub(crate) fn run_by(&self, member: u64, tasks: Vec<TaskId>) {
+    pub(crate) fn set_active(&self, member: u64, tasks: Vec<TaskId>) {
         self.known().running.insert(member, tasks);
     }
 
     /// Returns the positions for a member's subscription. An active task is reported only by its own member.
-    pub(crate) fn told_by(&self, member: u64) -> Vec<(TaskId, Position)> {
+    pub(crate) fn reported_by(&self, member: u64) -> Vec<(TaskId, Position)> {
         let known = self.known();
-        let mut told: BTreeMap<TaskId, Position> = known
+        let mut reported: BTreeMap<TaskId, Position> = known
             .on_disk
             .iter()
             .map(|(task, sum)| (*task, Position::At(*sum)))
@@ -70,12 +70,12 @@ impl Positions {
         for (runner, tasks) in &known.running {
             for task in tasks {
                 match *runner == member {
-                    true => told.insert(*task, Position::Running),
-                    false => told.remove(task),
+                    true => reported.insert(*task, Position::Running),
+                    false => reported.remove(task),
                 };
             }
         }
-        told.into_iter().collect()
+        reported.into_iter().collect()
     }
 }
 
@@ -95,13 +95,13 @@ impl UpdaterParts {
                 }
             }
         }
-        positions.survey_is_over();
+        positions.finish_survey();
     }
 
     /// Records the offsets of a database and closes it.
     pub(super) fn close(&self, name: &str, database: TaskDatabase) {
         self.note(name, &database);
-        self.metrics.board.stores.forget(name);
+        self.metrics.registry.stores.forget(name);
         close(name, database);
     }
 
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_running_task_is_told_of_by_the_thread_that_runs_it() {
+    fn active_task_is_reported_only_by_its_member() {
         let positions = Positions::default();
         let task = |partition| TaskId {
             subtopology: 0,
@@ -158,11 +158,11 @@ mod tests {
         for partition in 0..3 {
             positions.set(task(partition), 10);
         }
-        positions.run_by(1, vec![task(0)]);
-        positions.run_by(2, vec![task(1)]);
+        positions.set_active(1, vec![task(0)]);
+        positions.set_active(2, vec![task(1)]);
         let expected = [(task(0), Position::Running), (task(2), Position::At(10))];
-        assert_eq!(positions.told_by(1), expected);
-        positions.run_by(2, Vec::new());
-        assert_eq!(positions.told_by(1).len(), 3);
+        assert_eq!(positions.reported_by(1), expected);
+        positions.set_active(2, Vec::new());
+        assert_eq!(positions.reported_by(1).len(), 3);
     }
 }

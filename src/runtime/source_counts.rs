@@ -11,14 +11,14 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct SourceCounts {
     counts: Vec<(String, i32)>,
-    misplaced_told: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 impl SourceCounts {
     pub(crate) fn new(counts: Vec<(String, i32)>) -> Self {
         Self {
             counts,
-            misplaced_told: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
         }
     }
 
@@ -45,13 +45,13 @@ impl SourceCounts {
     }
 
     /// Warns, once per process, that a join misses records.
-    pub(super) fn tell_misplaced(&self, subtopology: &Subtopology, (by_the_rule, other): (usize, usize)) {
+    pub(super) fn warn_misplaced(&self, subtopology: &Subtopology, (by_the_rule, other): (usize, usize)) {
         let name = |source: usize| match subtopology.sources.get(source) {
             Some(TopicRef::External(name) | TopicRef::Pattern(name)) => name.to_string(),
             Some(TopicRef::Internal(topic)) => format!("the repartition topic {}", topic.name),
             None => String::new(),
         };
-        if !self.misplaced_told.swap(true, Relaxed) {
+        if !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(
                 topic = name(other),
                 joined_with = name(by_the_rule),

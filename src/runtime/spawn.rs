@@ -27,7 +27,7 @@ use crate::{
 
 /// Sends requests to the stream threads and wakes them.
 #[derive(Clone)]
-pub(crate) struct Reins {
+pub(crate) struct ThreadControls {
     wakers: Wakers,
     stop: Arc<StopFlags>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Reins {
 /// The wakers of the stream threads, by index.
 type Wakers = Arc<Mutex<Vec<Arc<ThreadWaker>>>>;
 
-impl Reins {
+impl ThreadControls {
     fn wake(&self) {
         for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             waker.wake();
@@ -73,7 +73,7 @@ impl Reins {
 /// A running instance.
 pub(crate) struct Instance {
     supervisor: Option<JoinHandle<()>>,
-    reins: Reins,
+    controls: ThreadControls,
 }
 
 impl Instance {
@@ -112,22 +112,22 @@ impl Instance {
             })?);
         }
         b.state.become_(State::Rebalancing);
-        let reins = Reins {
+        let controls = ThreadControls {
             wakers: Wakers::default(),
             stop: b.stop.clone(),
         };
-        let mut crew = Crew {
+        let mut threads = StreamThreads {
             assembly,
             clock,
             threads: Vec::new(),
-            reins: reins.clone(),
+            controls: controls.clone(),
         };
-        for index in 0..crew.assembly.stream_threads() {
-            crew.hire(index)?;
+        for index in 0..threads.assembly.stream_threads() {
+            threads.spawn(index)?;
         }
         let supervisor = spawn(&format!("{name}-supervisor"), move || {
-            crew.supervise();
-            let Crew { assembly, .. } = crew;
+            threads.supervise();
+            let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
             for thread in services {
                 if thread.join().is_err() {
@@ -140,49 +140,49 @@ impl Instance {
         })?;
         Ok(Self {
             supervisor: Some(supervisor),
-            reins,
+            controls,
         })
     }
 
-    pub(crate) fn reins(&self) -> &Reins {
-        &self.reins
+    pub(crate) fn controls(&self) -> &ThreadControls {
+        &self.controls
     }
 
     pub(crate) fn request_stop(&self, stays: bool) {
         if stays {
-            self.reins.stop.request_staying();
+            self.controls.stop.request_staying();
         } else {
-            self.reins.stop.request();
+            self.controls.stop.request();
         }
-        self.reins.wake();
+        self.controls.wake();
     }
 
     pub(crate) fn kill(&self) {
-        self.reins.stop.request_kill();
-        self.reins.wake();
+        self.controls.stop.request_kill();
+        self.controls.wake();
     }
 
     /// Starts a graceful shutdown of a dropped instance, with a time limit.
     ///
     /// Inside a tokio runtime this does not block. The runtime waits when it shuts down, so a program may drop an
     /// instance as its last statement.
-    pub(crate) fn end_behind(&mut self) {
+    pub(crate) fn close_in_background(&mut self) {
         let Some(supervisor) = self.supervisor.take() else {
             return;
         };
-        let rest = Rest(Self {
+        let closing = Closing(Self {
             supervisor: Some(supervisor),
-            reins: self.reins.clone(),
+            controls: self.controls.clone(),
         });
         ENDING.fetch_add(1, SeqCst);
-        rest.0.request_stop(false);
+        closing.0.request_stop(false);
         if let Ok(executor) = tokio::runtime::Handle::try_current() {
-            executor.spawn_blocking(move || drop(rest));
+            executor.spawn_blocking(move || drop(closing));
         }
     }
 
     /// Detaches the threads, so that nothing waits for them.
-    pub(crate) fn leave_behind(&mut self) {
+    pub(crate) fn detach(&mut self) {
         self.supervisor = None;
     }
 
@@ -207,7 +207,7 @@ impl Instance {
 
 /// A dropped instance that is shutting down. It waits in `Drop`, which runs even if the runtime cancels the blocking
 /// task.
-struct Rest(Instance);
+struct Closing(Instance);
 
 /// The number of dropped instances in this process that are still shutting down.
 static ENDING: AtomicUsize = AtomicUsize::new(0);
@@ -217,7 +217,7 @@ pub(crate) fn is_one_ending() -> bool {
     ENDING.load(SeqCst) > 0
 }
 
-impl Drop for Rest {
+impl Drop for Closing {
     fn drop(&mut self) {
         if !self.0.join_within(Duration::from_secs(10)) {
             tracing::warn!("closing takes too long; forcing the threads to stop");
@@ -229,32 +229,32 @@ impl Drop for Rest {
 }
 
 /// Logs a stall, if there is one. Checks at most once a second.
-fn tell_of_standstill(b: &Blueprint, now: Duration, look_at: &mut Duration) {
-    if now < *look_at {
+fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
+    if now < *check_at {
         return;
     }
-    *look_at = now + Duration::from_secs(1);
-    let commits = b.state.standstill(now, b.config.effective_commit_interval());
-    let still = super::Standstill::of(commits, b.metrics.unreadable());
-    if let Some(still) = super::Standstill::with_holdups(still, b.metrics.holdups())
-        && repeated::left_out(&still.to_string()).is_some()
+    *check_at = now + Duration::from_secs(1);
+    let commits = b.state.stall(now, b.config.effective_commit_interval());
+    let stall = super::Standstill::of(commits, b.metrics.unreadable());
+    if let Some(stall) = super::Standstill::with_blocked_tasks(stall, b.metrics.blocked_tasks())
+        && repeated::left_out(&stall.to_string()).is_some()
     {
-        tracing::warn!("{still}");
+        tracing::warn!("{stall}");
     }
 }
 
 /// The stream threads of an instance, as managed by the supervisor thread.
-struct Crew {
+struct StreamThreads {
     assembly: Assembly,
     clock: Clock,
     /// By index. Trailing threads may have ended after a scale-down.
     threads: Vec<JoinHandle<()>>,
-    reins: Reins,
+    controls: ThreadControls,
 }
 
-impl Crew {
+impl StreamThreads {
     /// Starts the stream thread with this zero-based index, which is either new or that of an ended thread.
-    fn hire(&mut self, index: usize) -> Result<()> {
+    fn spawn(&mut self, index: usize) -> Result<()> {
         let (clock, waker) = (self.clock, Arc::new(ThreadWaker::default()));
         let maker = self.assembly.thread(index, waker.clone());
         let own = waker.clone();
@@ -262,7 +262,7 @@ impl Crew {
             let mut runner = StreamRunner::new(maker);
             drive(clock, &own, |now| runner.step(now));
         })?;
-        let mut wakers = self.reins.wakers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wakers = self.controls.wakers.lock().unwrap_or_else(PoisonError::into_inner);
         match (self.threads.get_mut(index), wakers.get_mut(index)) {
             (Some(place), Some(place_of_waker)) => {
                 *place = thread;
@@ -279,20 +279,20 @@ impl Crew {
     /// Monitors the stream threads until all have ended.
     fn supervise(&mut self) {
         let b = self.assembly.b.clone();
-        let mut look_at = Duration::ZERO;
+        let mut check_at = Duration::ZERO;
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
         // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
             b.pace.tick();
             let now = self.clock.now();
-            tell_of_standstill(&b, now.elapsed, &mut look_at);
+            log_stall(&b, now.elapsed, &mut check_at);
             summary.step(&b.metrics, now);
             #[cfg(feature = "http")]
-            b.metrics.record_history(now, self.reins.is_paused());
+            b.metrics.record_history(now, self.controls.is_paused());
             if b.stop.requested() {
                 // A failed thread requests a stop, but the others may be parked.
-                self.reins.wake();
+                self.controls.wake();
             } else {
                 count = self.adjust(count);
             }
@@ -313,8 +313,8 @@ impl Crew {
         if wanted <= count || self.threads.is_empty() || !is_free {
             return count.min(wanted);
         }
-        self.assembly.b.state.thread_comes(count);
-        if let Err(error) = self.hire(count) {
+        self.assembly.b.state.add_thread(count);
+        if let Err(error) = self.spawn(count) {
             tracing::error!(%error, "could not add a stream thread");
             self.assembly.b.state.thread(count, ThreadState::Dead);
             self.assembly.b.stop.want_threads(count);

@@ -76,13 +76,13 @@ impl Standbys {
         }
     }
 
-    pub(super) fn let_go(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts, now: Now) {
+    pub(super) fn revoke(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts, now: Now) {
         if let Some(standby) = self.tasks.get_mut(&task).filter(|s| s.owner == owner) {
             parts.standby_offsets.forget(task);
             let until = now.elapsed + LINGER;
             standby.stage = match std::mem::replace(&mut standby.stage, Stage::Nothing) {
-                Stage::Following(copy, _) => {
-                    Stage::Lingering(Some(Box::new(copy.finish(parts.consumer.as_mut()))), until)
+                Stage::Following(replica, _) => {
+                    Stage::Lingering(Some(Box::new(replica.finish(parts.consumer.as_mut()))), until)
                 }
                 Stage::Opening(_) | Stage::Nothing => Stage::Lingering(None, until),
                 lingering @ Stage::Lingering(..) => lingering,
@@ -98,7 +98,7 @@ impl Standbys {
     pub(super) fn take(&mut self, task: TaskId, parts: &mut UpdaterParts) -> Option<TaskDatabase> {
         parts.standby_offsets.forget(task);
         match self.tasks.remove(&task)?.stage {
-            Stage::Following(copy, _) => Some(copy.finish(parts.consumer.as_mut())),
+            Stage::Following(replica, _) => Some(replica.finish(parts.consumer.as_mut())),
             Stage::Lingering(database, _) => database.map(|database| *database),
             Stage::Opening(_) | Stage::Nothing => None,
         }
@@ -162,8 +162,8 @@ impl Standbys {
     pub(super) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         let mut next = sooner(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE));
         self.tasks.retain(|task, standby| {
-            let (stage, wish) = advance(*task, std::mem::replace(&mut standby.stage, Stage::Nothing), parts, now);
-            next = sooner(next, wish);
+            let (stage, wake) = advance(*task, std::mem::replace(&mut standby.stage, Stage::Nothing), parts, now);
+            next = sooner(next, wake);
             let kept = stage.is_some();
             standby.stage = stage.unwrap_or(Stage::Nothing);
             kept
@@ -178,11 +178,11 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
     match stage {
         Stage::Opening(due) if now.elapsed < due => (Some(Stage::Opening(due)), Next::WaitUntil(due)),
         Stage::Opening(_) => match open(task, parts, now) {
-            Ok((mut copy, staleness)) => {
-                if let Some(view) = copy.view() {
-                    parts.views.show_copy(task, view);
+            Ok((mut replica, staleness)) => {
+                if let Some(view) = replica.view() {
+                    parts.views.show_standby(task, view);
                 }
-                (Some(Stage::Following(Box::new(copy), staleness)), Next::Again)
+                (Some(Stage::Following(Box::new(replica), staleness)), Next::Again)
             }
             Err(e) => {
                 // Usually the active task is still being closed here, or its changelogs are being created.
@@ -191,8 +191,8 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
                 (Some(Stage::Opening(now.elapsed + wait)), at(wait))
             }
         },
-        Stage::Following(copy, staleness) => {
-            let (stage, next) = follow(task, copy, staleness, parts, now);
+        Stage::Following(replica, staleness) => {
+            let (stage, next) = follow(task, replica, staleness, parts, now);
             (Some(stage), next)
         }
         Stage::Nothing => (Some(Stage::Nothing), at(IDLE)),
@@ -211,48 +211,49 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
 /// Applies one batch.
 fn follow(
     task: TaskId,
-    mut copy: Box<RestoringTask>,
+    mut replica: Box<RestoringTask>,
     mut staleness: Staleness,
     parts: &mut UpdaterParts,
     now: Now,
 ) -> (Stage, Next) {
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
-    let before = copy.restored();
-    let progress = copy.step(parts.consumer.as_mut(), parts.batch_records);
-    add(&parts.metrics.standby_records, copy.restored() - before);
+    let before = replica.restored();
+    let progress = replica.step(parts.consumer.as_mut(), parts.batch_records);
+    add(&parts.metrics.standby_records, replica.restored() - before);
     parts
         .metrics
-        .board
+        .registry
         .stores
-        .see(&copy, parts.consumer.as_ref(), now.elapsed);
-    if copy.restored() > before {
-        parts.note(copy.task(), copy.database());
+        .update(&replica, parts.consumer.as_ref(), now.elapsed);
+    if replica.restored() > before {
+        parts.note(replica.task(), replica.database());
     }
     let progress = progress.and_then(|progress| {
-        follow_commits(task, &mut copy, &mut staleness, parts, now)?;
-        copy.is_whole_at_ms(now.wall_ms)?;
+        follow_commits(task, &mut replica, &mut staleness, parts, now)?;
+        replica.is_whole_at_ms(now.wall_ms)?;
         let position = |store| {
             Some(
-                copy.standings(parts.consumer.as_ref())
+                replica
+                    .standings(parts.consumer.as_ref())
                     .find(|s| s.index == store)?
                     .position,
             )
         };
         if let Some(at_ms) = staleness.complete_at_ms(position) {
-            parts.views.copy_is_whole(task, at_ms);
+            parts.views.standby_is_complete(task, at_ms);
         }
         Ok(progress)
     });
     match progress {
-        Ok(Progress::Moved) => (Stage::Following(copy, staleness), Next::Again),
-        Ok(Progress::Waiting) => (Stage::Following(copy, staleness), at(IDLE)),
+        Ok(Progress::Moved) => (Stage::Following(replica, staleness), Next::Again),
+        Ok(Progress::Waiting) => (Stage::Following(replica, staleness), at(IDLE)),
         Ok(Progress::Done) => {
-            let database = copy.finish(parts.consumer.as_mut());
+            let database = replica.finish(parts.consumer.as_mut());
             parts.close(&task_name(task), database);
             (Stage::Nothing, at(IDLE))
         }
         Err(e) => {
-            give_up(task, *copy, &e, parts);
+            close_after_error(task, *replica, &e, parts);
             (Stage::Opening(now.elapsed + LATER), at(LATER))
         }
     }
@@ -261,7 +262,7 @@ fn follow(
 /// Lets source tables advance to the offsets that the active task has committed.
 fn follow_commits(
     task: TaskId,
-    copy: &mut RestoringTask,
+    replica: &mut RestoringTask,
     staleness: &mut Staleness,
     parts: &mut UpdaterParts,
     now: Now,
@@ -276,9 +277,9 @@ fn follow_commits(
     let tables = parts.source_tables(subtopology(&topology, task)?, task, &committed)?;
     let mut raised = 0;
     for table in in_source(&tables) {
-        raised += usize::from(copy.raise_limit(table.replay.store, table.processed, parts.consumer.as_mut())?);
+        raised += usize::from(replica.raise_limit(table.replay.store, table.processed, parts.consumer.as_mut())?);
     }
-    if raised < copy.source_tables() {
+    if raised < replica.source_tables() {
         let message = "a source table has moved to its changelog, or its committed offset has gone back";
         return Err(Error::new(ErrorKind::Retry, message));
     }
@@ -317,16 +318,16 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
     let mut database = parts.open_database(subtopology, &name)?;
     parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
     parts.identify_standby(&mut database, &changelogs, now.wall_ms)?;
-    parts.refuse_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
+    parts.wipe_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
     let staleness = Staleness::new(&changelogs, requested_ms);
     let replica = parts.restore(name, database, changelogs, &tables, Purpose::StandBy)?;
     Ok((replica, staleness))
 }
 
-fn give_up(task: TaskId, copy: RestoringTask, error: &Error, parts: &mut UpdaterParts) {
+fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts: &mut UpdaterParts) {
     let name = task_name(task);
     tracing::warn!(task = name, error = %error, "could not update the standby replica; reopening it");
-    let database = copy.finish(parts.consumer.as_mut());
+    let database = replica.finish(parts.consumer.as_mut());
     parts.close(&name, database);
     if error.state_error().is_some_and(StateError::is_damage) {
         parts.forget(&name);

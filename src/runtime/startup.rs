@@ -178,7 +178,7 @@ fn global_topics(topology: &Topology) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the error for a pattern source, which streams groups do not support as of Kafka 4.3.
-pub(crate) fn patterns_refused() -> Error {
+pub(crate) fn patterns_unsupported() -> Error {
     Error::new(
         ErrorKind::Topology,
         "a source reads topics by a pattern, which streams groups do not support: choose \

@@ -9,7 +9,7 @@ use std::{
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use tokio::sync::Notify;
 
-use super::standstill::{Pulse, Standstill};
+use super::stall::{Standstill, ThreadProgress};
 use crate::error::Error;
 
 /// The lifecycle state of an instance. Names and transitions match `KafkaStreams.State`.
@@ -86,7 +86,7 @@ struct Inner {
     has_run: bool,
     listeners: Vec<UnboundedSender<State>>,
     error: Option<Error>,
-    trouble: Option<String>,
+    coordinator_error: Option<String>,
 }
 
 /// Shared by all threads of the instance.
@@ -96,7 +96,7 @@ pub(crate) struct StateMachine {
     inner: Mutex<Inner>,
     changed: Notify,
     /// Locked for writing only when a thread is added, so threads do not block each other.
-    pulses: RwLock<Vec<Pulse>>,
+    thread_progress: RwLock<Vec<ThreadProgress>>,
 }
 
 impl StateMachine {
@@ -110,60 +110,61 @@ impl StateMachine {
                 has_run: false,
                 listeners: Vec::new(),
                 error: None,
-                trouble: None,
+                coordinator_error: None,
             }),
             changed: Notify::new(),
-            pulses: RwLock::new((0..threads).map(|_| Pulse::default()).collect()),
+            thread_progress: RwLock::new((0..threads).map(|_| ThreadProgress::default()).collect()),
         })
     }
 
     /// Registers a stream thread that is new or replaces one that has ended.
-    pub(crate) fn thread_comes(&self, thread: usize) {
+    pub(crate) fn add_thread(&self, thread: usize) {
         let mut inner = self.lock();
         if inner.threads.len() <= thread {
             inner.threads.resize(thread + 1, ThreadState::Dead);
         }
         drop(inner);
-        let mut pulses = self.pulses.write().unwrap_or_else(PoisonError::into_inner);
-        while pulses.len() <= thread {
-            pulses.push(Pulse::default());
+        let mut thread_progress = self.thread_progress.write().unwrap_or_else(PoisonError::into_inner);
+        while thread_progress.len() <= thread {
+            thread_progress.push(ThreadProgress::default());
         }
-        if let Some(pulse) = pulses.get_mut(thread) {
-            *pulse = Pulse::default();
+        if let Some(progress) = thread_progress.get_mut(thread) {
+            *progress = ThreadProgress::default();
         }
-        drop(pulses);
+        drop(thread_progress);
         self.thread(thread, ThreadState::Starting);
     }
 
-    fn pulses(&self) -> RwLockReadGuard<'_, Vec<Pulse>> {
-        self.pulses.read().unwrap_or_else(PoisonError::into_inner)
+    fn thread_progress(&self) -> RwLockReadGuard<'_, Vec<ThreadProgress>> {
+        self.thread_progress.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the thread has no uncommitted work.
-    pub(crate) fn got_on(&self, thread: usize, now: Duration) {
-        if let Some(pulse) = self.pulses().get(thread) {
-            pulse.got_on(now);
+    pub(crate) fn mark_progress(&self, thread: usize, now: Duration) {
+        if let Some(progress) = self.thread_progress().get(thread) {
+            progress.mark_progress(now);
         }
     }
 
     pub(crate) fn waits_for(&self, thread: usize, what: &'static str) {
-        if let Some(pulse) = self.pulses().get(thread) {
-            pulse.waits_for(what);
+        if let Some(progress) = self.thread_progress().get(thread) {
+            progress.waits_for(what);
         }
     }
 
     pub(crate) fn responds(&self, thread: usize, now: Duration) {
-        if let Some(pulse) = self.pulses().get(thread) {
-            pulse.responds(now);
+        if let Some(progress) = self.thread_progress().get(thread) {
+            progress.responds(now);
         }
     }
 
     /// Returns the stall of a thread that is stuck in a user function.
     pub(crate) fn stuck_thread(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
-        let (inner, pulses) = (self.lock(), self.pulses());
-        let threads = inner.threads.iter().zip(&*pulses);
-        let mut stuck = threads.filter(|(t, pulse)| **t != ThreadState::Dead && pulse.is_stuck(now, commit_interval));
-        stuck.find_map(|(_, pulse)| pulse.standstill(now, commit_interval))
+        let (inner, thread_progress) = (self.lock(), self.thread_progress());
+        let threads = inner.threads.iter().zip(&*thread_progress);
+        let mut stuck =
+            threads.filter(|(t, progress)| **t != ThreadState::Dead && progress.is_stuck(now, commit_interval));
+        stuck.find_map(|(_, progress)| progress.stall(now, commit_interval))
     }
 
     pub(crate) fn is_serving(&self) -> bool {
@@ -172,24 +173,24 @@ impl StateMachine {
     }
 
     /// Returns the longest stall. Threads that have ended are not expected to make progress.
-    pub(crate) fn standstill(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
-        let (inner, pulses) = (self.lock(), self.pulses());
+    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
+        let (inner, thread_progress) = (self.lock(), self.thread_progress());
         let alive = inner
             .threads
             .iter()
-            .zip(&*pulses)
+            .zip(&*thread_progress)
             .filter(|(t, _)| **t != ThreadState::Dead);
-        let standstills = alive.filter_map(|(_, pulse)| pulse.standstill(now, commit_interval));
-        standstills.max_by_key(|still| still.lasting)
+        let stalls = alive.filter_map(|(_, progress)| progress.stall(now, commit_interval));
+        stalls.max_by_key(|stall| stall.lasting)
     }
 
     /// Records the error of the last coordinator response, or clears it.
-    pub(crate) fn set_trouble(&self, trouble: Option<String>) {
-        self.lock().trouble = trouble;
+    pub(crate) fn set_coordinator_error(&self, coordinator_error: Option<String>) {
+        self.lock().coordinator_error = coordinator_error;
     }
 
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.lock().trouble.clone()
+    pub(crate) fn coordinator_error(&self) -> Option<String> {
+        self.lock().coordinator_error.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -314,10 +315,10 @@ mod tests {
     #[test]
     fn only_a_thread_that_stops_polling_is_stuck() {
         let (m, at) = (StateMachine::new("app", 1), Duration::from_secs);
-        m.got_on(0, at(0));
+        m.mark_progress(0, at(0));
         m.waits_for(0, "brokers");
         m.responds(0, at(99));
-        assert_eq!(m.standstill(at(100), at(1)).unwrap().waits_for, "brokers");
+        assert_eq!(m.stall(at(100), at(1)).unwrap().waits_for, "brokers");
         assert_eq!(m.stuck_thread(at(100), at(1)), None);
         assert!(m.stuck_thread(at(131), at(1)).unwrap().waits_for.contains("function"));
         m.thread(0, ThreadState::Dead);
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn running_is_when_all_threads_run() {
+    fn running_requires_all_threads() {
         let m = StateMachine::new("app", 2);
         assert!(m.become_(State::Rebalancing));
         m.thread(0, ThreadState::Running);
@@ -352,17 +353,20 @@ mod tests {
     }
 
     #[test]
-    fn listeners_hear_every_step_and_then_the_end() {
+    fn listeners_receive_every_transition_until_the_end() {
         use futures::StreamExt;
         let m = StateMachine::new("app", 1);
         let changes = m.listen();
         for s in [State::Rebalancing, State::PendingShutdown, State::NotRunning] {
             assert!(m.become_(s));
         }
-        let heard: Vec<State> = tokio::runtime::Builder::new_current_thread()
+        let received: Vec<State> = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap()
             .block_on(changes.collect());
-        assert_eq!(heard, [State::Rebalancing, State::PendingShutdown, State::NotRunning]);
+        assert_eq!(
+            received,
+            [State::Rebalancing, State::PendingShutdown, State::NotRunning]
+        );
     }
 }

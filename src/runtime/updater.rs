@@ -17,14 +17,14 @@ use super::{
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
     identity::{Identified, Survey},
-    leftovers::Leftovers,
-    outdated::DeletionsKept,
     patterns::Patterns,
     positions::Positions,
     source_tables::{SourceTable, in_source},
     standby::Standbys,
     standby_offsets::StandbyOffsets,
+    state_cleaner::StateCleaner,
     state_machine::StateMachine,
+    tombstone_retention::TombstoneRetention,
     upkeep::{Processed, Upkeep},
 };
 use crate::{
@@ -76,9 +76,9 @@ pub(crate) enum Command {
     /// Cancels the request with this ticket.
     Cancel(u64),
     /// Starts a standby replica for the stream thread with this index.
-    Keep(TaskId, usize),
+    StartStandby(TaskId, usize),
     /// Stops a standby replica.
-    LetGo(TaskId, usize),
+    StopStandby(TaskId, usize),
     Close(String, TaskDatabase),
     /// Deletes the corrupt state of a closed task.
     Wipe(String),
@@ -143,7 +143,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) horizon: Option<HorizonTracker>,
     /// The hash of the cluster ID, once it is known.
     pub(crate) cluster_hash: Option<u32>,
-    pub(crate) deletions_kept: DeletionsKept,
+    pub(crate) tombstone_retention: TombstoneRetention,
     /// The local changelog offsets, which only a classic group needs.
     pub(crate) positions: Option<Arc<Positions>>,
     pub(crate) patterns: Arc<Patterns>,
@@ -151,7 +151,7 @@ pub(crate) struct UpdaterParts {
 }
 
 enum Stage {
-    Opening { retry_at: Duration, give_up_at: Duration },
+    Opening { retry_at: Duration, deadline: Duration },
     Restoring(Box<RestoringTask>, Prepared),
 }
 
@@ -161,7 +161,7 @@ struct Prepared {
     identified: Box<Identified>,
     inputs: Vec<CommittedInput>,
     /// The checkpoints of the standby replica that was promoted, if any.
-    copy: Option<Vec<(StoreIndex, i64)>>,
+    standby: Option<Vec<(StoreIndex, i64)>>,
     /// When the changelogs' end offsets were requested, in milliseconds since the epoch.
     since_ms: i64,
     /// Covers the restoration.
@@ -174,21 +174,21 @@ pub(crate) struct StateUpdater {
     standbys: Standbys,
     /// Whether any task has been opened.
     opened: bool,
-    leftovers: Leftovers,
+    cleaner: StateCleaner,
 }
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(100);
-const PATIENCE: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
 /// watermark yet.
-const UNTIL_LOST: Duration = Duration::from_secs(10);
+const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
 
 impl StateUpdater {
     /// `cleanup_delay` is how long the state of unassigned tasks is kept.
     pub(crate) fn new(parts: UpdaterParts, cleanup_delay: Duration) -> Self {
         Self {
-            leftovers: Leftovers::new(cleanup_delay),
+            cleaner: StateCleaner::new(cleanup_delay),
             parts,
             tasks: Vec::new(),
             standbys: Standbys::default(),
@@ -203,13 +203,13 @@ impl StateUpdater {
                 Ok(Command::Open(request)) => {
                     let stage = Stage::Opening {
                         retry_at: now.elapsed,
-                        give_up_at: now.elapsed + PATIENCE,
+                        deadline: now.elapsed + OPEN_TIMEOUT,
                     };
                     self.tasks.push((request, stage));
                 }
                 Ok(Command::Cancel(ticket)) => self.cancel(ticket),
-                Ok(Command::Keep(task, owner)) => self.standbys.keep(task, owner, now),
-                Ok(Command::LetGo(task, owner)) => self.standbys.let_go(task, owner, &mut self.parts, now),
+                Ok(Command::StartStandby(task, owner)) => self.standbys.keep(task, owner, now),
+                Ok(Command::StopStandby(task, owner)) => self.standbys.revoke(task, owner, &mut self.parts, now),
                 Ok(Command::Close(name, database)) => self.parts.close(&name, database),
                 Ok(Command::Wipe(name)) => {
                     self.parts.forget(&name);
@@ -238,12 +238,12 @@ impl StateUpdater {
         next = sooner(next, parts.upkeep.step(parts.admin.as_mut(), self.opened, now.elapsed));
         let tasks = std::mem::take(&mut self.tasks);
         for (request, stage) in tasks {
-            let (stage, wish) = self.advance(&request, stage, now);
-            next = sooner(next, wish);
+            let (stage, wake) = self.advance(&request, stage, now);
+            next = sooner(next, wake);
             match stage {
                 Ok(Some(stage)) => self.tasks.push((request, stage)),
                 Ok(None) => {}
-                Err(e) => answer(&request, Err(e.task(task_name(request.task)))),
+                Err(e) => respond(&request, Err(e.task(task_name(request.task)))),
             }
         }
         next
@@ -253,26 +253,26 @@ impl StateUpdater {
         let Self { tasks, standbys, .. } = self;
         let opening = |task: &str| tasks.iter().any(|(request, _)| task_name(request.task) == task);
         let wanted = |task: &str| opening(task) || standbys.has(task);
-        self.leftovers
+        self.cleaner
             .step(&self.parts.engine, self.parts.state.state(), wanted, now);
     }
 
     /// Advances one request. Returns no stage once the response has been sent.
     fn advance(&mut self, request: &OpenRequest, stage: Stage, now: Now) -> (Result<Option<Stage>>, Next) {
         match stage {
-            Stage::Opening { retry_at, give_up_at } if now.elapsed < retry_at => (
-                Ok(Some(Stage::Opening { retry_at, give_up_at })),
+            Stage::Opening { retry_at, deadline } if now.elapsed < retry_at => (
+                Ok(Some(Stage::Opening { retry_at, deadline })),
                 Next::WaitUntil(retry_at),
             ),
-            Stage::Opening { give_up_at, .. } => match self.open(request, now.wall_ms) {
+            Stage::Opening { deadline, .. } => match self.open(request, now.wall_ms) {
                 Ok((restoring, prepared)) => (Ok(Some(Stage::Restoring(Box::new(restoring), prepared))), Next::Again),
-                Err(e) if is_worth_waiting(&e, now.elapsed, give_up_at) => {
+                Err(e) if should_retry(&e, now.elapsed, deadline) => {
                     tracing::debug!(task = task_name(request.task), error = %e, "could not open the task; retrying");
-                    let waited = (now.elapsed + PATIENCE).saturating_sub(give_up_at);
-                    self.parts.metrics.board.read_failures.lookup_failed(&e, waited);
+                    let waited = (now.elapsed + OPEN_TIMEOUT).saturating_sub(deadline);
+                    self.parts.metrics.registry.read_failures.lookup_failed(&e, waited);
                     let retry_at = now.elapsed + BACKOFF;
                     (
-                        Ok(Some(Stage::Opening { retry_at, give_up_at })),
+                        Ok(Some(Stage::Opening { retry_at, deadline })),
                         Next::WaitUntil(retry_at),
                     )
                 }
@@ -284,8 +284,8 @@ impl StateUpdater {
                 let before = task.restored();
                 let progress = task.step(self.parts.consumer.as_mut(), self.parts.batch_records);
                 add(&self.parts.metrics.records_restored, task.restored() - before);
-                let stores = &self.parts.metrics.board.stores;
-                stores.see(&task, self.parts.consumer.as_ref(), now.elapsed);
+                let stores = &self.parts.metrics.registry.stores;
+                stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 match progress {
                     Ok(Progress::Done) => {
                         self.done(request, *task, prepared);
@@ -299,14 +299,14 @@ impl StateUpdater {
                     Err(e) => {
                         let name = task_name(request.task);
                         close(&name, task.finish(self.parts.consumer.as_mut()));
-                        let damage = e.state_error().is_some_and(StateError::is_damage);
-                        if damage {
+                        let corruption = e.state_error().is_some_and(StateError::is_damage);
+                        if corruption {
                             wipe(&self.parts.engine, &name);
                         }
-                        if damage || e.kind() == ErrorKind::Retry {
+                        if corruption || e.kind() == ErrorKind::Retry {
                             let stage = Stage::Opening {
                                 retry_at: now.elapsed + BACKOFF,
-                                give_up_at: now.elapsed + PATIENCE,
+                                deadline: now.elapsed + OPEN_TIMEOUT,
                             };
                             return (Ok(Some(stage)), Next::WaitUntil(now.elapsed + BACKOFF));
                         }
@@ -327,8 +327,8 @@ impl StateUpdater {
             // The next write will also fail, and trigger recovery.
             tracing::warn!(task = task_name(request.task), error = %e, "could not record the restoration time in the local state");
         }
-        if let Some(marks) = prepared.copy {
-            let misfit = restored > gained(&database, &marks);
+        if let Some(checkpoints) = prepared.standby {
+            let misfit = restored > gained(&database, &checkpoints);
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
         }
@@ -338,7 +338,7 @@ impl StateUpdater {
             identified,
             ..
         } = prepared;
-        answer(
+        respond(
             request,
             Ok(OpenedTask {
                 database,
@@ -374,12 +374,12 @@ impl StateUpdater {
         let mut changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
         let survey = Survey::take(&mut self.parts, request, subtopology, &inputs, &changelogs)?;
         let name = task_name(task);
-        let mut copy = None;
+        let mut standby = None;
         let mut database = match self.standbys.take(task, &mut self.parts) {
             Some(mut kept) => {
                 self.parts
                     .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
-                copy = Some(marks(&kept, &changelogs));
+                standby = Some(checkpoints(&kept, &changelogs));
                 if planted(Mutant::CopyIsNotUsed) {
                     for changelog in &changelogs {
                         kept.wipe(changelog.store)
@@ -392,7 +392,7 @@ impl StateUpdater {
                 let mut opened = self.parts.open_database(subtopology, &name)?;
                 self.parts
                     .discard_foreign_rows(&name, &mut opened, &changelogs, &tables)?;
-                self.parts.refuse_outdated(&name, &mut opened, &changelogs, wall_ms)?;
+                self.parts.wipe_outdated(&name, &mut opened, &changelogs, wall_ms)?;
                 opened
             }
         };
@@ -406,7 +406,7 @@ impl StateUpdater {
         let prepared = Prepared {
             tables,
             inputs,
-            copy: copy.filter(|_| !identified.is_wiped),
+            standby: standby.filter(|_| !identified.is_wiped),
             identified,
             since_ms: wall_ms,
             span: tracing::info_span!("restore", task = task_name(task)),
@@ -540,7 +540,7 @@ impl UpdaterParts {
             .collect())
     }
 
-    pub(super) fn refuse_outdated(
+    pub(super) fn wipe_outdated(
         &mut self,
         name: &str,
         database: &mut TaskDatabase,
@@ -548,8 +548,8 @@ impl UpdaterParts {
         now_ms: i64,
     ) -> Result<()> {
         let admin = self.admin.as_mut();
-        self.deletions_kept
-            .refuse_outdated(name, database, changelogs, admin, now_ms)
+        self.tombstone_retention
+            .wipe_outdated(name, database, changelogs, admin, now_ms)
     }
 
     /// Publishes the partition counts of a sub-topology's inputs for queries.
@@ -568,10 +568,10 @@ impl UpdaterParts {
 }
 
 /// Returns whether to retry opening a task: after a retriable error, and briefly to confirm a lost changelog.
-fn is_worth_waiting(error: &Error, now: Duration, give_up_at: Duration) -> bool {
+fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
     match error.kind() {
-        ErrorKind::Retry => now < give_up_at,
-        ErrorKind::ChangelogLost => now + PATIENCE < give_up_at + UNTIL_LOST,
+        ErrorKind::Retry => now < deadline,
+        ErrorKind::ChangelogLost => now + OPEN_TIMEOUT < deadline + CHANGELOG_LOSS_DELAY,
         _ => false,
     }
 }
@@ -588,8 +588,8 @@ pub(super) fn soft(error: ClusterError) -> Error {
 
 fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
     let opened = match engine.open_task(name, specs) {
-        Err(damage) if damage.is_damage() => {
-            tracing::warn!(task = name, error = %damage, "the state of the task is restored from its changelogs");
+        Err(corruption) if corruption.is_damage() => {
+            tracing::warn!(task = name, error = %corruption, "the state of the task is restored from its changelogs");
             engine.wipe_task(name).and_then(|()| engine.open_task(name, specs))
         }
         other => other,
@@ -622,7 +622,7 @@ pub(super) fn close(name: &str, mut database: TaskDatabase) {
     }
 }
 
-fn answer(request: &OpenRequest, result: Result<OpenedTask>) {
+fn respond(request: &OpenRequest, result: Result<OpenedTask>) {
     let opened = Opened {
         ticket: request.ticket,
         task: request.task,
@@ -637,16 +637,17 @@ fn answer(request: &OpenRequest, result: Result<OpenedTask>) {
 }
 
 /// Returns the checkpoint of each store of a standby replica.
-fn marks(copy: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
-    let of = |c: &Changelog| (c.store, copy.offset(c.store).unwrap_or(c.bounds.first));
+fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
+    let of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
     changelogs.iter().map(of).collect()
 }
 
 /// Returns how many offsets the database has advanced beyond `checkpoints`.
-fn gained(database: &TaskDatabase, marks: &[(StoreIndex, i64)]) -> u64 {
-    let of =
-        |(store, mark): &(StoreIndex, i64)| u64::try_from(database.offset(*store).unwrap_or(0) - mark).unwrap_or(0);
-    marks.iter().map(of).sum()
+fn gained(database: &TaskDatabase, checkpoints: &[(StoreIndex, i64)]) -> u64 {
+    let of = |(store, checkpoint): &(StoreIndex, i64)| {
+        u64::try_from(database.offset(*store).unwrap_or(0) - checkpoint).unwrap_or(0)
+    };
+    checkpoints.iter().map(of).sum()
 }
 
 pub(super) fn sooner(a: Next, b: Next) -> Next {

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use super::KafkaStreams;
 use crate::{
     error::{Error, ErrorKind, Result},
-    runtime::spawn::{Reins, blocking},
+    runtime::spawn::{ThreadControls, blocking},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stops the closing of windows, also when the future is dropped.
-struct Finishing<'a>(&'a Reins);
+struct Finishing<'a>(&'a ThreadControls);
 
 impl Drop for Finishing<'_> {
     fn drop(&mut self) {

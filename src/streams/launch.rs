@@ -98,7 +98,7 @@ impl KafkaStreamsBuilder {
         let clock = Clock::new();
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
         if !patterns.is_empty() && !config.group.is_classic() {
-            return Err(startup::patterns_refused());
+            return Err(startup::patterns_unsupported());
         }
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         let steps = Startup { clock, cancelled };
@@ -133,8 +133,8 @@ impl KafkaStreamsBuilder {
             metrics: metrics.clone(),
             stop: Arc::new(StopFlags::default()),
             pace: Arc::new(Ticks::new(clock)),
-            calls: metrics.board.calls.get_or_init(|| calls).clone(),
-            views: metrics.board.views.get_or_init(Arc::default).clone(),
+            calls: metrics.registry.calls.get_or_init(|| calls).clone(),
+            views: metrics.registry.views.get_or_init(Arc::default).clone(),
             places: Arc::default(),
             sources: Arc::new(SourceCounts::new(check.into_counts())),
             counts,
@@ -149,7 +149,7 @@ impl KafkaStreamsBuilder {
             commit_interval,
             progress,
             queries,
-            reins: instance.reins().clone(),
+            reins: instance.controls().clone(),
         });
         Ok(KafkaStreams {
             instance,
@@ -189,7 +189,11 @@ impl KafkaStreams {
             }
             None if in_time => Ok(self),
             None => {
-                let trouble = self.state.trouble().map(|t| format!(": {t}")).unwrap_or_default();
+                let trouble = self
+                    .state
+                    .coordinator_error()
+                    .map(|t| format!(": {t}"))
+                    .unwrap_or_default();
                 self.close(CloseOptions::default().timeout(Duration::from_secs(1)))
                     .await
                     .ok();

@@ -238,7 +238,7 @@ impl KafkaStreams {
             false => last_moment.max(Duration::from_millis(200)),
         };
         let stopped = tokio::time::timeout(last_moment, self.state.until(over)).await.is_ok();
-        self.instance.leave_behind();
+        self.instance.detach();
         if let Some(error) = self.state.error() {
             return Err(error);
         }
@@ -255,7 +255,7 @@ impl Drop for KafkaStreams {
     fn drop(&mut self) {
         if !self.state.state().is_final() {
             self.state.become_(State::PendingShutdown);
-            self.instance.end_behind();
+            self.instance.close_in_background();
         }
     }
 }

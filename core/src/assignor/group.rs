@@ -12,7 +12,7 @@ pub(super) struct Member<'a> {
     pub(super) id: &'a str,
     /// The index into `Group::processes`.
     pub(super) process: usize,
-    pub(super) said: Subscription,
+    pub(super) subscription: Subscription,
 }
 
 /// The members that share a state directory.
@@ -57,16 +57,16 @@ impl<'a> Group<'a> {
         let mut readable = Vec::new();
         for member in joined {
             match Subscription::decode(&member.subscription) {
-                Ok(said) => readable.push((member, said)),
+                Ok(subscription) => readable.push((member, subscription)),
                 Err(error) => drop(unreadable.insert(member.member_id.clone(), error)),
             }
         }
         // Sort by instance ID, so that a static member keeps its index when it rejoins with a new member ID.
-        readable.sort_by(|(a, a_said), (b, b_said)| {
+        readable.sort_by(|(a, a_subscription), (b, b_subscription)| {
             let key = |m: &'a JoinedMember| (m.instance_id.as_ref().unwrap_or(&m.member_id), &m.member_id);
-            a_said
+            a_subscription
                 .process_id
-                .cmp(&b_said.process_id)
+                .cmp(&b_subscription.process_id)
                 .then_with(|| key(a).cmp(&key(b)))
         });
         let mut group = Self {
@@ -76,7 +76,7 @@ impl<'a> Group<'a> {
         let mut start = 0;
         for same in readable.chunk_by(|(_, a), (_, b)| a.process_id == b.process_id) {
             let tag = |key: &String| {
-                let mut tags = same.iter().flat_map(|(_, said)| &said.tags);
+                let mut tags = same.iter().flat_map(|(_, subscription)| &subscription.tags);
                 tags.find(|(name, _)| name == key).map(|(_, value)| value.clone())
             };
             group.processes.push(Process {
@@ -87,10 +87,10 @@ impl<'a> Group<'a> {
         }
         for (process, range) in group.processes.iter().enumerate() {
             let members = readable.drain(..range.members.len());
-            group.members.extend(members.map(|(member, said)| Member {
+            group.members.extend(members.map(|(member, subscription)| Member {
                 id: &member.member_id,
                 process,
-                said,
+                subscription,
             }));
         }
         (group, unreadable)
@@ -102,18 +102,18 @@ impl<'a> Group<'a> {
         let claims = self.claims();
         let mut positions = BTreeMap::<TaskId, Vec<(usize, Position)>>::new();
         for (at, member) in self.members.iter().enumerate() {
-            for (task, position) in &member.said.positions {
+            for (task, position) in &member.subscription.positions {
                 positions.entry(*task).or_default().push((at, *position));
             }
         }
         let task = |(id, facts): (&TaskId, &'t TaskFacts)| {
             let claimed = facts.inputs.iter().filter_map(|partition| claims.get(partition));
             let owners = claimed.flat_map(|(_, members)| members).copied().collect();
-            let said = positions.get(id).map_or(&[][..], Vec::as_slice);
+            let reported = positions.get(id).map_or(&[][..], Vec::as_slice);
             let progress = if facts.changelogs.is_empty() {
                 Vec::new()
             } else {
-                self.progress(facts, &owners, said)
+                self.progress(facts, &owners, reported)
             };
             Task {
                 id: *id,
@@ -132,8 +132,8 @@ impl<'a> Group<'a> {
     fn claims(&self) -> BTreeMap<&TopicPartition, (i32, Vec<usize>)> {
         let mut claims = BTreeMap::<&TopicPartition, (i32, Vec<usize>)>::new();
         for (at, member) in self.members.iter().enumerate() {
-            let generation = member.said.generation;
-            for partition in &member.said.owned {
+            let generation = member.subscription.generation;
+            for partition in &member.subscription.owned {
                 let (newest, members) = claims.entry(partition).or_insert((generation, Vec::new()));
                 if generation > *newest {
                     *newest = generation;
@@ -147,8 +147,8 @@ impl<'a> Group<'a> {
         claims
     }
 
-    fn progress(&self, facts: &TaskFacts, owners: &BTreeSet<usize>, said: &[(usize, Position)]) -> Vec<Progress> {
-        let furthest = said.iter().filter_map(|(_, position)| match position {
+    fn progress(&self, facts: &TaskFacts, owners: &BTreeSet<usize>, reported: &[(usize, Position)]) -> Vec<Progress> {
+        let furthest = reported.iter().filter_map(|(_, position)| match position {
             Position::At(sum) => Some(*sum),
             _ => None,
         });
@@ -162,7 +162,7 @@ impl<'a> Group<'a> {
             };
             self.processes.len()
         ];
-        for (at, position) in said {
+        for (at, position) in reported {
             let Some(of_process) = self
                 .members
                 .get(*at)
@@ -183,7 +183,10 @@ impl<'a> Group<'a> {
         }
         // Every member of a process reports closed state, but only its holder reports open state.
         for (process, progress) in self.processes.iter().zip(&mut progress) {
-            let mut listing = said.iter().map(|(at, _)| *at).filter(|at| process.members.contains(at));
+            let mut listing = reported
+                .iter()
+                .map(|(at, _)| *at)
+                .filter(|at| process.members.contains(at));
             progress.holder = listing.next().filter(|_| listing.next().is_none());
         }
         progress

@@ -1,12 +1,12 @@
 //! Task assignment in a classic group, computed by the group leader.
 //!
 //! This module is free of I/O. `runtime::control::leader` looks up and creates the topics.
-mod copies;
+mod balance;
 mod group;
 mod payload;
-mod places;
+mod placement;
 mod plan;
-mod shares;
+mod standbys;
 #[cfg(test)]
 mod tests;
 mod threads;

@@ -3,39 +3,43 @@ use std::collections::BTreeMap;
 
 use super::{
     Instructions, Plan, Settings, TaskFacts,
-    copies::copies,
     group::{Group, Task},
-    places::places,
-    threads::{Duties, duties},
+    placement::place_tasks,
+    standbys::assign_standbys,
+    threads::{MemberTasks, assign_members},
 };
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition, classic::JoinedMember};
 
 /// Assigns the tasks. `wall_ms` is the leader's wall-clock time.
 pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, settings: &Settings, wall_ms: i64) -> Plan {
     let (group, unreadable) = Group::read(members, settings);
-    let mut told = vec![Instructions::default(); group.members.len()];
-    if group.members.iter().any(|member| member.said.shutdown) {
-        told.iter_mut().for_each(|told| told.error = Instructions::SHUTDOWN);
+    let mut assignments = vec![Instructions::default(); group.members.len()];
+    if group.members.iter().any(|member| member.subscription.shutdown) {
+        assignments
+            .iter_mut()
+            .for_each(|assignment| assignment.error = Instructions::SHUTDOWN);
     } else {
         // Lag is only an estimate unless all changelog end offsets are known, so it must not move any task.
-        let stay = tasks
+        let sticky = tasks
             .values()
             .any(|task| task.end.is_none() && !task.changelogs.is_empty());
         let tasks = group.tasks(tasks);
-        let (places, loads) = places(&group, &tasks, settings.acceptable_lag, stay);
-        let copies = copies(&group, &tasks, &places, loads, settings, stay);
-        let duties = duties(&group, &tasks, &places, &copies, stay);
-        tell(&mut told, &group, &tasks, duties);
-        tell_endpoints(&mut told, &group);
+        let (placements, loads) = place_tasks(&group, &tasks, settings.acceptable_lag, sticky);
+        let standbys = assign_standbys(&group, &tasks, &placements, loads, settings, sticky);
+        let member_tasks = assign_members(&group, &tasks, &placements, &standbys, sticky);
+        add_tasks(&mut assignments, &group, &tasks, member_tasks);
+        add_endpoints(&mut assignments, &group);
         // One member suffices to trigger the probing rebalance. If all rejoin immediately, that rebalance probes.
-        if (stay || copies.unfinished)
-            && let Some(told) = told.iter_mut().find(|told| told.join_again_ms.is_none())
+        if (sticky || standbys.unfinished)
+            && let Some(assignment) = assignments
+                .iter_mut()
+                .find(|assignment| assignment.join_again_ms.is_none())
         {
-            told.join_again_ms = Some(wall_ms.saturating_add(settings.probing_interval_ms));
+            assignment.join_again_ms = Some(wall_ms.saturating_add(settings.probing_interval_ms));
         }
     }
     let ids = group.members.iter().map(|member| member.id.to_owned());
-    let mut instructions: BTreeMap<String, Instructions> = ids.zip(told).collect();
+    let mut instructions: BTreeMap<String, Instructions> = ids.zip(assignments).collect();
     instructions.extend(unreadable.keys().map(|id| (id.clone(), Instructions::default())));
     Plan {
         instructions,
@@ -43,19 +47,19 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
     }
 }
 
-fn tell(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], duties: Duties) {
+fn add_tasks(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {
     let inputs = |task: &Task<'_>| -> (TaskId, Vec<TopicPartition>) { (task.id, task.facts.inputs.clone()) };
     let by_id: BTreeMap<TaskId, &Task<'_>> = tasks.iter().map(|task| (task.id, task)).collect();
-    for (task, member) in &duties.active {
-        let (Some(task), Some(told)) = (by_id.get(task), all.get_mut(*member)) else {
+    for (task, member) in &member_tasks.active {
+        let (Some(task), Some(assignment)) = (by_id.get(task), all.get_mut(*member)) else {
             continue;
         };
         if task.owners.iter().all(|owner| owner == member) {
-            told.active.push(inputs(task));
+            assignment.active.push(inputs(task));
             continue;
         }
-        if keeps_copy(group, task, *member) {
-            told.standby.push(inputs(task));
+        if keeps_standby(group, task, *member) {
+            assignment.standby.push(inputs(task));
         }
         // Another member still owns the task. It revokes the task and rejoins, which completes the handover. The
         // explicit rebalance time covers an owner that restarts in between and receives this assignment.
@@ -65,19 +69,21 @@ fn tell(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], duties:
             }
         }
     }
-    for (task, member) in &duties.standby {
-        if let (Some(task), Some(told)) = (by_id.get(task), all.get_mut(*member)) {
-            told.standby.push(inputs(task));
+    for (task, member) in &member_tasks.standby {
+        if let (Some(task), Some(assignment)) = (by_id.get(task), all.get_mut(*member)) {
+            assignment.standby.push(inputs(task));
         }
     }
-    all.iter_mut().for_each(|told| told.standby.sort());
+    all.iter_mut().for_each(|assignment| assignment.standby.sort());
 }
 
 /// Adds all query endpoints to every assignment.
-fn tell_endpoints(all: &mut [Instructions], group: &Group<'_>) {
+fn add_endpoints(all: &mut [Instructions], group: &Group<'_>) {
     let mut endpoints = BTreeMap::<&(String, u16), QueryEndpoint>::new();
-    for (member, told) in group.members.iter().zip(all.iter()) {
-        let Some(address) = &member.said.endpoint else { continue };
+    for (member, assignment) in group.members.iter().zip(all.iter()) {
+        let Some(address) = &member.subscription.endpoint else {
+            continue;
+        };
         let endpoint = endpoints.entry(address).or_insert_with(|| QueryEndpoint {
             host: address.0.clone(),
             port: address.1,
@@ -86,15 +92,16 @@ fn tell_endpoints(all: &mut [Instructions], group: &Group<'_>) {
         let partitions = |tasks: &[(TaskId, Vec<TopicPartition>)]| -> Vec<TopicPartition> {
             tasks.iter().flat_map(|(_, inputs)| inputs.clone()).collect()
         };
-        endpoint.active.extend(partitions(&told.active));
-        endpoint.standby.extend(partitions(&told.standby));
+        endpoint.active.extend(partitions(&assignment.active));
+        endpoint.standby.extend(partitions(&assignment.standby));
     }
     let endpoints: Vec<QueryEndpoint> = endpoints.into_values().collect();
-    all.iter_mut().for_each(|told| told.endpoints.clone_from(&endpoints));
+    all.iter_mut()
+        .for_each(|assignment| assignment.endpoints.clone_from(&endpoints));
 }
 
 /// Returns whether the member's process has a replica of the task, which it maintains until the task is released.
-fn keeps_copy(group: &Group<'_>, task: &Task<'_>, member: usize) -> bool {
+fn keeps_standby(group: &Group<'_>, task: &Task<'_>, member: usize) -> bool {
     let Some(process) = group.members.get(member).map(|member| member.process) else {
         return false;
     };

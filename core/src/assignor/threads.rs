@@ -2,88 +2,91 @@
 use std::collections::BTreeMap;
 
 use super::{
-    copies::Copies,
+    balance::{Item, Load, Readiness, distribute},
     group::{Group, Process, Task},
-    places::Place,
-    shares::{Load, Nearness, Piece, share},
+    placement::Placement,
+    standbys::Standbys,
 };
 use crate::cluster::TaskId;
 
 /// The member index of each active and standby task. Another member may still own an active task.
 #[derive(Default)]
-pub(super) struct Duties {
+pub(super) struct MemberTasks {
     pub(super) active: BTreeMap<TaskId, usize>,
     pub(super) standby: Vec<(TaskId, usize)>,
 }
 
-pub(super) fn duties(
+pub(super) fn assign_members(
     group: &Group<'_>,
     tasks: &[Task<'_>],
-    places: &BTreeMap<TaskId, Place>,
-    copies: &Copies,
-    stay: bool,
-) -> Duties {
+    placements: &BTreeMap<TaskId, Placement>,
+    standbys: &Standbys,
+    sticky: bool,
+) -> MemberTasks {
     let mut running = vec![Vec::new(); group.processes.len()];
-    let mut copied = vec![Vec::new(); group.processes.len()];
+    let mut standby_tasks = vec![Vec::new(); group.processes.len()];
     for task in tasks {
-        if let Some(of_process) = places.get(&task.id).and_then(|place| running.get_mut(place.runs)) {
+        if let Some(of_process) = placements
+            .get(&task.id)
+            .and_then(|placement| running.get_mut(placement.current))
+        {
             of_process.push(task);
         }
-        for process in copies.of.get(&task.id).into_iter().flatten() {
-            if let Some(of_process) = copied.get_mut(*process) {
+        for process in standbys.of.get(&task.id).into_iter().flatten() {
+            if let Some(of_process) = standby_tasks.get_mut(*process) {
                 of_process.push(task);
             }
         }
     }
-    let mut duties = Duties::default();
+    let mut member_tasks = MemberTasks::default();
     for (at, process) in group.processes.iter().enumerate() {
         let running = running.get(at).map_or(&[][..], Vec::as_slice);
-        let copied = copied.get(at).map_or(&[][..], Vec::as_slice);
-        of_process(at, process, running, copied, stay, &mut duties);
+        let standby_tasks = standby_tasks.get(at).map_or(&[][..], Vec::as_slice);
+        of_process(at, process, running, standby_tasks, sticky, &mut member_tasks);
     }
-    duties
+    member_tasks
 }
 
 fn of_process(
     at: usize,
     process: &Process,
     running: &[&Task<'_>],
-    copied: &[&Task<'_>],
-    stay: bool,
-    duties: &mut Duties,
+    standby_tasks: &[&Task<'_>],
+    sticky: bool,
+    member_tasks: &mut MemberTasks,
 ) {
     let start = process.members.start;
     let inside = |member: &usize| process.members.contains(member).then(|| member - start);
     let holder = |task: &Task<'_>| task.progress.get(at).and_then(|progress| inside(&progress.holder?));
-    let piece = |task: &Task<'_>, owner| {
+    let item = |task: &Task<'_>, owner| {
         // Prefer the thread that has the state open, which saves reopening it.
-        let nearness = |member| {
+        let readiness = |member| {
             if holder(task) == Some(member) {
-                Nearness::Ready
+                Readiness::Ready
             } else {
-                Nearness::Nothing
+                Readiness::Nothing
             }
         };
-        Piece {
+        Item {
             task: task.id,
             owner,
-            nearness: (0..process.members.len()).map(nearness).collect(),
+            readiness: (0..process.members.len()).map(readiness).collect(),
         }
     };
     let mut loads = vec![Load { capacity: 1, tasks: 0 }; process.members.len()];
     for stateful in [true, false] {
         let of_kind = running.iter().filter(|task| task.is_stateful() == stateful);
-        let pieces: Vec<Piece> = of_kind
-            .map(|task| piece(task, task.owners.iter().find_map(inside)))
+        let items: Vec<Item> = of_kind
+            .map(|task| item(task, task.owners.iter().find_map(inside)))
             .collect();
-        let given = share(&mut loads, &pieces, stay);
-        duties
+        let given = distribute(&mut loads, &items, sticky);
+        member_tasks
             .active
             .extend(given.into_iter().map(|(task, member)| (task, start + member)));
     }
-    let pieces: Vec<Piece> = copied.iter().map(|task| piece(task, holder(task))).collect();
-    let given = share(&mut loads, &pieces, stay);
-    duties
+    let items: Vec<Item> = standby_tasks.iter().map(|task| item(task, holder(task))).collect();
+    let given = distribute(&mut loads, &items, sticky);
+    member_tasks
         .standby
         .extend(given.into_iter().map(|(task, member)| (task, start + member)));
 }

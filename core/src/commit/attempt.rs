@@ -31,7 +31,7 @@ impl Attempt {
     }
 
     /// Returns whether the committed offsets are exactly this attempt. An attempt without offsets never matches.
-    pub(super) fn is_what_was_committed(&self, committed: &[OffsetToCommit]) -> bool {
+    pub(super) fn matches_committed(&self, committed: &[OffsetToCommit]) -> bool {
         !self.offsets.is_empty()
             && self.offsets.iter().all(|wanted| {
                 committed.iter().any(|c| {

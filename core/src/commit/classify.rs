@@ -23,13 +23,13 @@ pub(super) enum At {
 
 /// The recovery action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Recovery {
     /// Retry the step after a backoff.
-    Again,
+    Retry,
     /// Replace the producer; the transaction counts as aborted.
     Abort,
     /// Replace the producer, then fetch the committed offsets to learn the outcome.
-    Ask,
+    ReadBack,
     /// Replace the producer, then drop the tasks and rejoin the group.
     Migrate,
     /// Replace the producer and retry the step.
@@ -42,26 +42,26 @@ pub(super) fn is_stale_epoch(error: &ClusterError) -> bool {
     matches!(error.code, STALE_MEMBER_EPOCH | ILLEGAL_GENERATION)
 }
 
-pub(super) fn verdict(at: At, class: ErrorClass) -> Verdict {
+pub(super) fn recovery_for(at: At, class: ErrorClass) -> Recovery {
     use ErrorClass as C;
     match (at, class) {
-        (_, C::Retry) => Verdict::Again,
-        (_, C::Migrated) if planted(Mutant::FencedIsRetried) => Verdict::Again,
-        (At::Flush | At::Offsets, C::Migrated) => Verdict::Migrate,
+        (_, C::Retry) => Recovery::Retry,
+        (_, C::Migrated) if planted(Mutant::FencedIsRetried) => Recovery::Retry,
+        (At::Flush | At::Offsets, C::Migrated) => Recovery::Migrate,
         // Outside a transaction, committing the same offsets twice is harmless.
-        (At::Offsets, C::Unknown) => Verdict::Again,
+        (At::Offsets, C::Unknown) => Recovery::Retry,
         // An unacknowledged record counts as not written, so all work since the last commit is repeated.
-        (At::Flush, C::Unknown | C::AbortTransaction | C::Corrupted) => Verdict::Abort,
-        (At::Offsets, C::AbortTransaction | C::Corrupted) => Verdict::Fail,
-        (At::Transaction, C::Unknown) => Verdict::Ask,
-        (At::Transaction, C::AbortTransaction | C::Corrupted) => Verdict::Abort,
-        (At::Transaction, C::Migrated) => Verdict::Migrate,
-        (At::Init, C::Unknown | C::AbortTransaction | C::Migrated) => Verdict::Renew,
-        (At::Init, C::Corrupted) => Verdict::Fail,
+        (At::Flush, C::Unknown | C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        (At::Offsets, C::AbortTransaction | C::Corrupted) => Recovery::Fail,
+        (At::Transaction, C::Unknown) => Recovery::ReadBack,
+        (At::Transaction, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        (At::Transaction, C::Migrated) => Recovery::Migrate,
+        (At::Init, C::Unknown | C::AbortTransaction | C::Migrated) => Recovery::Renew,
+        (At::Init, C::Corrupted) => Recovery::Fail,
         // This member has left the group. The partitions have a new owner, so drop the tasks.
-        (At::ReadBack, C::Migrated) => Verdict::Migrate,
-        (At::ReadBack, C::Unknown) => Verdict::Again,
-        (At::ReadBack, C::AbortTransaction | C::Corrupted) => Verdict::Abort,
-        _ => Verdict::Fail,
+        (At::ReadBack, C::Migrated) => Recovery::Migrate,
+        (At::ReadBack, C::Unknown) => Recovery::Retry,
+        (At::ReadBack, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        _ => Recovery::Fail,
     }
 }

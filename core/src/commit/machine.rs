@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Attempt, CommitIo,
-    classify::{At, Verdict, is_stale_epoch, verdict},
+    classify::{At, Recovery, is_stale_epoch, recovery_for},
 };
 use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
 use crate::{
@@ -68,7 +68,7 @@ enum After {
     Aborted(ClusterError),
     Migrated(ClusterError),
     /// The outcome is unknown until the committed offsets have been fetched.
-    Ask(ClusterError),
+    ReadBack(ClusterError),
 }
 
 /// Performs one commit at a time.
@@ -80,15 +80,15 @@ pub struct CommitMachine {
     identity: Option<GroupIdentity>,
     after: After,
     retry_at: Option<Duration>,
-    give_up_at: Option<Duration>,
+    deadline: Option<Duration>,
     /// Whether a commit that was rejected for a stale epoch has had its one retry with the current epoch.
     refreshed_epoch: bool,
     /// The number of `ILLEGAL_GENERATION` errors in this commit.
-    outdated: u32,
+    generation_retries: u32,
 }
 
 /// The retries while waiting for a new generation, which the coordinator announces to all members together.
-const MOST_OUTDATED: u32 = 20;
+const MAX_GENERATION_RETRIES: u32 = 20;
 
 impl CommitMachine {
     pub fn new(settings: Settings) -> Self {
@@ -99,9 +99,9 @@ impl CommitMachine {
             identity: None,
             after: After::Ready,
             retry_at: None,
-            give_up_at: None,
+            deadline: None,
             refreshed_epoch: false,
-            outdated: 0,
+            generation_retries: 0,
         }
     }
 
@@ -137,7 +137,7 @@ impl CommitMachine {
         self.attempt = attempt;
         self.identity = None;
         self.refreshed_epoch = false;
-        self.outdated = 0;
+        self.generation_retries = 0;
         self.enter(if self.settings.exactly_once {
             State::Transaction
         } else {
@@ -162,7 +162,7 @@ impl CommitMachine {
 
     /// Returns the timeout of the current step. That of a transaction is short, because its outcome can be looked up.
     /// Other steps wait for the cluster to recover or be repaired.
-    fn patience(&self) -> Duration {
+    fn step_timeout(&self) -> Duration {
         match self.state {
             State::Transaction => self.settings.patience,
             _ => self.settings.endurance,
@@ -172,7 +172,7 @@ impl CommitMachine {
     fn enter(&mut self, state: State) {
         self.state = state;
         self.retry_at = None;
-        self.give_up_at = None;
+        self.deadline = None;
     }
 
     /// Advances as far as possible without blocking.
@@ -181,8 +181,8 @@ impl CommitMachine {
             return CommitStep::Pending { wake_at: self.retry_at };
         }
         self.retry_at = None;
-        let patience = self.patience();
-        let give_up_at = *self.give_up_at.get_or_insert(now + patience);
+        let timeout = self.step_timeout();
+        let deadline = *self.deadline.get_or_insert(now + timeout);
         loop {
             let progress = match &self.state {
                 State::Idle => Progress::Finish(Outcome::Ready),
@@ -197,8 +197,8 @@ impl CommitMachine {
             };
             match progress {
                 Progress::Next(state) => self.enter(state),
-                Progress::Wait if matches!(self.state, State::Transaction) && now >= give_up_at => {
-                    if let Some(step) = self.failed(At::Transaction, no_answer(), now, give_up_at) {
+                Progress::Wait if matches!(self.state, State::Transaction) && now >= deadline => {
+                    if let Some(step) = self.failed(At::Transaction, commit_timed_out(), now, deadline) {
                         return step;
                     }
                 }
@@ -208,29 +208,29 @@ impl CommitMachine {
                     return CommitStep::Done(outcome);
                 }
                 Progress::Error(at, error) => {
-                    if let Some(step) = self.failed(at, error, now, give_up_at) {
+                    if let Some(step) = self.failed(at, error, now, deadline) {
                         return step;
                     }
                 }
             }
-            let patience = self.patience();
-            self.give_up_at.get_or_insert(now + patience);
+            let timeout = self.step_timeout();
+            self.deadline.get_or_insert(now + timeout);
         }
     }
 
     /// Handles an error. Returns `None` if `step` should continue in the new state.
-    fn failed(&mut self, at: At, error: ClusterError, now: Duration, give_up_at: Duration) -> Option<CommitStep> {
-        let mut verdict = verdict(at, error.class);
-        if matches!(verdict, Verdict::Again | Verdict::Renew) && now >= give_up_at {
+    fn failed(&mut self, at: At, error: ClusterError, now: Duration, deadline: Duration) -> Option<CommitStep> {
+        let mut recovery = recovery_for(at, error.class);
+        if matches!(recovery, Recovery::Retry | Recovery::Renew) && now >= deadline {
             // A transaction that timed out may or may not have been committed.
-            verdict = if at == At::Transaction {
-                Verdict::Ask
+            recovery = if at == At::Transaction {
+                Recovery::ReadBack
             } else {
-                Verdict::Fail
+                Recovery::Fail
             };
         }
-        match verdict {
-            Verdict::Again => {
+        match recovery {
+            Recovery::Retry => {
                 if let State::AwaitOffsets(..) = self.state {
                     self.state = State::SendOffsets;
                 }
@@ -240,18 +240,18 @@ impl CommitMachine {
                 self.retry_at = Some(now + self.settings.backoff);
                 return Some(CommitStep::Pending { wake_at: self.retry_at });
             }
-            Verdict::Renew => {
+            Recovery::Renew => {
                 self.state = State::Renew;
                 self.retry_at = Some(now + self.settings.backoff);
                 return Some(CommitStep::Pending { wake_at: self.retry_at });
             }
-            Verdict::Fail => {
+            Recovery::Fail => {
                 self.enter(State::Idle);
                 return Some(CommitStep::Done(Outcome::Failed(error)));
             }
-            Verdict::Ask => self.after = After::Ask(error),
-            Verdict::Abort => self.after = After::Aborted(error),
-            Verdict::Migrate => self.after = After::Migrated(error),
+            Recovery::ReadBack => self.after = After::ReadBack(error),
+            Recovery::Abort => self.after = After::Aborted(error),
+            Recovery::Migrate => self.after = After::Migrated(error),
         }
         if matches!(at, At::ReadBack) || (at == At::Offsets && matches!(self.after, After::Migrated(_))) {
             // The error does not involve the producer, so keep it.
@@ -266,7 +266,7 @@ impl CommitMachine {
         match std::mem::replace(&mut self.after, After::Ready) {
             After::Ready => Outcome::Ready,
             After::Committed => Outcome::Committed,
-            After::Aborted(e) | After::Ask(e) => Outcome::Aborted(e),
+            After::Aborted(e) | After::ReadBack(e) => Outcome::Aborted(e),
             After::Migrated(e) => Outcome::Migrated(e),
         }
     }
@@ -307,8 +307,8 @@ impl CommitMachine {
                 Progress::Finish(Outcome::Committed)
             }
             // The generation of a classic group advances just before its members learn of it. They keep their tasks.
-            Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.outdated < MOST_OUTDATED => {
-                self.outdated += 1;
+            Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.generation_retries < MAX_GENERATION_RETRIES => {
+                self.generation_retries += 1;
                 let class = ErrorClass::Retry;
                 Progress::Error(At::Offsets, ClusterError { class, ..e })
             }
@@ -372,7 +372,7 @@ impl CommitMachine {
     fn init(&mut self, io: &mut dyn CommitIo) -> Progress {
         match io.poll_init_transactions() {
             Ok(Step::Pending) => Progress::Wait,
-            Ok(Step::Done(())) if matches!(self.after, After::Ask(_)) => Progress::Next(State::SendReadBack),
+            Ok(Step::Done(())) if matches!(self.after, After::ReadBack(_)) => Progress::Next(State::SendReadBack),
             Ok(Step::Done(())) => Progress::Finish(self.settled()),
             Err(e) => Progress::Error(At::Init, e),
         }
@@ -396,7 +396,7 @@ impl CommitMachine {
         match io.answer(id) {
             None => Progress::Wait,
             Some(Ok(GroupResponse::FetchOffsets(committed))) => {
-                if self.attempt.is_what_was_committed(&committed) {
+                if self.attempt.matches_committed(&committed) {
                     self.after = After::Ready;
                     return Progress::Finish(Outcome::Committed);
                 }
@@ -416,7 +416,7 @@ enum Progress {
 }
 
 /// The error for a transaction whose commit timed out, so that its outcome is unknown.
-fn no_answer() -> ClusterError {
+fn commit_timed_out() -> ClusterError {
     ClusterError::new(
         ErrorClass::Unknown,
         TIMED_OUT,

@@ -11,18 +11,18 @@ use crate::cluster::{
 /// After an aborted transaction, the task's next owner commits the same offsets. If the first owner took that for its
 /// own commit, its state would reflect changelog records that were rolled back.
 #[test]
-fn the_same_offsets_of_somebody_else_are_not_the_own_commit() {
+fn equal_offsets_of_another_attempt_do_not_match() {
     let offsets = vec![OffsetToCommit {
         partition: TopicPartition::new("in", 1),
         offset: 26,
         metadata: "AgAAAAAAAAAF".into(),
     }];
     let [own, other] = [7, 8].map(|signature| Attempt::new(offsets.clone()).signed(signature));
-    assert!(own.is_what_was_committed(own.offsets()));
-    assert!(!own.is_what_was_committed(other.offsets()));
+    assert!(own.matches_committed(own.offsets()));
+    assert!(!own.matches_committed(other.offsets()));
 }
 
-type Answer<T> = Result<T, ClusterError>;
+type Reply<T> = Result<T, ClusterError>;
 
 fn error(class: ErrorClass, code: i32) -> ClusterError {
     ClusterError::new(class, code, format!("{class:?}"))
@@ -32,39 +32,39 @@ fn error(class: ErrorClass, code: i32) -> ClusterError {
 #[derive(Default)]
 struct Script {
     calls: Vec<String>,
-    renew: VecDeque<Answer<()>>,
-    init: VecDeque<Answer<Step<()>>>,
-    begin: VecDeque<Answer<()>>,
-    flush: VecDeque<Answer<Step<()>>>,
-    commit: VecDeque<Answer<Step<()>>>,
-    answers: VecDeque<Answer<GroupResponse>>,
+    renew: VecDeque<Reply<()>>,
+    init: VecDeque<Reply<Step<()>>>,
+    begin: VecDeque<Reply<()>>,
+    flush: VecDeque<Reply<Step<()>>>,
+    commit: VecDeque<Reply<Step<()>>>,
+    responses: VecDeque<Reply<GroupResponse>>,
     epochs: VecDeque<Option<i32>>,
     unsettled: bool,
     sent: u64,
 }
 
-fn done() -> Answer<Step<()>> {
+fn done() -> Reply<Step<()>> {
     Ok(Step::Done(()))
 }
 
 impl CommitIo for Script {
-    fn renew_producer(&mut self) -> Answer<()> {
+    fn renew_producer(&mut self) -> Reply<()> {
         self.calls.push("renew".into());
         self.renew.pop_front().unwrap_or(Ok(()))
     }
-    fn poll_init_transactions(&mut self) -> Answer<Step<()>> {
+    fn poll_init_transactions(&mut self) -> Reply<Step<()>> {
         self.calls.push("init".into());
         self.init.pop_front().unwrap_or_else(done)
     }
-    fn ensure_begun(&mut self) -> Answer<()> {
+    fn ensure_begun(&mut self) -> Reply<()> {
         self.calls.push("begin".into());
         self.begin.pop_front().unwrap_or(Ok(()))
     }
-    fn poll_flush(&mut self) -> Answer<Step<()>> {
+    fn poll_flush(&mut self) -> Reply<Step<()>> {
         self.calls.push("flush".into());
         self.flush.pop_front().unwrap_or_else(done)
     }
-    fn poll_commit(&mut self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Answer<Step<()>> {
+    fn poll_commit(&mut self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Reply<Step<()>> {
         self.calls
             .push(format!("commit {} as epoch {}", offsets.len(), identity.member_epoch));
         self.commit.pop_front().unwrap_or_else(done)
@@ -90,9 +90,9 @@ impl CommitIo for Script {
         self.sent += 1;
         RequestId(self.sent)
     }
-    fn answer(&mut self, id: RequestId) -> Option<Answer<GroupResponse>> {
+    fn answer(&mut self, id: RequestId) -> Option<Reply<GroupResponse>> {
         assert_eq!(id, RequestId(self.sent), "takes the response to its latest request");
-        self.answers.pop_front()
+        self.responses.pop_front()
     }
     fn identity(&self) -> Option<GroupIdentity> {
         let epoch = match self.epochs.front() {
@@ -149,7 +149,7 @@ fn commit(exactly_once: bool, script: &mut Script) -> Outcome {
 fn at_least_once_flushes_then_commits_offsets() {
     let mut s = Script {
         flush: [Ok(Step::Pending), done()].into(),
-        answers: [Ok(GroupResponse::CommitOffsets)].into(),
+        responses: [Ok(GroupResponse::CommitOffsets)].into(),
         ..Script::default()
     };
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
@@ -166,9 +166,9 @@ fn at_least_once_without_offsets_only_flushes() {
 }
 
 #[test]
-fn at_least_once_repeats_offsets_whose_answer_was_lost() {
+fn at_least_once_retries_offsets_after_a_lost_response() {
     let mut s = Script {
-        answers: [
+        responses: [
             Err(error(ErrorClass::Retry, 16)),
             Err(error(ErrorClass::Unknown, 0)),
             Ok(GroupResponse::CommitOffsets),
@@ -189,10 +189,10 @@ fn at_least_once_repeats_offsets_whose_answer_was_lost() {
 }
 
 #[test]
-fn at_least_once_takes_the_epoch_of_the_moment_once() {
+fn at_least_once_retries_once_with_the_current_epoch() {
     struct Moved(Script);
     let mut s = Script {
-        answers: [Err(error(ErrorClass::Migrated, 113)), Ok(GroupResponse::CommitOffsets)].into(),
+        responses: [Err(error(ErrorClass::Migrated, 113)), Ok(GroupResponse::CommitOffsets)].into(),
         epochs: [Some(7)].into(),
         ..Script::default()
     };
@@ -208,7 +208,7 @@ fn at_least_once_takes_the_epoch_of_the_moment_once() {
 #[test]
 fn at_least_once_with_an_epoch_that_stays_stale_migrates() {
     let mut s = Script {
-        answers: [Err(error(ErrorClass::Migrated, 113))].into(),
+        responses: [Err(error(ErrorClass::Migrated, 113))].into(),
         ..Script::default()
     };
     assert!(matches!(commit(false, &mut s), Outcome::Migrated(_)));
@@ -217,15 +217,15 @@ fn at_least_once_with_an_epoch_that_stays_stale_migrates() {
 
 #[test]
 fn at_least_once_a_new_generation_of_a_classic_group_is_waited_for() {
-    let refused = || Err(error(ErrorClass::Migrated, 22));
+    let rejected = || Err(error(ErrorClass::Migrated, 22));
     let mut s = Script {
-        answers: [refused(), refused(), Ok(GroupResponse::CommitOffsets)].into(),
+        responses: [rejected(), rejected(), Ok(GroupResponse::CommitOffsets)].into(),
         ..Script::default()
     };
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
     assert_eq!(s.calls.len(), 4, "{:?}", s.calls);
     let mut s = Script {
-        answers: (0..30).map(|_| refused()).collect(),
+        responses: (0..30).map(|_| rejected()).collect(),
         ..Script::default()
     };
     assert!(
@@ -259,7 +259,7 @@ fn exactly_once_begins_then_commits_with_the_identity_of_the_first_call() {
 }
 
 #[test]
-fn exactly_once_try_again_is_the_same_call_again() {
+fn exactly_once_retriable_error_repeats_the_call() {
     let mut s = Script {
         commit: [Err(error(ErrorClass::Retry, 51)), done()].into(),
         ..Script::default()
@@ -269,7 +269,7 @@ fn exactly_once_try_again_is_the_same_call_again() {
 }
 
 #[test]
-fn exactly_once_a_commit_whose_requests_may_still_arrive_ends_the_incarnation() {
+fn exactly_once_unsettled_commit_replaces_the_producer() {
     let mut s = Script {
         unsettled: true,
         init: [Ok(Step::Pending), Err(error(ErrorClass::Migrated, 90)), done()].into(),
@@ -286,7 +286,7 @@ fn exactly_once_a_commit_whose_requests_may_still_arrive_ends_the_incarnation() 
 fn exactly_once_unknown_outcome_with_the_offsets_there_was_committed() {
     let mut s = Script {
         commit: [Err(error(ErrorClass::Unknown, -185))].into(),
-        answers: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
+        responses: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
         ..Script::default()
     };
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
@@ -318,7 +318,7 @@ fn exactly_once_unknown_outcome_with_other_offsets_was_aborted() {
     ] {
         let mut s = Script {
             commit: [Err(error(ErrorClass::Unknown, -185))].into(),
-            answers: [
+            responses: [
                 Err(error(ErrorClass::Retry, 88)),
                 Ok(GroupResponse::FetchOffsets(committed)),
             ]
@@ -347,7 +347,7 @@ fn exactly_once_without_offsets_an_unknown_outcome_counts_as_aborted() {
 }
 
 #[test]
-fn exactly_once_a_refused_commit_ends_the_incarnation() {
+fn exactly_once_rejected_commit_replaces_the_producer() {
     let mut s = Script {
         commit: [Err(error(ErrorClass::AbortTransaction, 10))].into(),
         ..Script::default()
@@ -367,7 +367,7 @@ fn exactly_once_fenced_migrates_with_a_new_producer() {
 }
 
 #[test]
-fn exactly_once_a_former_member_does_not_even_try() {
+fn exactly_once_former_member_does_not_commit() {
     let mut s = Script {
         epochs: [None].into(),
         ..Script::default()
@@ -377,10 +377,10 @@ fn exactly_once_a_former_member_does_not_even_try() {
 }
 
 #[test]
-fn exactly_once_a_commit_without_end_is_asked_about() {
+fn exactly_once_endless_retries_end_in_a_read_back() {
     let mut s = Script {
         commit: (0..200).map(|_| Err(error(ErrorClass::Retry, 51))).collect(),
-        answers: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
+        responses: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
         ..Script::default()
     };
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
@@ -392,10 +392,10 @@ fn exactly_once_a_commit_without_end_is_asked_about() {
 
 /// librdkafka can wait forever after the coordinator has aborted the transaction (chaos scenario R11).
 #[test]
-fn exactly_once_a_commit_that_is_pending_for_ever_is_asked_about() {
+fn exactly_once_pending_commit_times_out_into_a_read_back() {
     let mut s = Script {
         commit: (0..200).map(|_| Ok(Step::Pending)).collect(),
-        answers: [Ok(GroupResponse::FetchOffsets(vec![]))].into(),
+        responses: [Ok(GroupResponse::FetchOffsets(vec![]))].into(),
         ..Script::default()
     };
     assert!(matches!(commit(true, &mut s), Outcome::Aborted(_)));
@@ -418,7 +418,7 @@ fn an_abort_never_touches_the_old_producer() {
 }
 
 #[test]
-fn an_incarnation_fenced_while_it_starts_is_renewed() {
+fn producer_fenced_during_init_is_replaced() {
     let mut m = machine(true);
     m.start_init();
     let mut s = Script {
@@ -437,7 +437,7 @@ fn fatal_errors_end_the_machine_at_every_step() {
         ..Script::default()
     };
     let at_offsets = Script {
-        answers: [Err(fatal())].into(),
+        responses: [Err(fatal())].into(),
         ..Script::default()
     };
     for mut s in [at_flush, at_offsets] {

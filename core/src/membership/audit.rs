@@ -10,43 +10,43 @@ use super::Timing;
 #[derive(Debug, Default)]
 pub(super) struct Audit {
     /// The current interval, or 0 before the first audit is scheduled.
-    pause_ms: i64,
+    interval_ms: i64,
     next_ms: i64,
-    under_way: bool,
+    in_flight: bool,
 }
 
 impl Audit {
     /// Restarts the schedule, because an abandoned request may still be in flight.
     pub(super) fn restart(&mut self, now_ms: i64, timing: &Timing) {
-        self.pause_ms = timing.first_look_ms;
-        self.next_ms = now_ms.saturating_add(self.pause_ms);
+        self.interval_ms = timing.first_look_ms;
+        self.next_ms = now_ms.saturating_add(self.interval_ms);
     }
 
     /// Starts the schedule after a join, because an earlier process with the same ID may have left a request in flight.
     /// A running schedule continues, so that a rejoin caused by an audit does not make audits more frequent.
     pub(super) fn joined(&mut self, now_ms: i64, timing: &Timing) {
-        if self.pause_ms == 0 {
+        if self.interval_ms == 0 {
             self.restart(now_ms, timing);
         }
     }
 
     pub(super) fn begin(&mut self) {
-        self.under_way = true;
+        self.in_flight = true;
     }
 
     /// Schedules the next audit after a response or a failure.
     pub(super) fn end(&mut self, now_ms: i64, timing: &Timing) {
-        self.under_way = false;
-        self.pause_ms = self.pause_ms.saturating_mul(2).min(timing.longest_look_ms);
-        self.next_ms = now_ms.saturating_add(self.pause_ms);
+        self.in_flight = false;
+        self.interval_ms = self.interval_ms.saturating_mul(2).min(timing.longest_look_ms);
+        self.next_ms = now_ms.saturating_add(self.interval_ms);
     }
 
-    pub(super) fn is_under_way(&self) -> bool {
-        self.under_way
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.in_flight
     }
 
     /// Returns the time of the next audit, or `i64::MAX` before the member has joined.
     pub(super) fn next_ms(&self) -> i64 {
-        if self.pause_ms == 0 { i64::MAX } else { self.next_ms }
+        if self.interval_ms == 0 { i64::MAX } else { self.next_ms }
     }
 }

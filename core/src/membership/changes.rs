@@ -35,18 +35,18 @@ pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<C
     let (before, after) = (changelogs(&old), changelogs(&new));
     changes.abandoned = missing(&before, &after);
     changes.begun = missing(&after, &before);
-    changes.tell("the state in", &changes.abandoned.clone(), "is not used any more");
-    changes.tell("the state in", &changes.begun.clone(), "is new");
-    changes.topics_that_stay(&before, &after);
+    changes.describe("the state in", &changes.abandoned.clone(), "is not used any more");
+    changes.describe("the state in", &changes.begun.clone(), "is new");
+    changes.compare_common_topics(&before, &after);
     let (before, after) = (repartitions(&old), repartitions(&new));
     changes.unread = missing(&before, &after);
-    changes.tell("the topic", &changes.unread.clone(), "is not used any more");
-    changes.tell("the topic", &missing(&after, &before), "is new");
-    changes.topics_that_stay(&before, &after);
+    changes.describe("the topic", &changes.unread.clone(), "is not used any more");
+    changes.describe("the topic", &missing(&after, &before), "is new");
+    changes.compare_common_topics(&before, &after);
     let (before, after) = (sources(&old), sources(&new));
     let list = |of: &BTreeSet<String>, but: &BTreeSet<String>| of.difference(but).cloned().collect::<Vec<_>>();
-    changes.tell("the topic", &list(&before, &after), "is not read any more");
-    changes.tell("the topic", &list(&after, &before), "is read in addition");
+    changes.describe("the topic", &list(&before, &after), "is not read any more");
+    changes.describe("the topic", &list(&after, &before), "is read in addition");
     if changes.sentences.is_empty() {
         changes
             .sentences
@@ -56,12 +56,12 @@ pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<C
 }
 
 impl Changes {
-    fn tell(&mut self, what: &str, topics: &[String], verb: &str) {
+    fn describe(&mut self, what: &str, topics: &[String], verb: &str) {
         self.sentences
             .extend(topics.iter().map(|topic| format!("{what} {topic} {verb}")));
     }
 
-    fn topics_that_stay(&mut self, before: &Topics<'_>, after: &Topics<'_>) {
+    fn compare_common_topics(&mut self, before: &Topics<'_>, after: &Topics<'_>) {
         for (name, new) in after {
             let Some(old) = before.get(name) else { continue };
             let changed = new.configs.iter().filter(|config| !old.configs.contains(config));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_what_a_coordinator_does_not_tell_are_no_change() {
+    fn list_order_and_copartition_groups_are_ignored() {
         let old = counting(topic("c", &[("a", "1"), ("b", "2")]), "r");
         let mut new = counting(topic("c", &[("b", "2"), ("a", "1")]), "r");
         new.subtopologies.reverse();
@@ -188,15 +188,15 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_a_coordinator_has_derived_are_no_change_and_declared_ones_are() {
+    fn only_declared_partition_counts_are_compared() {
         let new = counting(topic("c", &[]), "r");
-        let mut told = new.clone();
-        told.subtopologies[1].state_changelog_topics[0].partitions = 4;
-        told.subtopologies[1].repartition_source_topics[0].partitions = 4;
-        assert_eq!(changes(&told, &new), None);
+        let mut reported = new.clone();
+        reported.subtopologies[1].state_changelog_topics[0].partitions = 4;
+        reported.subtopologies[1].repartition_source_topics[0].partitions = 4;
+        assert_eq!(changes(&reported, &new), None);
         let mut declared = new;
         declared.subtopologies[1].repartition_source_topics[0].partitions = 2;
-        let found = changes(&told, &declared).unwrap();
+        let found = changes(&reported, &declared).unwrap();
         assert_eq!(
             found.sentences,
             ["the topic r is declared with another number of partitions"]
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_another_name_is_abandoned_and_begun() {
+    fn renamed_topic_is_abandoned_and_new() {
         let found = changes(&counting(topic("c2", &[]), "r2"), &counting(topic("c3", &[]), "r3")).unwrap();
         assert_eq!((found.abandoned, found.begun), (vec!["c2".into()], vec!["c3".into()]));
         assert_eq!(found.unread, ["r2"]);
@@ -224,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn a_store_of_another_kind_is_noticed_by_the_policy_of_its_changelog() {
+    fn cleanup_policy_change_marks_store_as_converted() {
         let of = |policy| counting(topic("c", &[(POLICY, policy)]), "r");
         assert_eq!(changes(&of("compact"), &of("compact,delete")).unwrap().converted, ["c"]);
     }
 
     #[test]
-    fn a_difference_nobody_can_name_is_one_all_the_same() {
+    fn unclassified_difference_is_reported() {
         let old = counting(topic("c", &[]), "r");
         let mut new = old.clone();
         new.subtopologies[1].id = "2".into();

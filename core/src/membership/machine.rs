@@ -11,7 +11,7 @@ use crate::{
 /// Errors that prove that a request was rejected or never sent, so that no response was lost:
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and librdkafka's "all brokers down", which
 /// the native clients also report when they cannot connect.
-const REFUSED: [i32; 4] = [14, 15, 16, -187];
+const REJECTED: [i32; 4] = [14, 15, 16, -187];
 
 /// The member's stage in the group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ enum Phase {
 
 /// The action that the driver has not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum Pending {
     Nothing,
     /// Revoke or assign tasks. Heartbeats continue meanwhile.
     Reconcile,
@@ -39,7 +39,7 @@ enum Asked {
 pub struct Membership {
     config: MemberConfig,
     phase: Phase,
-    asked: Asked,
+    pending: Pending,
     epoch: i32,
     endpoint_epoch: i32,
     broker_interval_ms: i64,
@@ -73,7 +73,7 @@ impl Membership {
         Self {
             config,
             phase: Phase::Joining,
-            asked: Asked::Nothing,
+            pending: Pending::Nothing,
             epoch: requests::JOIN,
             endpoint_epoch: -1,
             broker_interval_ms: 0,
@@ -96,11 +96,11 @@ impl Membership {
     }
 
     /// Advances the state machine. `result` is that of the last [`Action::Send`], once it is known.
-    pub fn step(&mut self, now_ms: i64, answer: Option<Result<HeartbeatResponse>>) -> Vec<Action> {
+    pub fn step(&mut self, now_ms: i64, result: Option<Result<HeartbeatResponse>>) -> Vec<Action> {
         let mut actions = Vec::new();
-        if let Some(answer) = answer {
+        if let Some(result) = result {
             let reported = self.in_flight.take().unwrap_or(false);
-            match answer {
+            match result {
                 _ if self.leave_sent => self.finish(Action::Left, &mut actions),
                 _ if self.phase == Phase::Finished => {}
                 _ if std::mem::take(&mut self.outdated) => {}
@@ -109,7 +109,7 @@ impl Membership {
             }
         }
         self.reconcile(&mut actions);
-        self.look(now_ms, &mut actions);
+        self.start_audit(now_ms, &mut actions);
         self.beat(now_ms, &mut actions);
         actions
     }
@@ -118,8 +118,8 @@ impl Membership {
     pub fn next_wake_ms(&self) -> i64 {
         match self.phase {
             Phase::Finished => i64::MAX,
-            _ if self.in_flight.is_some() || self.audit.is_under_way() || self.must_wait() => i64::MAX,
-            _ if self.may_look() => self.next_beat_ms.min(self.audit.next_ms()),
+            _ if self.in_flight.is_some() || self.audit.is_in_flight() || self.must_wait() => i64::MAX,
+            _ if self.may_audit() => self.next_beat_ms.min(self.audit.next_ms()),
             _ => self.next_beat_ms,
         }
     }
@@ -127,17 +127,17 @@ impl Membership {
     /// Reports that the driver has completed its actions and owns exactly these tasks. Call `step` soon after.
     pub fn acknowledge(&mut self, owned: TaskLists) {
         self.owned = tasks::normalized(owned);
-        let done = match self.asked {
-            Asked::Nothing => true,
-            Asked::Reconcile => tasks::is_empty(&tasks::minus(&self.assigning, &self.owned)),
-            Asked::ReleaseAll => tasks::is_empty(&self.owned),
+        let done = match self.pending {
+            Pending::Nothing => true,
+            Pending::Reconcile => tasks::is_empty(&tasks::minus(&self.assigning, &self.owned)),
+            Pending::ReleaseAll => tasks::is_empty(&self.owned),
         };
         if !done {
             // This acknowledges an earlier action, and the latest is still pending.
             return;
         }
         self.assigning = TaskLists::default();
-        if self.asked == Asked::ReleaseAll {
+        if self.pending == Pending::ReleaseAll {
             self.target = TaskLists::default();
             self.uncertain = false;
             // A leaving member keeps its epoch, because it must still send the leave.
@@ -148,18 +148,18 @@ impl Membership {
                 self.outdated = self.in_flight.is_some() && !planted(Mutant::OutdatedHeartbeat);
             }
         }
-        self.asked = Asked::Nothing;
+        self.pending = Pending::Nothing;
         self.report_owned = self.phase == Phase::Member;
         self.next_beat_ms = i64::MIN;
     }
 
     /// Reports the result of [`Action::Describe`]: `None` if the member is unknown. Call `step` soon after.
-    pub fn described(&mut self, now_ms: i64, answer: Result<Option<MemberDescription>>) {
+    pub fn described(&mut self, now_ms: i64, result: Result<Option<MemberDescription>>) {
         self.audit.end(now_ms, &self.config.timing);
         // If the member was removed, the next heartbeat reports it.
-        let Ok(Some(seen)) = answer else { return };
+        let Ok(Some(seen)) = result else { return };
         let same = seen.member_epoch == self.epoch && tasks::normalized(seen.assigned) == self.target;
-        if self.may_look() && !same {
+        if self.may_audit() && !same {
             // `reconcile` will commit, revoke all tasks and rejoin. Do not adopt the described epoch: it would allow
             // commits for tasks that have been reassigned.
             tracing::warn!(
@@ -207,7 +207,7 @@ impl Membership {
     /// Returns whether the whole assignment is owned, acknowledged and confirmed.
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Member
-            && self.asked == Asked::Nothing
+            && self.pending == Pending::Nothing
             && !self.uncertain
             && !self.report_owned
             && self.owned == self.target
@@ -265,12 +265,12 @@ impl Membership {
             _ if vanished => self.lose_everything(actions),
             ErrorClass::Retry | ErrorClass::Unknown => {
                 self.report_owned |= reported;
-                let refused = REFUSED.contains(&error.code);
-                if !refused {
+                let rejected = REJECTED.contains(&error.code);
+                if !rejected {
                     // The heartbeat may still arrive and change the assignment unnoticed.
                     self.audit.restart(now_ms, &self.config.timing);
                 }
-                if member && !refused {
+                if member && !rejected {
                     // The lost response may have held an assignment, which the broker never repeats. It may also have
                     // advanced the epoch, and the broker accepts the previous epoch only with task lists, so the next
                     // heartbeat includes them. If its response has no assignment either, `reconcile` revokes all tasks
@@ -299,9 +299,9 @@ impl Membership {
         }
         // Rejoin only after the driver has dropped its tasks, because they could be reassigned immediately.
         self.phase = Phase::Joining;
-        let busy = !tasks::is_empty(&self.owned) || self.asked != Asked::Nothing;
+        let busy = !tasks::is_empty(&self.owned) || self.pending != Pending::Nothing;
         if busy {
-            self.asked = Asked::ReleaseAll;
+            self.pending = Pending::ReleaseAll;
             actions.push(Action::Lost);
         }
     }
@@ -318,18 +318,18 @@ impl Membership {
 
     /// Moves the owned tasks towards the target, revoking before assigning.
     fn reconcile(&mut self, actions: &mut Vec<Action>) {
-        if self.asked != Asked::Nothing {
+        if self.pending != Pending::Nothing {
             return;
         }
         match self.phase {
             Phase::Leaving if !tasks::is_empty(&self.owned) => {
-                self.asked = Asked::Reconcile;
+                self.pending = Pending::Reconcile;
                 actions.push(Action::Revoke(self.owned.clone()));
             }
             // The coordinator is reachable again, but the assignment is uncertain. Revoke all tasks, committing under
             // the still valid epoch, and rejoin with the same ID. The join response has the full assignment.
             Phase::Member if self.uncertain && self.failures == 0 && !self.report_owned => {
-                self.asked = Asked::ReleaseAll;
+                self.pending = Pending::ReleaseAll;
                 if tasks::is_empty(&self.owned) {
                     self.acknowledge(TaskLists::default());
                 } else {
@@ -341,10 +341,10 @@ impl Membership {
                 let surplus = tasks::minus(&self.owned, &self.target);
                 let missing = tasks::minus(&self.target, &self.owned);
                 if !tasks::is_empty(&surplus) {
-                    self.asked = Asked::Reconcile;
+                    self.pending = Pending::Reconcile;
                     actions.push(Action::Revoke(surplus));
                 } else if !tasks::is_empty(&missing) {
-                    self.asked = Asked::Reconcile;
+                    self.pending = Pending::Reconcile;
                     self.assigning.clone_from(&missing);
                     actions.push(Action::Assign(missing));
                 }
@@ -356,31 +356,31 @@ impl Membership {
     /// Returns whether the driver must act before the next heartbeat.
     fn must_wait(&self) -> bool {
         // A removed member must drop its tasks before it rejoins, and a leaving member never rejoins.
-        self.epoch == requests::JOIN && (self.asked != Asked::Nothing || self.phase == Phase::Leaving)
+        self.epoch == requests::JOIN && (self.pending != Pending::Nothing || self.phase == Phase::Leaving)
     }
 
     /// Returns whether the member has reached its target, so that it can be compared with the group's description.
-    fn may_look(&self) -> bool {
+    fn may_audit(&self) -> bool {
         let certain = !self.uncertain && !self.report_owned && self.failures == 0;
-        self.phase == Phase::Member && self.asked == Asked::Nothing && self.owned == self.target && certain
+        self.phase == Phase::Member && self.pending == Pending::Nothing && self.owned == self.target && certain
     }
 
-    fn look(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
-        let idle = self.in_flight.is_none() && !self.audit.is_under_way();
+    fn start_audit(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
+        let idle = self.in_flight.is_none() && !self.audit.is_in_flight();
         // An audit would mask this mutant.
-        let looks = !planted(Mutant::OutdatedHeartbeat);
-        if idle && looks && self.may_look() && now_ms >= self.audit.next_ms() {
+        let audits = !planted(Mutant::OutdatedHeartbeat);
+        if idle && audits && self.may_audit() && now_ms >= self.audit.next_ms() {
             self.audit.begin();
             actions.push(Action::Describe);
         }
     }
 
     fn beat(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
-        if self.audit.is_under_way() {
+        if self.audit.is_in_flight() {
             // The description must not be older than the last heartbeat response.
             return;
         }
-        if self.phase == Phase::Leaving && self.asked == Asked::Nothing && self.in_flight.is_none() {
+        if self.phase == Phase::Leaving && self.pending == Pending::Nothing && self.in_flight.is_none() {
             if self.epoch == requests::JOIN {
                 self.finish(Action::Left, actions);
             } else if !self.leave_sent {
@@ -402,7 +402,7 @@ impl Membership {
             // While the driver is busy, `owned` is stale, so it is reported only if the assignment is uncertain. The
             // report then includes the tasks being opened, because the broker may immediately reassign any omitted
             // task.
-            let report = self.report_owned && (self.asked == Asked::Nothing || self.uncertain);
+            let report = self.report_owned && (self.pending == Pending::Nothing || self.uncertain);
             self.in_flight = Some(report);
             requests::beat(
                 &self.config,

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_refused_before_the_first_deletion_is_forgotten() {
+    fn state_expires_before_tombstones_do() {
         assert!(!is_too_old(21 * 3_600_000, DELETIONS_KEPT_MS));
         assert!(is_too_old(22 * 3_600_000, DELETIONS_KEPT_MS));
         assert!(!is_too_old(-5, 0), "the clock was put back");

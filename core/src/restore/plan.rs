@@ -93,7 +93,7 @@ mod tests {
     const BOUNDS: ChangelogBounds = ChangelogBounds { first: 10, end: 20 };
 
     #[test]
-    fn begins_where_the_database_stands() {
+    fn starts_at_the_checkpoint() {
         let p = StorePlan::of(Some(15), BOUNDS, None);
         assert_eq!((p.wipe, p.start, p.target), (false, StartOffset::At(15), 20));
         assert!(!p.is_done_at_once(BOUNDS));

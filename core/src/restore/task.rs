@@ -120,7 +120,7 @@ pub struct RestoringTask {
     purpose: Purpose,
     restored: u64,
     /// Whether the last step reached the end of a changelog.
-    heard_of_end: bool,
+    reached_end: bool,
 }
 
 impl RestoringTask {
@@ -185,7 +185,7 @@ impl RestoringTask {
             stores,
             purpose,
             restored: 0,
-            heard_of_end: false,
+            reached_end: false,
         })
     }
 
@@ -230,14 +230,14 @@ impl RestoringTask {
             progress.done = false;
         }
         (progress.limit, progress.target) = (Some(limit), limit);
-        self.heard_of_end |= progress.done;
+        self.reached_end |= progress.done;
         Ok(true)
     }
 
     /// Applies at most one batch of each store.
     pub fn step(&mut self, consumer: &mut dyn Consumer, max_records: usize) -> Result<Progress> {
         let mut moved = false;
-        self.heard_of_end = false;
+        self.reached_end = false;
         for index in 0..self.stores.len() {
             moved |= self.step_store(index, consumer, max_records)?;
         }
@@ -274,7 +274,7 @@ impl RestoringTask {
             }
             Ok(Fetched::End { position }) => {
                 store.at_end = true;
-                self.heard_of_end = true;
+                self.reached_end = true;
                 let position = store.limit.map_or(position, |l| l.min(position));
                 // Checkpoint past trailing control records, so that the next start does not read them again.
                 if self.database.offset(store.store).is_none_or(|o| o < position) {
@@ -307,7 +307,7 @@ impl RestoringTask {
         };
         if position >= store.target {
             store.done = true;
-            self.heard_of_end = true;
+            self.reached_end = true;
             consumer.unassign(&store.partition);
         }
         Ok(true)
@@ -316,7 +316,7 @@ impl RestoringTask {
     /// Records `now_ms` as the time at which the state was complete, if the last step reached the end of all
     /// changelogs. Returns whether it did. Call after each step.
     pub fn is_whole_at_ms(&mut self, now_ms: i64) -> Result<bool> {
-        if !self.heard_of_end || !self.stores.iter().all(|s| s.at_end || s.done) {
+        if !self.reached_end || !self.stores.iter().all(|s| s.at_end || s.done) {
             return Ok(false);
         }
         let noted = self.database.set_whole_at_ms(now_ms);
@@ -408,13 +408,13 @@ fn apply(
             });
         }
     }
-    let stands_for = if planted(Mutant::RestoredTooHigh) {
+    let checkpoint = if planted(Mutant::RestoredTooHigh) {
         store.target.max(position)
     } else {
         position
     };
-    purpose.restore(database, store.store, &batch, stands_for)?;
-    Ok((batch.len() as u64, stands_for))
+    purpose.restore(database, store.store, &batch, checkpoint)?;
+    Ok((batch.len() as u64, checkpoint))
 }
 
 /// Returns the headers of the records, if the store keeps them or uses them to mark moved versions.

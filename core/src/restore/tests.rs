@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-struct Nobody;
-impl Waker for Nobody {
+struct NoopWaker;
+impl Waker for NoopWaker {
     fn wake(&self) {}
 }
 
@@ -56,7 +56,7 @@ fn producer(cluster: &MemoryCluster) -> Box<dyn Producer> {
         transactional_id: Some("t".into()),
         transaction_timeout: Duration::from_secs(10),
     };
-    let mut producer = cluster.producer(&config, Arc::new(Nobody)).unwrap();
+    let mut producer = cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     while matches!(producer.poll_init_transactions().unwrap(), Step::Pending) {}
     producer
 }
@@ -86,14 +86,14 @@ fn transaction_with(
         assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
     }
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
-    let nobody = GroupIdentity {
+    let non_member = GroupIdentity {
         group_id: "app".into(),
         member_id: String::new(),
         member_epoch: -1,
     };
     let mut end = || {
         if commit {
-            producer.poll_commit(&[], &nobody)
+            producer.poll_commit(&[], &non_member)
         } else {
             producer.poll_abort()
         }
@@ -106,7 +106,7 @@ fn consumer(cluster: &MemoryCluster) -> Box<dyn Consumer> {
         client_id: "c".into(),
         isolation: Isolation::ReadCommitted,
     };
-    cluster.consumer(&config, Arc::new(Nobody)).unwrap()
+    cluster.consumer(&config, Arc::new(NoopWaker)).unwrap()
 }
 
 fn changelog(cluster: &MemoryCluster, limit: Option<i64>) -> Changelog {
@@ -202,18 +202,18 @@ fn an_open_transaction_is_waited_for() {
             "its outcome is part of the state"
         );
     }
-    let nobody = GroupIdentity {
+    let non_member = GroupIdentity {
         group_id: "app".into(),
         member_id: String::new(),
         member_epoch: -1,
     };
-    while matches!(p.poll_commit(&[], &nobody).unwrap(), Step::Pending) {}
+    while matches!(p.poll_commit(&[], &non_member).unwrap(), Step::Pending) {}
     while task.step(consumer.as_mut(), 10).unwrap() != Progress::Done {}
     assert_eq!(rows(task.finish(consumer.as_mut()), &["a"]), [some("2")]);
 }
 
 #[test]
-fn what_was_restored_before_an_interruption_is_not_read_again() {
+fn interrupted_restoration_resumes_at_its_checkpoint() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     let keys: Vec<String> = (0..10).map(|i| format!("k{i}")).collect();
@@ -233,7 +233,7 @@ fn what_was_restored_before_an_interruption_is_not_read_again() {
 }
 
 #[test]
-fn a_changelog_that_was_created_again_is_an_error_that_says_so() {
+fn recreated_changelog_is_reported_as_lost() {
     let old = cluster();
     let mut p = producer(&old);
     transaction(p.as_mut(), &[("a", Some("old")), ("b", Some("old"))], true);
@@ -254,7 +254,7 @@ fn a_changelog_that_was_created_again_is_an_error_that_says_so() {
 }
 
 #[test]
-fn an_empty_changelog_of_which_records_are_committed_is_an_error_also_without_local_state() {
+fn emptied_changelog_is_lost_even_without_local_state() {
     let again = cluster();
     let mut consumer = consumer(&again);
     for (logged, lost) in [(true, Some(ErrorKind::ChangelogLost)), (false, None)] {
@@ -268,7 +268,7 @@ fn an_empty_changelog_of_which_records_are_committed_is_an_error_also_without_lo
 }
 
 #[test]
-fn of_a_source_topic_only_what_was_processed_is_restored() {
+fn source_topic_is_restored_only_up_to_the_committed_offset() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     transaction(
@@ -282,7 +282,7 @@ fn of_a_source_topic_only_what_was_processed_is_restored() {
 }
 
 #[test]
-fn rows_that_keep_headers_have_those_of_the_changelog_again() {
+fn headers_are_restored_from_the_changelog() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     let headers = Headers::new();

@@ -28,7 +28,7 @@ use crate::{
     client::Progress,
     http::{
         json,
-        reply::{Refusal, json_text},
+        reply::{ErrorResponse, json_text},
         service::Shared,
     },
     queries::Queries,
@@ -48,11 +48,11 @@ pub(super) struct Sources {
     offsets: Arc<Mutex<Option<(Instant, Value)>>>,
 }
 
-pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Response, Refusal> {
+pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Response, ErrorResponse> {
     let running = shared.handle.running()?;
     let queries = &*running.queries;
     let own = queries.address.as_ref().map(|(host, port)| authority(host, *port));
-    let endpoints = queries.places.all();
+    let endpoints = queries.owners.all();
     let mut others: BTreeSet<String> = endpoints.iter().map(|e| authority(&e.host, e.port)).collect();
     others.retain(|address| Some(address) != own.as_ref());
     let requests: Vec<_> = others

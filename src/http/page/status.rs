@@ -8,13 +8,13 @@ use crate::{
     handle::StreamsHandle,
     http::{
         json,
-        reply::{Refusal, json_text},
+        reply::{ErrorResponse, json_text},
         service::Shared,
     },
     metrics::{PartitionReport, StoreReport, TaskReport, UnreadablePartition},
 };
 
-pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
+pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     Ok(json_text(json::text(&of(&shared.handle)?)?))
 }
 
@@ -26,18 +26,18 @@ pub(super) fn authority(host: &str, port: u16) -> String {
     }
 }
 
-pub(super) fn of(handle: &StreamsHandle) -> Result<Value, Refusal> {
+pub(super) fn of(handle: &StreamsHandle) -> Result<Value, ErrorResponse> {
     let running = handle.running()?;
-    let (queries, board) = (&running.queries, &running.metrics.board);
+    let (queries, registry) = (&running.queries, &running.metrics.registry);
     let (report, uptime) = (handle.metrics()?.report(), running.clock.now().elapsed);
-    let instances = queries.places.all().into_iter().map(|endpoint| {
+    let instances = queries.owners.all().into_iter().map(|endpoint| {
         json!({
             "address": authority(&endpoint.host, endpoint.port),
             "active": endpoint.active.len(),
             "standby": endpoint.standby.len(),
         })
     });
-    let blocked = board.blocked_threads(uptime).into_iter();
+    let blocked = registry.blocked_threads(uptime).into_iter();
     let blocked = blocked.map(|(thread, lasting)| json!({ "thread": thread, "seconds": lasting.as_secs() }));
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
     Ok(json!({
@@ -60,7 +60,7 @@ pub(super) fn of(handle: &StreamsHandle) -> Result<Value, Refusal> {
         "stores": report.stores.iter().map(store).collect::<Value>(),
         "restoring": report.restoring().map(store).collect::<Value>(),
         "instances": instances.collect::<Value>(),
-        "history": board.history.samples(),
+        "history": registry.history.samples(),
     }))
 }
 

@@ -6,13 +6,13 @@ use crate::{
     dsl::topology::TopicRef,
     http::{
         json,
-        reply::{Refusal, json_text},
+        reply::{ErrorResponse, json_text},
         service::Shared,
     },
     state::StoreKind,
 };
 
-pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, Refusal> {
+pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     let topology = shared.handle.topology()?;
     let description: Value = serde_json::from_str(&topology.describe_json())?;
     let stores = topology.all_stores().map(|store| {

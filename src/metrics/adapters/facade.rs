@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_recorder_gets_every_figure_with_its_labels() {
+    fn recorder_gets_every_metric_with_its_labels() {
         let metrics = Arc::new(Metrics::default());
         metrics.records_processed.store(7, Relaxed);
         let kept = Kept::default();

@@ -18,12 +18,12 @@ use super::{
 const FRESH: Duration = Duration::from_millis(500);
 
 /// Caches the last report.
-struct Look {
+struct ReportCache {
     handle: MetricsHandle,
     last: Mutex<Option<(Instant, Arc<Vec<Single>>)>>,
 }
 
-impl Look {
+impl ReportCache {
     fn singles(&self) -> Arc<Vec<Single>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &*last {
@@ -42,15 +42,15 @@ impl MetricsHandle {
     /// of the meter's provider.
     #[cfg_attr(docsrs, doc(cfg(feature = "opentelemetry")))]
     pub fn observe_with(&self, meter: &Meter) {
-        let look = Arc::new(Look {
+        let cache = Arc::new(ReportCache {
             handle: self.clone(),
             last: Mutex::default(),
         });
         // An empty report has every name.
         for (index, single) in singles(MetricsReport::default().families()).enumerate() {
-            let look = look.clone();
+            let cache = cache.clone();
             let observe = move |instrument: &dyn AsyncInstrument<f64>| {
-                for (labels, value) in look.singles().get(index).iter().flat_map(|single| &single.samples) {
+                for (labels, value) in cache.singles().get(index).iter().flat_map(|single| &single.samples) {
                     let labels = labels
                         .iter()
                         .map(|(name, value)| KeyValue::new(*name, value.to_string()));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_gets_the_figures_when_it_collects() {
+    fn reader_collects_current_values() {
         let metrics = Arc::new(Metrics::default());
         metrics.records_processed.store(7, Relaxed);
         let exporter = InMemoryMetricExporter::default();

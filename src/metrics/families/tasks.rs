@@ -22,27 +22,23 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let help = "Stream time of the task, since the epoch.";
     families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&stream_times));
 
-    let holdups = report
-        .tasks
-        .iter()
-        .filter_map(|task| task.holdup.as_ref())
-        .map(|holdup| {
-            let writer = holdup.writer.clone().unwrap_or_default();
-            (
-                vec![
-                    ("task", holdup.task.clone()),
-                    ("topic", holdup.topic.clone()),
-                    ("writer", writer),
-                ],
-                holdup,
-            )
-        });
-    let holdups: Vec<(Labels, &Holdup)> = holdups.collect();
+    let waits = report.tasks.iter().filter_map(|task| task.holdup.as_ref()).map(|wait| {
+        let writer = wait.writer.clone().unwrap_or_default();
+        (
+            vec![
+                ("task", wait.task.clone()),
+                ("topic", wait.topic.clone()),
+                ("writer", writer),
+            ],
+            wait,
+        )
+    });
+    let waits: Vec<(Labels, &Holdup)> = waits.collect();
     let help = "Records that wait for the slowest writer of an ordered topic.";
-    families.push(gauge("task_held", "records", help, |h: &Holdup| whole(h.records)).of(&holdups));
+    families.push(gauge("task_held", "records", help, |h: &Holdup| whole(h.records)).of(&waits));
     let help = "How long the slowest writer has made no progress while records wait.";
     let lasting = |h: &Holdup| Some(MetricValue::Real(h.lasting.as_secs_f64()));
-    families.push(gauge("task_held", "seconds", help, lasting).of(&holdups));
+    families.push(gauge("task_held", "seconds", help, lasting).of(&waits));
 
     let by_reason = report.tasks.iter().flat_map(|task| {
         let some = task.dropped.iter().filter(|(_, records)| *records > 0);

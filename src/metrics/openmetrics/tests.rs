@@ -116,13 +116,13 @@ fn report() -> MetricsReport {
     };
     let task = TaskReport {
         holdup: Some({
-            let mut holdup = crate::metrics::Holdup::default();
-            holdup.task = "1_3".into();
-            holdup.topic = "words".into();
-            holdup.writer = Some("0_2".into());
-            holdup.records = 4;
-            holdup.lasting = std::time::Duration::from_secs(2);
-            holdup
+            let mut wait = crate::metrics::Holdup::default();
+            wait.task = "1_3".into();
+            wait.topic = "words".into();
+            wait.writer = Some("0_2".into());
+            wait.records = 4;
+            wait.lasting = std::time::Duration::from_secs(2);
+            wait
         }),
         task: "0_3".into(),
         thread: 1,
@@ -160,7 +160,7 @@ fn report() -> MetricsReport {
 }
 
 #[test]
-fn the_text_keeps_to_the_rules_and_says_what_the_report_says() {
+fn output_is_valid_and_matches_the_report() {
     let parsed = parse(&report().openmetrics());
     let value = |name: &str| parsed.samples.iter().find(|s| s.name == name).map(|s| s.value);
     assert_eq!(value("millstream_task_lag_records"), Some(4.0));
@@ -179,7 +179,7 @@ fn the_text_keeps_to_the_rules_and_says_what_the_report_says() {
 }
 
 #[test]
-fn no_sample_is_there_twice_and_buckets_add_up() {
+fn samples_are_unique_and_buckets_cumulative() {
     let parsed = parse(&report().openmetrics());
     let mut seen = BTreeSet::new();
     for sample in &parsed.samples {

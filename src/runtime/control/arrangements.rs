@@ -17,7 +17,7 @@ pub(crate) fn arrangements(
     topology: &Topology,
     application_id: &str,
 ) -> Vec<Arc<TopologyDescription>> {
-    let as_told = |turned: bool| {
+    let in_java_order = |turned: bool| {
         let mut arranged = (**description).clone();
         for s in &mut arranged.subtopologies {
             let sources: Vec<&str> = inputs(s).collect();
@@ -26,8 +26,8 @@ pub(crate) fn arrangements(
         }
         Arc::new(arranged)
     };
-    let mut all = vec![as_told(false)];
-    for other in [description.clone(), as_told(true)] {
+    let mut all = vec![in_java_order(false)];
+    for other in [description.clone(), in_java_order(true)] {
         if !all.contains(&other) {
             all.push(other);
         }
@@ -87,7 +87,7 @@ mod tests {
 
     /// Millstream 0.1 sent sorted copartition groups.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_group_that_has_them_sorted_is_joined_all_the_same() {
+    async fn joins_group_with_sorted_copartition_groups() {
         let cluster = MemoryCluster::new();
         for topic in ["prices", "names", "orders", "addresses", "out"] {
             cluster.create_topic(topic, 1, &[]).unwrap();
@@ -95,7 +95,7 @@ mod tests {
         let builder = StreamsBuilder::new();
         two_joins(&builder);
         let topology = builder.build().unwrap();
-        let mut group = cluster.group("former", "app", Arc::new(Nobody)).unwrap();
+        let mut group = cluster.group("former", "app", Arc::new(NoopWaker)).unwrap();
         let mut beat = |member_epoch, topology| {
             group.send(GroupRequest::Heartbeat(HeartbeatRequest {
                 member_id: "former".into(),
@@ -116,13 +116,13 @@ mod tests {
         app.close(CloseOptions::default()).await.unwrap();
     }
 
-    struct Nobody;
-    impl Waker for Nobody {
+    struct NoopWaker;
+    impl Waker for NoopWaker {
         fn wake(&self) {}
     }
 
     #[test]
-    fn joined_topics_come_as_kafka_streams_tells_them_and_then_sorted() {
+    fn sorted_order_follows_kafka_streams_order() {
         let found = orders(two_joins);
         // Sources: addresses, names, orders, prices.
         assert_eq!(found.last().unwrap(), &[[0, 2], [1, 3]]);

@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 
 use super::{
     compatibility::{FINGERPRINT_TAG, is_rejection, membership_error},
-    leader::{FromLeader, LeaderHandle, ToLeader, written},
+    leader::{FromLeader, LeaderHandle, ToLeader, or_fatal},
     millis,
+    status::{Outage, StatusMonitor},
     takeover::duplicate_name,
-    trouble::{Complaints, Outage},
     wait_until,
 };
 use crate::{
@@ -30,11 +30,11 @@ use crate::{
     },
     hosting::{
         assignment::{Heartbeats, MemberStatus},
-        places::Places,
+        owners::PartitionOwners,
     },
     membership::{
         GroupStatus, StatusCode,
-        classic::{Answer, Assigned, ClassicAction, ClassicConfig, ClassicMembership},
+        classic::{Assigned, ClassicAction, ClassicConfig, ClassicMembership, Response},
     },
     runtime::{
         Next,
@@ -49,11 +49,11 @@ const PROTOCOL: &str = "millstream";
 /// Kafka Streams' name for the same protocol.
 const PROTOCOL_OF_JAVA: &str = "stream";
 /// Short, because only heartbeats announce a rebalance, and they are cheap for brokers.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the first join waits for the scan of the state directory.
-const SURVEY: Duration = Duration::from_secs(30);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member that requests an application shutdown waits for the request to reach the others.
-const FAREWELL: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
 /// predecessor, and a broker may not know a new internal topic yet.
 const REJOINS: u32 = 3;
@@ -69,12 +69,12 @@ pub(crate) struct ClassicParts {
     pub(crate) instance_name: Option<String>,
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) session_timeout: Duration,
-    pub(crate) missing_topic_patience: Duration,
+    pub(crate) missing_topic_timeout: Duration,
     /// Whether the group may contain Kafka Streams members.
     pub(crate) with_java: bool,
     pub(crate) positions: Arc<Positions>,
     pub(crate) state: Arc<StateMachine>,
-    pub(crate) places: Arc<Places>,
+    pub(crate) owners: Arc<PartitionOwners>,
     /// Wakes the control thread.
     pub(crate) waker: Arc<dyn Waker>,
 }
@@ -118,10 +118,10 @@ struct Member {
     /// Consecutive assignments that were rejected.
     rejections: u32,
     address_checked: bool,
-    complaints: Complaints,
+    monitor: StatusMonitor,
     heartbeats: Heartbeats,
     /// Set while this member requests an application shutdown. It leaves once the group confirms that, or at this time.
-    farewell: Option<Duration>,
+    shutdown_deadline: Option<Duration>,
     finished: bool,
 }
 
@@ -149,11 +149,11 @@ impl ClassicControl {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        if !self.parts.positions.is_surveyed() && now.elapsed < SURVEY {
+        if !self.parts.positions.is_surveyed() && now.elapsed < SURVEY_TIMEOUT {
             return Next::WaitUntil(now.elapsed + Duration::from_millis(5));
         }
-        while let Ok(news) = self.leader.answers.try_recv() {
-            self.heard(news, now);
+        while let Ok(event) = self.leader.responses.try_recv() {
+            self.on_leader_response(event, now);
         }
         let mut wake_ms = i64::MAX;
         for index in 0..self.members.len() {
@@ -164,7 +164,7 @@ impl ClassicControl {
         }
         self.members.retain(|m| !m.finished);
         self.parts
-            .places
+            .owners
             .update_members(self.members.iter().map(|m| MemberStatus {
                 member: m.joining.member,
                 tasks: m.membership.target(),
@@ -187,7 +187,7 @@ impl ClassicControl {
                     .active
                     .iter()
                     .filter(|task| self.parts.stateful.contains(&task.subtopology));
-                self.parts.positions.run_by(member, with_state.copied().collect());
+                self.parts.positions.set_active(member, with_state.copied().collect());
                 if let Some(m) = self.member(member) {
                     m.running.clone_from(&owned.active);
                     m.membership.acknowledge(owned);
@@ -199,7 +199,7 @@ impl ClassicControl {
             } => {
                 if let Some(m) = self.member(member) {
                     if shutdown_application {
-                        m.farewell = Some(now.elapsed + FAREWELL);
+                        m.shutdown_deadline = Some(now.elapsed + SHUTDOWN_TIMEOUT);
                         m.membership.join_again();
                     } else {
                         m.membership.leave();
@@ -223,15 +223,15 @@ impl ClassicControl {
         let client = match client {
             Ok(client) => client,
             Err(error) => {
-                joining.tell(ToThread::Failed(error.into()));
-                return joining.tell(ToThread::Left);
+                joining.notify(ToThread::Failed(error.into()));
+                return joining.notify(ToThread::Left);
             }
         };
         let membership = ClassicMembership::new(ClassicConfig {
             group_id: group_id.clone(),
             instance_id: joining.config.member_id.clone(),
             session_timeout_ms: i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX),
-            beat_interval_ms: millis(BEAT.min(*session_timeout / 10)),
+            beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(*session_timeout / 10)),
         });
         self.members.push(Member {
             joining,
@@ -246,9 +246,9 @@ impl ClassicControl {
             verdict: None,
             rejections: 0,
             address_checked: false,
-            complaints: Complaints::default(),
+            monitor: StatusMonitor::default(),
             heartbeats: Heartbeats::default(),
-            farewell: None,
+            shutdown_deadline: None,
             finished: false,
         });
     }
@@ -257,8 +257,8 @@ impl ClassicControl {
         self.members.iter_mut().find(|m| m.joining.member == key)
     }
 
-    fn heard(&mut self, news: FromLeader, now: Now) {
-        match news {
+    fn on_leader_response(&mut self, event: FromLeader, now: Now) {
+        match event {
             FromLeader::Planned {
                 member,
                 generation,
@@ -302,16 +302,18 @@ impl ClassicControl {
             ..
         } = self;
         let Some(member) = members.get_mut(index) else { return };
-        let answer = member.client.poll();
-        let answer = answer.map(|answer| member.complaints.retry_server_error(answer, now.elapsed));
-        if let Some(answer) = &answer {
-            outage.note(&parts.state, answer.as_ref().err(), now.elapsed);
+        let response = member.client.poll();
+        let response = response.map(|response| member.monitor.retry_server_error(response, now.elapsed));
+        if let Some(response) = &response {
+            outage.note(&parts.state, response.as_ref().err(), now.elapsed);
         }
-        let answer = match answer {
-            Some(answer) => answer.map(|answer| member.read(answer, parts, leader, now)).transpose(),
-            None => member.verified(&parts.places, now),
+        let response = match response {
+            Some(response) => response
+                .map(|response| member.read(response, parts, leader, now))
+                .transpose(),
+            None => member.verified(&parts.owners, now),
         };
-        let actions = member.membership.step(millis(now.elapsed), answer);
+        let actions = member.membership.step(millis(now.elapsed), response);
         // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
         // lost them.
         let membership = &member.membership;
@@ -324,7 +326,7 @@ impl ClassicControl {
                 ClassicAction::Join { identity, owned } => match member.join(identity, &owned, parts, topics) {
                     Ok(request) => member.client.send(ClassicRequest::Join(request)),
                     Err(error) => {
-                        member.joining.tell(ToThread::Failed(error.into()));
+                        member.joining.notify(ToThread::Failed(error.into()));
                         member.end(parts);
                     }
                 },
@@ -347,18 +349,18 @@ impl ClassicControl {
                     generation: group.generation,
                     members: group.members,
                 }),
-                ClassicAction::Revoke(lists) => member.joining.tell(ToThread::Revoke(lists)),
-                ClassicAction::Assign(lists) => member.joining.tell(ToThread::Assign(lists)),
-                ClassicAction::Lost => member.joining.tell(ToThread::Lost),
+                ClassicAction::Revoke(lists) => member.joining.notify(ToThread::Revoke(lists)),
+                ClassicAction::Assign(lists) => member.joining.notify(ToThread::Assign(lists)),
+                ClassicAction::Lost => member.joining.notify(ToThread::Lost),
                 ClassicAction::Fatal(error) => member.fail(error, parts),
                 ClassicAction::Left => member.end(parts),
             }
         }
-        if let Some(error) = member.complaints.over(now.elapsed, parts.missing_topic_patience) {
-            member.joining.tell(ToThread::Failed(error));
+        if let Some(error) = member.monitor.take_expired(now.elapsed, parts.missing_topic_timeout) {
+            member.joining.notify(ToThread::Failed(error));
         }
-        if member.farewell.is_some_and(|at| at <= now.elapsed) {
-            member.farewell = None;
+        if member.shutdown_deadline.is_some_and(|at| at <= now.elapsed) {
+            member.shutdown_deadline = None;
             member.membership.leave();
         }
     }
@@ -416,12 +418,12 @@ impl Member {
             generation: identity.generation,
             process_id: bytes_of(&config.process_id),
             endpoint: config.user_endpoint.clone(),
-            positions: parts.positions.told_by(self.joining.member),
+            positions: parts.positions.reported_by(self.joining.member),
             unique: self.joins,
-            shutdown: self.farewell.is_some(),
+            shutdown: self.shutdown_deadline.is_some(),
             tags,
         };
-        written(subscription.encode())
+        or_fatal(subscription.encode())
     }
 
     fn leave(&mut self, identity: ClassicIdentity) {
@@ -433,19 +435,19 @@ impl Member {
     /// Converts a response. Returns `None` for an assignment that must be verified first.
     fn read(
         &mut self,
-        answer: ClassicResponse,
+        response: ClassicResponse,
         parts: &ClassicParts,
         leader: &LeaderHandle,
         now: Now,
-    ) -> Option<Answer> {
+    ) -> Option<Response> {
         self.heartbeats.on_success();
-        Some(match answer {
+        Some(match response {
             ClassicResponse::Joined(group) => {
                 self.last_join = None;
                 self.uniform = group.protocol == parts.preferred_protocol();
-                Answer::Joined(group)
+                Response::Joined(group)
             }
-            ClassicResponse::Named(member_id) => Answer::Named(member_id),
+            ClassicResponse::Named(member_id) => Response::Named(member_id),
             ClassicResponse::Synced(bytes) => match decode(&bytes) {
                 Some(instructions) if !self.uniform => {
                     leader.send(ToLeader::Verify {
@@ -455,37 +457,37 @@ impl Member {
                     self.unverified = Some(instructions);
                     return None;
                 }
-                instructions => Answer::Synced(instructions.map(|i| self.assigned(i, &parts.places, now))),
+                instructions => Response::Synced(instructions.map(|i| self.assigned(i, &parts.owners, now))),
             },
-            ClassicResponse::Beaten => Answer::Beaten,
-            ClassicResponse::Left => Answer::Left,
+            ClassicResponse::Beaten => Response::Beaten,
+            ClassicResponse::Left => Response::Left,
             // A member sends no other request.
             _ => return None,
         })
     }
 
     /// Returns the response to the last sync, once its assignment has been verified.
-    fn verified(&mut self, places: &Places, now: Now) -> Option<Result<Answer, ClusterError>> {
+    fn verified(&mut self, owners: &PartitionOwners, now: Now) -> Option<Result<Response, ClusterError>> {
         let verdict = self.verdict.take()?;
         let instructions = self.unverified.take()?;
         let Err(error) = verdict else {
-            return Some(Ok(Answer::Synced(Some(self.assigned(instructions, places, now)))));
+            return Some(Ok(Response::Synced(Some(self.assigned(instructions, owners, now)))));
         };
         if is_rejection(&error) && self.rejections < REJOINS {
             self.rejections += 1;
-            return Some(Ok(Answer::Synced(None)));
+            return Some(Ok(Response::Synced(None)));
         }
         if error.class == ErrorClass::Fatal {
             return Some(Err(error));
         }
         tracing::warn!(%error, "could not verify the assignment; joining the group again");
-        Some(Ok(Answer::Synced(None)))
+        Some(Ok(Response::Synced(None)))
     }
 
-    fn assigned(&mut self, instructions: Instructions, places: &Places, now: Now) -> Assigned {
+    fn assigned(&mut self, instructions: Instructions, owners: &PartitionOwners, now: Now) -> Assigned {
         self.rejections = 0;
-        self.told(&instructions, now);
-        self.renew(&instructions);
+        self.handle_status(&instructions, now);
+        self.revoke_changed_tasks(&instructions);
         // A static member inherits its predecessor's assignment, with the old address. Only a rebalance announces the new one.
         if let Some((host, port)) = &self.joining.config.user_endpoint
             && !std::mem::replace(&mut self.address_checked, true)
@@ -496,14 +498,14 @@ impl Member {
         {
             self.membership.join_again();
         }
-        places.learn(instructions.endpoints);
+        owners.learn(instructions.endpoints);
         let tasks = TaskLists {
             active: instructions.active.iter().map(|(task, _)| *task).collect(),
             standby: instructions.standby.iter().map(|(task, _)| *task).collect(),
             warmup: Vec::new(),
         };
         self.inputs.extend(instructions.active);
-        self.joining.shared.read(&self.inputs);
+        self.joining.shared.set_inputs(&self.inputs);
         let by_our_clock =
             |wall_ms: i64| millis(now.elapsed).saturating_add(wall_ms.saturating_sub(now.wall_ms).max(0));
         Assigned {
@@ -514,14 +516,14 @@ impl Member {
 
     /// Revokes the tasks whose input partitions have changed. The state machine then finds them missing and reassigns
     /// them.
-    fn renew(&self, instructions: &Instructions) {
+    fn revoke_changed_tasks(&self, instructions: &Instructions) {
         let has_changed = |(task, inputs): &&(TaskId, Vec<TopicPartition>)| {
             self.running.contains(task) && self.inputs.get(task).is_some_and(|before| before != inputs)
         };
         let changed = instructions.active.iter().filter(has_changed);
         let active: Vec<TaskId> = changed.map(|(task, _)| *task).collect();
         if !active.is_empty() {
-            self.joining.tell(ToThread::Revoke(TaskLists {
+            self.joining.notify(ToThread::Revoke(TaskLists {
                 active,
                 ..TaskLists::default()
             }));
@@ -529,7 +531,7 @@ impl Member {
     }
 
     /// Handles the status and the error code of an assignment.
-    fn told(&mut self, instructions: &Instructions, now: Now) {
+    fn handle_status(&mut self, instructions: &Instructions, now: Now) {
         let plain = |code, detail: &str| {
             vec![GroupStatus {
                 code,
@@ -553,12 +555,12 @@ impl Member {
             }
         };
         let stop = self
-            .complaints
-            .hear(&self.joining.config.member_id, &status, now.elapsed);
-        if stop && self.farewell.take().is_some() {
+            .monitor
+            .on_status(&self.joining.config.member_id, &status, now.elapsed);
+        if stop && self.shutdown_deadline.take().is_some() {
             self.membership.leave();
         } else if stop {
-            self.joining.tell(ToThread::ShutdownRequested);
+            self.joining.notify(ToThread::ShutdownRequested);
         }
     }
 
@@ -569,18 +571,18 @@ impl Member {
                 let error = duplicate_name(&parts.group_id, name);
                 tracing::error!(%error, "stopping this instance");
                 parts.state.fail(error);
-                self.joining.tell(ToThread::ShutdownRequested);
+                self.joining.notify(ToThread::ShutdownRequested);
             }
             _ => self
                 .joining
-                .tell(ToThread::Failed(membership_error(error, &parts.group_id))),
+                .notify(ToThread::Failed(membership_error(error, &parts.group_id))),
         }
         self.end(parts);
     }
 
     fn end(&mut self, parts: &ClassicParts) {
-        parts.positions.run_by(self.joining.member, Vec::new());
-        self.joining.tell(ToThread::Left);
+        parts.positions.set_active(self.joining.member, Vec::new());
+        self.joining.notify(ToThread::Left);
         self.finished = true;
     }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use super::{
     compatibility::{Admission, Compatibility, rejection},
-    trouble::{NO_RIGHT, NOT_CREATED},
+    status::{NOT_CREATED, UNAUTHORIZED},
 };
 use crate::{
     assignor::{Instructions, PayloadError, Settings, TaskFacts, plan},
@@ -34,11 +34,11 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The interval of metadata checks while topics are missing or misconfigured.
-const IN_TROUBLE: Duration = Duration::from_millis(500);
+const DEGRADED_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which failed topic creation is retried.
-const CREATE_AGAIN: Duration = Duration::from_secs(10);
+const CREATE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// INVALID_CONFIG and POLICY_VIOLATION, which reject a topic's settings.
-const REFUSED_SETTINGS: [i32; 2] = [40, 44];
+const REJECTED_SETTINGS: [i32; 2] = [40, 44];
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
 const FORBIDDEN: [i32; 2] = [29, 31];
 /// The topic settings that every managed cluster allows. Some reject `segment.bytes` or `min.compaction.lag.ms`, which
@@ -94,7 +94,7 @@ pub(super) enum FromLeader {
 /// The control thread's channels to and from the [`GroupLeader`].
 pub(crate) struct LeaderHandle {
     pub(super) requests: Sender<ToLeader>,
-    pub(super) answers: Receiver<FromLeader>,
+    pub(super) responses: Receiver<FromLeader>,
     pub(super) waker: Arc<dyn Waker>,
 }
 
@@ -118,7 +118,7 @@ pub(crate) struct LeaderParts {
     pub(crate) source_changelogs: BTreeSet<Arc<str>>,
     pub(crate) settings: Settings,
     /// The time limit for computing one assignment.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     /// The interval of metadata checks.
     pub(crate) interval: Duration,
 }
@@ -128,7 +128,7 @@ struct Planning {
     generation: i32,
     members: Vec<JoinedMember>,
     retry_at: Duration,
-    give_up_at: Duration,
+    deadline: Duration,
 }
 
 /// The topic metadata that the current assignment is based on.
@@ -136,10 +136,10 @@ struct Watching {
     member: u64,
     /// `None` if the assignment was inherited from before a restart.
     counts: Option<Counts>,
-    look_at: Duration,
+    check_at: Duration,
     interval: Duration,
     /// When to rebalance even if the topics are unchanged.
-    again_at: Option<Duration>,
+    rebalance_at: Option<Duration>,
 }
 
 type Counts = BTreeMap<String, i32>;
@@ -147,7 +147,7 @@ type Counts = BTreeMap<String, i32>;
 pub(crate) struct GroupLeader {
     parts: LeaderParts,
     requests: Receiver<ToLeader>,
-    answers: Sender<FromLeader>,
+    responses: Sender<FromLeader>,
     control: Arc<dyn Waker>,
     planning: Option<Planning>,
     watching: Option<Watching>,
@@ -167,18 +167,18 @@ impl GroupLeader {
     /// `waker` wakes the leader's thread, and `control` the thread that receives its responses.
     pub(crate) fn new(parts: LeaderParts, waker: Arc<dyn Waker>, control: Arc<dyn Waker>) -> (Self, LeaderHandle) {
         let (to_leader, requests) = std::sync::mpsc::channel();
-        let (answers, from_leader) = std::sync::mpsc::channel();
+        let (responses, from_leader) = std::sync::mpsc::channel();
         let leader = Self {
             parts,
             requests,
-            answers,
+            responses,
             control,
             planning: None,
             watching: None,
         };
         let handle = LeaderHandle {
             requests: to_leader,
-            answers: from_leader,
+            responses: from_leader,
             waker,
         };
         (leader, handle)
@@ -198,13 +198,13 @@ impl GroupLeader {
                         generation,
                         members,
                         retry_at: now.elapsed,
-                        give_up_at: now.elapsed + self.parts.patience,
+                        deadline: now.elapsed + self.parts.timeout,
                     });
                 }
                 Ok(ToLeader::Watch { member }) => self.watch(member, None, now),
                 Ok(ToLeader::Verify { member, instructions }) => {
                     let result = self.verify(&instructions);
-                    self.answer(FromLeader::Verified { member, result });
+                    self.respond(FromLeader::Verified { member, result });
                 }
                 Ok(ToLeader::Rest) => self.watching = None,
                 Ok(ToLeader::Stop) | Err(TryRecvError::Disconnected) => return Next::Stopped,
@@ -214,15 +214,15 @@ impl GroupLeader {
         if let Some(planning) = self.planning.take_if(|planning| planning.retry_at <= now.elapsed) {
             self.plan(planning, now);
         }
-        self.look(now);
+        self.check_topics(now);
         let planning = self.planning.as_ref().map(|planning| planning.retry_at);
-        let watching = self.watching.as_ref().map(|watching| watching.look_at);
+        let watching = self.watching.as_ref().map(|watching| watching.check_at);
         let idle = now.elapsed + Duration::from_secs(3600);
         Next::WaitUntil(planning.into_iter().chain(watching).min().unwrap_or(idle))
     }
 
-    fn answer(&self, answer: FromLeader) {
-        if self.answers.send(answer).is_ok() {
+    fn respond(&self, response: FromLeader) {
+        if self.responses.send(response).is_ok() {
             self.control.wake();
         }
     }
@@ -278,7 +278,7 @@ impl GroupLeader {
                 self.planning = Some(planning);
                 return;
             }
-            Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.give_up_at => {
+            Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.deadline => {
                 if let Some(left_out) = crate::repeated::left_out(&format!("assignment: {error}")) {
                     tracing::warn!(%error, left_out, "the group leader cannot assign tasks; retrying");
                 }
@@ -288,7 +288,7 @@ impl GroupLeader {
             }
             Err(error) => Err(error),
         };
-        self.answer(FromLeader::Planned {
+        self.respond(FromLeader::Planned {
             member: planning.member,
             generation: planning.generation,
             plan,
@@ -305,19 +305,19 @@ impl GroupLeader {
             None => None,
             Some((MISSING_INTERNAL_TOPICS, _)) => match self.create(&layout.missing)? {
                 None => return Ok(Attempt::Again),
-                refused => refused,
+                rejected => rejected,
             },
             wrong => wrong.clone(),
         };
         let assignments = match &status {
-            None => self.share_out(admission, &topology, &layout, &counts, now)?,
-            Some(status) => tell_all(&planning.members, status)?,
+            None => self.assign_tasks(admission, &topology, &layout, &counts, now)?,
+            Some(status) => empty_assignments(&planning.members, status)?,
         };
         self.watch(planning.member, Some(counts), now);
         if let (Some((code, _)), Some(watching)) = (status, &mut self.watching) {
-            watching.interval = IN_TROUBLE;
-            watching.look_at = now.elapsed + IN_TROUBLE;
-            watching.again_at = (code == MISSING_INTERNAL_TOPICS).then_some(now.elapsed + CREATE_AGAIN);
+            watching.interval = DEGRADED_INTERVAL;
+            watching.check_at = now.elapsed + DEGRADED_INTERVAL;
+            watching.rebalance_at = (code == MISSING_INTERNAL_TOPICS).then_some(now.elapsed + CREATE_RETRY_INTERVAL);
         }
         Ok(Attempt::Done {
             assignments,
@@ -346,10 +346,10 @@ impl GroupLeader {
     fn create(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let admin = self.parts.admin.as_mut();
         let mut created = admin.create_topics(missing, REQUEST_LIMIT);
-        if let Err(refused) = &created
-            && REFUSED_SETTINGS.contains(&refused.code)
+        if let Err(rejected) = &created
+            && REJECTED_SETTINGS.contains(&rejected.code)
         {
-            tracing::warn!(error = %refused, "the cluster rejected the settings of an internal topic; creating it without the optional ones");
+            tracing::warn!(error = %rejected, "the cluster rejected the settings of an internal topic; creating it without the optional ones");
             created = admin.create_topics(&missing.iter().map(essential).collect::<Vec<_>>(), REQUEST_LIMIT);
         }
         let names = || {
@@ -363,7 +363,7 @@ impl GroupLeader {
             }
             Err(error) if FORBIDDEN.contains(&error.code) => Ok(Some((
                 MISSING_INTERNAL_TOPICS,
-                format!("{NO_RIGHT} on topics {}.", names()),
+                format!("{UNAUTHORIZED} on topics {}.", names()),
             ))),
             Err(error) if error.class == ErrorClass::Fatal => Ok(Some((
                 MISSING_INTERNAL_TOPICS,
@@ -373,7 +373,7 @@ impl GroupLeader {
         }
     }
 
-    fn share_out(
+    fn assign_tasks(
         &mut self,
         admission: Admission,
         topology: &TopologyDescription,
@@ -397,7 +397,7 @@ impl GroupLeader {
         }
         let encoded = plan.instructions.into_iter();
         encoded
-            .map(|(id, instructions)| Ok((id, written(instructions.encode())?)))
+            .map(|(id, instructions)| Ok((id, or_fatal(instructions.encode())?)))
             .collect()
     }
 
@@ -447,9 +447,9 @@ impl GroupLeader {
         self.watching = Some(Watching {
             member,
             counts,
-            look_at: now.elapsed + self.parts.interval,
+            check_at: now.elapsed + self.parts.interval,
             interval: self.parts.interval,
-            again_at: None,
+            rebalance_at: None,
         });
     }
 
@@ -471,11 +471,11 @@ impl GroupLeader {
     }
 
     /// Requests a rebalance if topics have grown, appeared or been deleted.
-    fn look(&mut self, now: Now) {
+    fn check_topics(&mut self, now: Now) {
         if self
             .watching
             .as_ref()
-            .is_none_or(|watching| watching.look_at > now.elapsed)
+            .is_none_or(|watching| watching.check_at > now.elapsed)
         {
             return;
         }
@@ -485,17 +485,17 @@ impl GroupLeader {
             Ok((counts, all_read))
         });
         let Some(watching) = &mut self.watching else { return };
-        watching.look_at = now.elapsed + watching.interval;
+        watching.check_at = now.elapsed + watching.interval;
         let (seen, all_read) = match seen {
             Ok(seen) => seen,
             Err(error) => return tracing::debug!(%error, "could not check the topics; retrying later"),
         };
-        let due = watching.again_at.is_some_and(|at| at <= now.elapsed);
+        let due = watching.rebalance_at.is_some_and(|at| at <= now.elapsed);
         let same = watching.counts.get_or_insert_with(|| seen.clone()) == &seen;
         if due || !same || !all_read {
             let member = watching.member;
             self.watching = None;
-            self.answer(FromLeader::TopicsChanged { member });
+            self.respond(FromLeader::TopicsChanged { member });
         }
     }
 }
@@ -509,7 +509,7 @@ fn essential(topic: &TopicInfo) -> TopicInfo {
 }
 
 /// Returns an empty assignment with `status` for every member.
-fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignments, ClusterError> {
+fn empty_assignments(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignments, ClusterError> {
     let error = match status.0 {
         MISSING_SOURCE_TOPICS => Instructions::MISSING_SOURCES,
         _ => Instructions::ASSIGNMENT_FAILED,
@@ -519,7 +519,7 @@ fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignmen
         status: Some(status.clone()),
         ..Instructions::default()
     };
-    let bytes = written(instructions.encode())?;
+    let bytes = or_fatal(instructions.encode())?;
     Ok(members
         .iter()
         .map(|member| (member.member_id.clone(), bytes.clone()))
@@ -527,7 +527,7 @@ fn tell_all(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignmen
 }
 
 /// Converts an encoding error, which means that a list or a name is too long for the protocol.
-pub(super) fn written(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, ClusterError> {
+pub(super) fn or_fatal(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, ClusterError> {
     bytes.map_err(|error| {
         ClusterError::new(
             ErrorClass::Fatal,

@@ -7,9 +7,9 @@ mod arrangements;
 mod classic;
 mod compatibility;
 mod leader;
+mod status;
 mod streams;
 pub(crate) mod takeover;
-mod trouble;
 
 use std::time::Duration;
 

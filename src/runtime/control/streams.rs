@@ -10,8 +10,8 @@ use std::{
 
 use super::{
     millis,
+    status::{Outage, StatusMonitor},
     takeover::Takeover,
-    trouble::{Complaints, Outage},
     wait_until,
 };
 use crate::{
@@ -22,12 +22,12 @@ use crate::{
     },
     hosting::{
         assignment::{Heartbeats, MemberStatus},
-        places::Places,
+        owners::PartitionOwners,
     },
     membership::{Action, Membership},
     runtime::{
         Next,
-        deployment::{is_other_topology, refused_join},
+        deployment::{is_other_topology, join_error},
         link::{Joining, ToControl, ToThread},
         state_machine::StateMachine,
     },
@@ -40,12 +40,12 @@ struct Member {
     in_flight: Option<RequestId>,
     /// Whether `in_flight` is a describe request.
     describing: bool,
-    complaints: Complaints,
+    monitor: StatusMonitor,
     heartbeats: Heartbeats,
     /// The index into [`Topologies::arrangements`] with which it joined.
     arrangement: usize,
     /// The number of consecutive arrangements that the group has rejected.
-    refused: usize,
+    rejections: usize,
     finished: bool,
 }
 
@@ -62,12 +62,12 @@ pub(crate) struct StreamsControl {
     group: Box<dyn GroupClient>,
     commands: Receiver<ToControl>,
     members: Vec<Member>,
-    missing_topic_patience: Duration,
+    missing_topic_timeout: Duration,
     topologies: Topologies,
     /// The arrangement that the group last accepted.
-    taken: usize,
+    accepted: usize,
     state: Arc<StateMachine>,
-    places: Arc<Places>,
+    owners: Arc<PartitionOwners>,
     outage: Outage,
     takeover: Option<Takeover>,
 }
@@ -76,21 +76,21 @@ impl StreamsControl {
     pub(crate) fn new(
         group: Box<dyn GroupClient>,
         commands: Receiver<ToControl>,
-        missing_topic_patience: Duration,
+        missing_topic_timeout: Duration,
         topologies: Topologies,
         state: Arc<StateMachine>,
-        places: Arc<Places>,
+        owners: Arc<PartitionOwners>,
         takeover: Option<Takeover>,
     ) -> Self {
         Self {
             group,
             commands,
             members: Vec::new(),
-            missing_topic_patience,
+            missing_topic_timeout,
             topologies,
-            taken: 0,
+            accepted: 0,
             state,
-            places,
+            owners,
             outage: Outage::default(),
             takeover,
         }
@@ -104,28 +104,28 @@ impl StreamsControl {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        while let Some((id, answer)) = self.group.poll() {
+        while let Some((id, result)) = self.group.poll() {
             let Some(index) = self.members.iter().position(|m| m.in_flight == Some(id)) else {
                 continue;
             };
-            self.outage.note(&self.state, answer.as_ref().err(), now.elapsed);
+            self.outage.note(&self.state, result.as_ref().err(), now.elapsed);
             if let Some(member) = self.members.get_mut(index) {
                 member.in_flight = None;
                 let was_member = member.membership.identity().is_some();
-                let refused = member.answered(self.group.as_mut(), now, answer);
+                let fatal = member.on_response(self.group.as_mut(), now, result);
                 if let Some(takeover) = self.takeover.as_mut().filter(|_| !member.finished)
                     && member.membership.identity().is_some() != was_member
                 {
                     takeover.membership_changed(!was_member);
                 }
-                if let Some(error) = refused {
-                    member.refused(&self.topologies, error);
+                if let Some(error) = fatal {
+                    member.on_fatal(&self.topologies, error);
                 }
-                self.taken = member.arrangement;
+                self.accepted = member.arrangement;
             }
         }
         if let Some(endpoints) = self.group.take_endpoints() {
-            self.places.learn(endpoints);
+            self.owners.learn(endpoints);
         }
         if let Some(takeover) = self.takeover.as_mut().filter(|_| !self.members.is_empty()) {
             takeover.step(self.group.as_mut(), now.elapsed);
@@ -137,15 +137,15 @@ impl StreamsControl {
         let mut wake_ms = i64::MAX;
         for member in &mut self.members {
             if let Some(error) = member.step(self.group.as_mut(), now, None) {
-                member.refused(&self.topologies, error);
+                member.on_fatal(&self.topologies, error);
             }
-            if let Some(error) = member.complaints.over(now.elapsed, self.missing_topic_patience) {
-                member.joining.tell(ToThread::Failed(error));
+            if let Some(error) = member.monitor.take_expired(now.elapsed, self.missing_topic_timeout) {
+                member.joining.notify(ToThread::Failed(error));
             }
             wake_ms = wake_ms.min(member.membership.next_wake_ms());
         }
         self.members.retain(|m| !m.finished);
-        self.places.update_members(self.members.iter().map(|m| MemberStatus {
+        self.owners.update_members(self.members.iter().map(|m| MemberStatus {
             member: m.joining.member,
             tasks: m.membership.target(),
             settled: m.membership.is_settled(),
@@ -162,10 +162,10 @@ impl StreamsControl {
                     joining: *joining,
                     in_flight: None,
                     describing: false,
-                    complaints: Complaints::default(),
+                    monitor: StatusMonitor::default(),
                     heartbeats: Heartbeats::default(),
-                    arrangement: self.taken,
-                    refused: 0,
+                    arrangement: self.accepted,
+                    rejections: 0,
                     finished: false,
                 };
                 member.join_with(&self.topologies);
@@ -196,21 +196,21 @@ impl StreamsControl {
     }
 }
 
-fn heartbeat(answer: Result<GroupResponse, ClusterError>) -> Result<HeartbeatResponse, ClusterError> {
-    match answer? {
+fn heartbeat(result: Result<GroupResponse, ClusterError>) -> Result<HeartbeatResponse, ClusterError> {
+    match result? {
         GroupResponse::Heartbeat(response) => Ok(response),
-        _ => Err(something_else()),
+        _ => Err(unexpected_response()),
     }
 }
 
-fn description(answer: Result<GroupResponse, ClusterError>) -> Result<Option<MemberDescription>, ClusterError> {
-    match answer? {
+fn description(result: Result<GroupResponse, ClusterError>) -> Result<Option<MemberDescription>, ClusterError> {
+    match result? {
         GroupResponse::Member(description) => Ok(description),
-        _ => Err(something_else()),
+        _ => Err(unexpected_response()),
     }
 }
 
-fn something_else() -> ClusterError {
+fn unexpected_response() -> ClusterError {
     ClusterError::new(
         ErrorClass::Fatal,
         UNKNOWN_SERVER_ERROR,
@@ -228,37 +228,37 @@ impl Member {
     }
 
     /// Handles a fatal error. After a topology mismatch, tries the remaining arrangements first.
-    fn refused(&mut self, topologies: &Topologies, error: ClusterError) {
+    fn on_fatal(&mut self, topologies: &Topologies, error: ClusterError) {
         let count = topologies.arrangements.len();
-        if is_other_topology(&error) && self.refused + 1 < count {
-            self.refused += 1;
+        if is_other_topology(&error) && self.rejections + 1 < count {
+            self.rejections += 1;
             self.arrangement = (self.arrangement + 1) % count;
             self.join_with(topologies);
             return;
         }
-        let error = refused_join(error, topologies.input_has_grown);
-        self.joining.tell(ToThread::Failed(error));
-        self.joining.tell(ToThread::Left);
+        let error = join_error(error, topologies.input_has_grown);
+        self.joining.notify(ToThread::Failed(error));
+        self.joining.notify(ToThread::Left);
         self.finished = true;
     }
 
     /// Handles a response, and returns any fatal error.
-    fn answered(
+    fn on_response(
         &mut self,
         group: &mut dyn GroupClient,
         now: Now,
-        answer: Result<GroupResponse, ClusterError>,
+        result: Result<GroupResponse, ClusterError>,
     ) -> Option<ClusterError> {
         if std::mem::take(&mut self.describing) {
-            self.membership.described(millis(now.elapsed), description(answer));
+            self.membership.described(millis(now.elapsed), description(result));
             self.step(group, now, None)
         } else {
-            if answer.is_ok() {
+            if result.is_ok() {
                 self.heartbeats.on_success();
-                self.refused = 0;
+                self.rejections = 0;
             }
-            let answer = self.complaints.retry_server_error(answer, now.elapsed);
-            self.step(group, now, Some(heartbeat(answer)))
+            let result = self.monitor.retry_server_error(result, now.elapsed);
+            self.step(group, now, Some(heartbeat(result)))
         }
     }
 
@@ -266,10 +266,10 @@ impl Member {
         &mut self,
         group: &mut dyn GroupClient,
         now: Now,
-        answer: Option<Result<HeartbeatResponse, ClusterError>>,
+        result: Option<Result<HeartbeatResponse, ClusterError>>,
     ) -> Option<ClusterError> {
-        let mut refused = None;
-        let actions = self.membership.step(millis(now.elapsed), answer);
+        let mut fatal = None;
+        let actions = self.membership.step(millis(now.elapsed), result);
         // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
         // lost them.
         let changed = self
@@ -290,24 +290,24 @@ impl Member {
                     self.in_flight = Some(group.send(GroupRequest::DescribeMember { member_id }));
                     self.describing = true;
                 }
-                Action::Revoke(lists) => self.joining.tell(ToThread::Revoke(lists)),
-                Action::Assign(lists) => self.joining.tell(ToThread::Assign(lists)),
-                Action::Lost => self.joining.tell(ToThread::Lost),
+                Action::Revoke(lists) => self.joining.notify(ToThread::Revoke(lists)),
+                Action::Assign(lists) => self.joining.notify(ToThread::Assign(lists)),
+                Action::Lost => self.joining.notify(ToThread::Lost),
                 Action::Status(status) => {
                     if self
-                        .complaints
-                        .hear(&self.joining.config.member_id, &status, now.elapsed)
+                        .monitor
+                        .on_status(&self.joining.config.member_id, &status, now.elapsed)
                     {
-                        self.joining.tell(ToThread::ShutdownRequested);
+                        self.joining.notify(ToThread::ShutdownRequested);
                     }
                 }
-                Action::Fatal(error) => refused = Some(error),
+                Action::Fatal(error) => fatal = Some(error),
                 Action::Left => {
-                    self.joining.tell(ToThread::Left);
+                    self.joining.notify(ToThread::Left);
                     self.finished = true;
                 }
             }
         }
-        refused
+        fatal
     }
 }

@@ -28,7 +28,7 @@ use crate::{
     membership::changes::{Changes, changes, forget_derived},
 };
 
-const PAUSE: Duration = Duration::from_millis(200);
+const BACKOFF: Duration = Duration::from_millis(200);
 const FORBIDDEN: [i32; 3] = [
     TOPIC_AUTHORIZATION_FAILED,
     GROUP_AUTHORIZATION_FAILED,
@@ -36,22 +36,22 @@ const FORBIDDEN: [i32; 3] = [
 ];
 
 /// The failure of one attempt.
-enum Trouble {
+enum Failure {
     /// Retry until the start-up timeout, then report this error.
-    Wait(Error),
-    Final(Error),
+    Retriable(Error),
+    Fatal(Error),
 }
 
-impl From<ClusterError> for Trouble {
+impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Self {
         match error.class {
-            ErrorClass::Fatal => Self::Final(error.into()),
-            _ => Self::Wait(error.into()),
+            ErrorClass::Fatal => Self::Fatal(error.into()),
+            _ => Self::Retriable(error.into()),
         }
     }
 }
 
-type Attempt<T = ()> = std::result::Result<T, Trouble>;
+type Attempt<T = ()> = std::result::Result<T, Failure>;
 
 /// Prepares the group for this topology. Every step starts by reading the cluster's current state.
 pub(crate) struct Deployment {
@@ -96,13 +96,13 @@ impl Deployment {
         let waited = now.elapsed.saturating_sub(*self.began.get_or_insert(now.elapsed));
         match self.attempt(&mut operator) {
             Ok(()) => Ok(None),
-            Err(Trouble::Wait(_)) if waited < self.config.startup_timeout => Ok(Some(PAUSE)),
-            Err(Trouble::Wait(error) | Trouble::Final(error)) => Err(error),
+            Err(Failure::Retriable(_)) if waited < self.config.startup_timeout => Ok(Some(BACKOFF)),
+            Err(Failure::Retriable(error) | Failure::Fatal(error)) => Err(error),
         }
     }
 
     fn attempt(&mut self, operator: &mut Operator<'_>) -> Attempt {
-        self.look_at_partitions(operator)?;
+        self.fetch_partition_counts(operator)?;
         if self.config.group.is_classic() {
             return self.in_classic_group(operator);
         }
@@ -120,7 +120,7 @@ impl Deployment {
         let Some(changes) = self.changes_since(found) else {
             // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
             // has the offsets.
-            if !self.copy(operator)?.is_empty() {
+            if !self.backup(operator)?.is_empty() {
                 self.finish(operator)?;
             }
             return Ok(());
@@ -130,14 +130,14 @@ impl Deployment {
                 "{members} threads of the previous version are still members of the group, or were killed less than a \
                  minute ago; stop them all, then start this version"
             );
-            let error = self.refused(&why, &changes);
+            let error = self.topology_error(&why, &changes);
             if !std::mem::replace(&mut self.met_previous_version, true) {
                 tracing::warn!("waiting up to {:?}: {}", self.config.startup_timeout, error.message());
             }
-            return Err(Trouble::Wait(error));
+            return Err(Failure::Retriable(error));
         }
         self.check(operator, &changes)?;
-        self.take_over(operator, &changes)
+        self.recreate_group(operator, &changes)
     }
 
     /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
@@ -158,7 +158,7 @@ impl Deployment {
             }
             Err(error) => {
                 let message = format!("the cluster rejected settings of the group {group}: {}", error.message);
-                Err(Trouble::Final(
+                Err(Failure::Fatal(
                     Error::new(ErrorKind::Configuration, message).caused_by(error),
                 ))
             }
@@ -175,7 +175,7 @@ impl Deployment {
                 "{members} threads of the application are members of the streams group {group}, or were killed less than a minute ago, and this \
                  instance is set to classic groups: stop them all first, or start it with GroupProtocol::Streams"
             );
-            return Err(Trouble::Wait(Error::new(ErrorKind::Configuration, message)));
+            return Err(Failure::Retriable(Error::new(ErrorKind::Configuration, message)));
         }
         self.without_group(operator)
     }
@@ -198,7 +198,7 @@ impl Deployment {
         changes(&old, &self.description)
     }
 
-    fn look_at_partitions(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn fetch_partition_counts(&mut self, operator: &mut Operator<'_>) -> Attempt {
         let mut description = (*self.declared).clone();
         let names = description.subtopologies.iter().flat_map(inputs);
         let names: Vec<String> = names.map(str::to_owned).collect();
@@ -210,17 +210,17 @@ impl Deployment {
     }
 
     /// Returns an error that lists the changes, and the reason why the group is not recreated.
-    fn refused(&self, why: &str, changes: &Changes) -> Error {
-        const MOST: usize = 8;
+    fn topology_error(&self, why: &str, changes: &Changes) -> Error {
+        const MAX_LISTED: usize = 8;
         let mut list = changes
             .sentences
             .iter()
-            .take(MOST)
+            .take(MAX_LISTED)
             .cloned()
             .collect::<Vec<_>>()
             .join("; ");
-        if changes.sentences.len() > MOST {
-            list = format!("{list}; and {} more", changes.sentences.len() - MOST);
+        if changes.sentences.len() > MAX_LISTED {
+            list = format!("{list}; and {} more", changes.sentences.len() - MAX_LISTED);
         }
         let group = &self.config.application_id;
         let message = format!("the topology differs from the one the group {group} was created with ({list}): {why}");
@@ -233,7 +233,7 @@ impl Deployment {
             TopologyChanges::Always => return Ok(()),
             TopologyChanges::Never => {
                 let why = "topology_changes is set to Never";
-                return Err(Trouble::Final(self.refused(why, changes)));
+                return Err(Failure::Fatal(self.topology_error(why, changes)));
             }
             TopologyChanges::WhenNothingIsLost => {}
         }
@@ -260,10 +260,10 @@ impl Deployment {
         if lost.is_empty() {
             return Ok(());
         }
-        Err(Trouble::Final(self.refused(&lost.join("; "), changes)))
+        Err(Failure::Fatal(self.topology_error(&lost.join("; "), changes)))
     }
 
-    fn take_over(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
+    fn recreate_group(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
         let group = &self.config.application_id;
         tracing::info!(
             group,
@@ -278,14 +278,14 @@ impl Deployment {
         }
         let offsets = operator.committed(group)?;
         if !offsets.is_empty() {
-            operator.groups.commit(&self.copy_name(), &offsets, REQUEST_LIMIT)?;
+            operator.groups.commit(&self.backup_group(), &offsets, REQUEST_LIMIT)?;
         }
         // Another instance may have recreated the group and resumed processing in the meantime.
         let again = operator.committed(group)?;
         let same = operator.groups.describe(group, REQUEST_LIMIT)?;
         let still = same.is_some_and(|group| self.changes_since(group).is_some());
         if again != offsets || !still {
-            return Err(self.again());
+            return Err(self.concurrent_change());
         }
         operator.groups.delete(group, REQUEST_LIMIT)?;
         self.finish(operator)
@@ -294,9 +294,9 @@ impl Deployment {
     /// Commits the backed-up offsets that the group lacks, then deletes the backup.
     fn finish(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
-        let copy = self.copy(operator)?;
+        let backup = self.backup(operator)?;
         let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
-            let absent = copy
+            let absent = backup
                 .iter()
                 .filter(|o| !present.iter().any(|p| p.partition == o.partition));
             absent.cloned().collect()
@@ -305,13 +305,13 @@ impl Deployment {
         if !offsets.is_empty() {
             operator.groups.commit(group, &offsets, REQUEST_LIMIT)?;
             if !missing(&operator.committed(group)?).is_empty() {
-                return Err(self.again());
+                return Err(self.concurrent_change());
             }
         }
-        operator.groups.delete(&self.copy_name(), REQUEST_LIMIT)?;
+        operator.groups.delete(&self.backup_group(), REQUEST_LIMIT)?;
         tracing::info!(
             group,
-            partitions = copy.len(),
+            partitions = backup.len(),
             "restored the committed offsets in the recreated group"
         );
         Ok(())
@@ -320,7 +320,7 @@ impl Deployment {
     /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
     fn without_group(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
-        if !self.copy(operator)?.is_empty() {
+        if !self.backup(operator)?.is_empty() {
             return self.finish(operator);
         }
         let subtopologies = self.description.subtopologies.iter();
@@ -341,14 +341,14 @@ impl Deployment {
         }
         // Check again, because another instance may have created the group and written state in the meantime.
         if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_LIMIT)?.is_some() {
-            return Err(self.again());
+            return Err(self.concurrent_change());
         }
         let message = format!(
             "there is state ({}), but no group {group} and no committed offset: the group was deleted, or its offsets \
              have expired. Input that is already in the state would be processed a second time",
             with_rows.join(", ")
         );
-        Err(Trouble::Final(Error::new(ErrorKind::OffsetsLost, message)))
+        Err(Failure::Fatal(Error::new(ErrorKind::OffsetsLost, message)))
     }
 
     /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
@@ -373,21 +373,21 @@ impl Deployment {
         }
     }
 
-    fn again(&self) -> Trouble {
+    fn concurrent_change(&self) -> Failure {
         let message = format!(
             "the group {} changed while it was being inspected",
             self.config.application_id
         );
-        Trouble::Wait(Error::new(ErrorKind::Retry, message))
+        Failure::Retriable(Error::new(ErrorKind::Retry, message))
     }
 
     /// Returns the ID of the group that holds the offsets during a deployment.
-    fn copy_name(&self) -> String {
+    fn backup_group(&self) -> String {
         format!("{}-topology-change", self.config.application_id)
     }
 
-    fn copy(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
-        match operator.committed(&self.copy_name()) {
+    fn backup(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
+        match operator.committed(&self.backup_group()) {
             // Without access to the backup group, the application cannot have created it.
             Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
             committed => Ok(committed?),
@@ -412,7 +412,7 @@ pub(super) fn is_other_topology(error: &ClusterError) -> bool {
 
 /// Explains a join that was rejected permanently, possibly for a difference that the group's description does not show.
 /// `input_has_grown` is true if the member declared partition counts that the group may have derived.
-pub(super) fn refused_join(error: ClusterError, input_has_grown: bool) -> Error {
+pub(super) fn join_error(error: ClusterError, input_has_grown: bool) -> Error {
     if !is_other_topology(&error) {
         return error.into();
     }

@@ -12,7 +12,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
-    runtime::{assembly::Blueprint, identity::TopicIds, outdated::DeletionsKept},
+    runtime::{assembly::Blueprint, identity::TopicIds, tombstone_retention::TombstoneRetention},
     state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
     task::{LogId, at_record},
 };
@@ -147,7 +147,7 @@ impl Filler {
                     .caused_by(*e)
             })?;
         let mut inputs = Vec::new();
-        let mut deletions_kept = DeletionsKept::default();
+        let mut deletions_kept = TombstoneRetention::default();
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));
         for topic in &topics {
             let mut forgets = || {
@@ -278,7 +278,7 @@ impl Filler {
         let new = dropped.since(&std::mem::replace(&mut self.dropped, dropped));
         if new.total() > 0 {
             add(&b.metrics.records_dropped, new.total());
-            b.metrics.board.dropped_by_globals(&new);
+            b.metrics.registry.dropped_by_globals(&new);
         }
         Ok(moved)
     }

@@ -27,8 +27,8 @@ pub(super) type Asking = Option<(RequestId, Vec<TaskId>)>;
 
 impl StreamThread {
     /// True if the step is used up (a commit was started, or the thread has ended).
-    pub(super) fn handle_news(&mut self, now: Now) -> Result<bool> {
-        while let Some(news) = self.news.pop_front() {
+    pub(super) fn handle_events(&mut self, now: Now) -> Result<bool> {
+        while let Some(news) = self.events.pop_front() {
             match news {
                 ToThread::Assign(lists) => self.take_over(lists, now),
                 ToThread::Revoke(lists) => {
@@ -45,7 +45,7 @@ impl StreamThread {
                         self.begin_commit(Purpose::Revoke(lists), now)?;
                         return Ok(true);
                     }
-                    self.give_back(&lists);
+                    self.revoke(&lists);
                 }
                 ToThread::Lost => {
                     tracing::warn!(thread = self.cx.index, "the tasks belong to somebody else now");
@@ -85,7 +85,7 @@ impl StreamThread {
         self.passive.warmup.extend(&lists.warmup);
         self.announce_tasks();
         for id in lists.standby.iter().chain(&lists.warmup) {
-            self.cx.updater.send(Command::Keep(*id, self.cx.index));
+            self.cx.updater.send(Command::StartStandby(*id, self.cx.index));
         }
         self.expiry.probe_soon(now);
         self.resume_at = self.resume_at.min(now.elapsed);
@@ -147,7 +147,7 @@ impl StreamThread {
     }
 
     /// After the last commit: closes the tasks and says so.
-    pub(super) fn give_back(&mut self, lists: &TaskLists) {
+    pub(super) fn revoke(&mut self, lists: &TaskLists) {
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in &lists.active {
@@ -156,7 +156,7 @@ impl StreamThread {
         }
         self.share_memory();
         for id in lists.standby.iter().chain(&lists.warmup) {
-            self.cx.updater.send(Command::LetGo(*id, self.cx.index));
+            self.cx.updater.send(Command::StopStandby(*id, self.cx.index));
         }
         self.passive.standby.retain(|t| !lists.standby.contains(t));
         self.passive.warmup.retain(|t| !lists.warmup.contains(t));
@@ -171,7 +171,7 @@ impl StreamThread {
         }
         let passive = std::mem::take(&mut self.passive);
         for id in passive.standby.into_iter().chain(passive.warmup) {
-            self.cx.updater.send(Command::LetGo(id, self.cx.index));
+            self.cx.updater.send(Command::StopStandby(id, self.cx.index));
         }
         self.output.forget_positions();
     }
@@ -261,7 +261,7 @@ impl StreamThread {
 
     fn offsets_arrived(&mut self, now: Now) -> Result<()> {
         let Some((id, _)) = &self.asking else { return Ok(()) };
-        let Some(answer) = self.offsets.answer(*id) else {
+        let Some(answer) = self.offsets.response(*id) else {
             return Ok(());
         };
         let tasks = self.asking.take().map(|(_, tasks)| tasks).unwrap_or_default();
@@ -299,7 +299,7 @@ impl StreamThread {
     fn report_unstable_offsets(&self, tasks: &[TaskId], error: &ClusterError) {
         const CAUSE: &str = "an open transaction holds committed offsets (UNSTABLE_OFFSET_COMMIT); if it outlasts the \
                              transaction timeout, find and abort it with kafka-transactions.sh";
-        let (failures, now) = (&self.cx.metrics.board.read_failures, Instant::now());
+        let (failures, now) = (&self.cx.metrics.registry.read_failures, Instant::now());
         for task in tasks.iter().filter(|_| error.code == UNSTABLE_OFFSET_COMMIT) {
             let sources = self.subtopology(*task).into_iter().flat_map(|s| &s.sources);
             let names = sources.map(|topic| topic.full_name(&self.cx.config.application_id));

@@ -44,7 +44,7 @@ impl StreamThread {
             bytes += task.uncommitted_bytes();
         }
         if !needed {
-            self.cx.state.got_on(self.cx.index, now.elapsed);
+            self.cx.state.mark_progress(self.cx.index, now.elapsed);
         }
         if needed && bytes > self.cx.config.uncommitted_limit() {
             add(&self.cx.metrics.forced_commits, 1);
@@ -137,7 +137,7 @@ impl StreamThread {
             Outcome::Ready => {}
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
-                self.cx.state.got_on(self.cx.index, now.elapsed);
+                self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
                 self.notes
                     .is_committed(self.slots.values().filter_map(Slot::running), now);
@@ -148,7 +148,7 @@ impl StreamThread {
                     // An error leaves `purpose` unchanged, so a pending revocation follows the recovery.
                     task.committed(positions)?;
                     for (partition, offset) in task.committed_offsets() {
-                        self.cx.updater.processed.is_committed(partition, offset);
+                        self.cx.updater.processed.record_commit(partition, offset);
                     }
                 }
                 self.output.forget_positions();
@@ -166,12 +166,12 @@ impl StreamThread {
                     e.message = format!("{}; {work}", e.message);
                     tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
                 }
-                self.undone(e, now)?;
+                self.restart_tasks(e, now)?;
             }
             Outcome::Failed(e) => return Err(e.into()),
         }
         if let Purpose::Revoke(lists) = std::mem::replace(&mut self.purpose, Purpose::Regular) {
-            self.give_back(&lists);
+            self.revoke(&lists);
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl StreamThread {
     }
 
     /// Restarts every task from its last commit. The next heartbeat shows whether it is still assigned.
-    fn undone(&mut self, cause: ClusterError, now: Now) -> Result<()> {
+    fn restart_tasks(&mut self, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.
         let rejected_as = self.link.shared.identity().filter(|_| REMOVED.contains(&cause.code));
@@ -227,7 +227,7 @@ impl StreamThread {
         for id in running {
             self.revive(id);
         }
-        for task in self.damaged.drain(..) {
+        for task in self.corrupt_tasks.drain(..) {
             self.cx.updater.send(Command::Wipe(task));
         }
         let at_once = !matches!(cause.class, ErrorClass::Migrated | ErrorClass::Corrupted);

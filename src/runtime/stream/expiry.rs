@@ -149,7 +149,7 @@ impl StreamThread {
             }
         }
         let Some((id, recommits)) = expiry.probe else { return };
-        let Some(response) = self.offsets.answer(id) else {
+        let Some(response) = self.offsets.response(id) else {
             return;
         };
         expiry.probe = None;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The retry interval for a missing partition.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Moves fetched records into the task's input buffers that have room.
 pub(super) fn fetch(
@@ -54,7 +54,7 @@ pub(super) fn fetch(
                     let subtopology = all.find(|s| s.id == task.id().subtopology);
                     subtopology
                         .into_iter()
-                        .for_each(|s| cx.sources.tell_misplaced(s, misplaced));
+                        .for_each(|s| cx.sources.warn_misplaced(s, misplaced));
                 }
                 work.any = true;
             }
@@ -63,7 +63,7 @@ pub(super) fn fetch(
             Err(e) if e.is_unknown_topic() => {
                 consumer.unassign(&partition);
                 wait_for(task, input, partition, e, config.missing_topic_timeout, now)?;
-                work.wake_by(now + ASK_AGAIN);
+                work.wake_by(now + RETRY_INTERVAL);
             }
             Err(e) if e.class == ErrorClass::Fatal => {
                 let place = (partition.topic.clone(), partition.partition);
@@ -95,7 +95,7 @@ fn check(
         (Resume::Use, Ok(fetched)) => return Ok(Ok(fetched)),
         (Resume::Use, Err(e)) => match consumer.truncated_at(partition) {
             Some(end) => task.truncated(input, end)?,
-            None => refused(task, consumer, cx, (input, partition), &e)?,
+            None => offset_rejected(task, consumer, cx, (input, partition), &e)?,
         },
         (Resume::Reassign, _) => {}
         (Resume::Wait, _) => {
@@ -114,7 +114,7 @@ fn check(
 }
 
 /// Handles OFFSET_OUT_OF_RANGE. During a leader change a broker may reject an offset that exists, so the bounds of the log decide.
-fn refused(
+fn offset_rejected(
     task: &mut Task,
     consumer: &mut dyn Consumer,
     cx: &ThreadContext,
@@ -140,11 +140,11 @@ fn wait_for(
     input: usize,
     partition: TopicPartition,
     error: ClusterError,
-    patience: Duration,
+    timeout: Duration,
     now: Duration,
 ) -> Result<()> {
-    let missing_for = now.saturating_sub(task.is_absent(input, now, now + ASK_AGAIN));
-    if missing_for >= patience {
+    let missing_for = now.saturating_sub(task.is_absent(input, now, now + RETRY_INTERVAL));
+    if missing_for >= timeout {
         let missing = Error::new(
             ErrorKind::MissingSourceTopic,
             "a source topic, or a partition of it, is missing",

@@ -301,7 +301,7 @@ impl Pass<'_> {
 
     fn process(&mut self, task: &mut Task, group: &mut Group, round: &mut Round<'_>) -> Result<usize> {
         if task.graph().table_caches().is_empty() {
-            return Ok(task.process(BATCH, self.now.elapsed, |_| round.goes_on())?.0);
+            return Ok(task.process(BATCH, self.now.elapsed, |_| round.can_continue())?.0);
         }
         self.caches.begin_turn(task);
         if self.caches.blocks(task) {
@@ -310,7 +310,7 @@ impl Pass<'_> {
         }
         let limit = self.caches.limit(task);
         let (records, _) = task.process(BATCH, self.now.elapsed, |graph| {
-            round.goes_on() && limit.is_none_or(|limit| cached_updates(graph) < limit)
+            round.can_continue() && limit.is_none_or(|limit| cached_updates(graph) < limit)
         })?;
         self.caches.relieve(task, round)?;
         self.flush_delayed(task, group)?;

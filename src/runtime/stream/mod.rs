@@ -68,10 +68,10 @@ use crate::{
 const BATCH: usize = 1000;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// How much longer than the transaction timeout a commit may take.
-const BEYOND_THE_TRANSACTION: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// How long the cluster may be unreachable before a thread fails. This is the default `task.timeout.ms` of Kafka
 /// Streams.
-const ENDURANCE: Duration = Duration::from_secs(300);
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What a thread shares with the rest of the instance.
 #[derive(Clone)]
@@ -115,7 +115,7 @@ pub(crate) struct StreamThread {
     offsets: OffsetClient,
     cx: ThreadContext,
     link: MemberLink,
-    news: VecDeque<ToThread>,
+    events: VecDeque<ToThread>,
     /// The standby and warm-up tasks, which the state updater maintains.
     passive: TaskLists,
     asking: Asking,
@@ -150,7 +150,7 @@ pub(crate) struct StreamThread {
     ended: Option<Ended>,
     sent_seen: u64,
     /// Tasks with corrupt state, which is wiped when they are closed.
-    damaged: Vec<String>,
+    corrupt_tasks: Vec<String>,
     backfills: backfill::Backfills,
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
     notes: Notes,
@@ -170,13 +170,13 @@ impl StreamThread {
             exactly_once,
             backoff: BACKOFF,
             // By then the coordinator has aborted an unfinished transaction, so fencing it loses nothing.
-            patience: cx.config.transaction_timeout + BEYOND_THE_TRANSACTION,
-            endurance: ENDURANCE,
+            patience: cx.config.transaction_timeout + COMMIT_TIMEOUT_MARGIN,
+            endurance: TASK_TIMEOUT,
         });
         if exactly_once {
             commit.start_init();
         }
-        cx.state.got_on(cx.index, now.elapsed);
+        cx.state.mark_progress(cx.index, now.elapsed);
         Self {
             slots: BTreeMap::new(),
             consumer,
@@ -184,7 +184,7 @@ impl StreamThread {
             output: Rc::new(output),
             offsets: OffsetClient::new(group),
             link,
-            news: VecDeque::new(),
+            events: VecDeque::new(),
             passive: TaskLists::default(),
             asking: None,
             starts: starts::Starts::default(),
@@ -209,10 +209,10 @@ impl StreamThread {
             failing: None,
             ended: None,
             sent_seen: 0,
-            damaged: Vec::new(),
+            corrupt_tasks: Vec::new(),
             backfills: backfill::Backfills::default(),
             key_migrations: BTreeMap::new(),
-            notes: Notes::new(&cx.metrics.board, cx.index, &cx.config),
+            notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
     }
@@ -247,13 +247,13 @@ impl StreamThread {
         }
         // Shutdown is irreversible: a later scale-up starts a new thread.
         let leaves = self.leaving.is_some() || self.cx.stop.requested_of(self.cx.index);
-        if leaves && self.begins_to_leave(now) {
+        if leaves && self.begin_shutdown(now) {
             return Ok(self.killed());
         }
-        self.news.extend(self.link.news.try_iter());
+        self.events.extend(self.link.events.try_iter());
         self.offsets.pump();
-        self.hear_of_failure()?;
-        if self.commit.is_flushing() && self.news.iter().any(|news| matches!(news, ToThread::Lost)) {
+        self.check_membership_failure()?;
+        if self.commit.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
             // Under at-least-once, only an abort keeps stale values from being written after those of the new owner.
             self.abort(lost());
         }
@@ -273,11 +273,11 @@ impl StreamThread {
             }
             return Ok(Next::Again);
         }
-        if self.handle_news(now)? {
+        if self.handle_events(now)? {
             return Ok(Next::Again);
         }
         if self.leaving.is_some() {
-            return self.wind_up(now);
+            return self.step_shutdown(now);
         }
         if let Some(at) = self.paused_until(now)? {
             return Ok(Next::WaitUntil(at));
@@ -303,12 +303,12 @@ impl StreamThread {
     }
 
     /// Reports a rejected membership without waiting for the first producer, which may never become ready either.
-    fn hear_of_failure(&mut self) -> Result<()> {
-        let failed = |news: &ToThread| matches!(news, ToThread::Failed(_));
+    fn check_membership_failure(&mut self) -> Result<()> {
+        let failed = |event: &ToThread| matches!(event, ToThread::Failed(_));
         if matches!(self.purpose, Purpose::Init)
             && !self.commit.is_idle()
-            && let Some(index) = self.news.iter().position(failed)
-            && let Some(ToThread::Failed(error)) = self.news.remove(index)
+            && let Some(index) = self.events.iter().position(failed)
+            && let Some(ToThread::Failed(error)) = self.events.remove(index)
         {
             return Err(error);
         }
@@ -325,8 +325,8 @@ impl StreamThread {
             }
             Some(cause) => Recovery::Fail(Error::from(cause).caused_by(error)),
             None if can_abort && may_reopen(&error) => {
-                let task = error.context().task.as_deref().filter(|_| is_damage(&error));
-                self.damaged.extend(task.map(str::to_owned));
+                let task = error.context().task.as_deref().filter(|_| is_corruption(&error));
+                self.corrupt_tasks.extend(task.map(str::to_owned));
                 Recovery::Abort(state_failed(&error))
             }
             None if self.output.has_rejected_timestamp()
@@ -410,7 +410,7 @@ fn may_reopen(error: &Error) -> bool {
     failed && error.context().task.is_some()
 }
 
-fn is_damage(error: &Error) -> bool {
+fn is_corruption(error: &Error) -> bool {
     error.state_error().is_some_and(StateError::is_damage)
 }
 

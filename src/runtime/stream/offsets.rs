@@ -12,7 +12,7 @@ use crate::{
 /// Buffers each response until its requester takes it.
 pub(super) struct OffsetClient {
     group: Box<dyn GroupClient>,
-    answers: FxHashMap<RequestId, Result<GroupResponse, ClusterError>>,
+    responses: FxHashMap<RequestId, Result<GroupResponse, ClusterError>>,
     waiting: Vec<RequestId>,
 }
 
@@ -20,7 +20,7 @@ impl OffsetClient {
     pub(super) fn new(group: Box<dyn GroupClient>) -> Self {
         Self {
             group,
-            answers: FxHashMap::default(),
+            responses: FxHashMap::default(),
             waiting: Vec::new(),
         }
     }
@@ -32,7 +32,7 @@ impl OffsetClient {
     }
 
     pub(super) fn cancel(&mut self, id: RequestId) {
-        self.answers.remove(&id);
+        self.responses.remove(&id);
         self.waiting.retain(|w| *w != id);
     }
 
@@ -40,17 +40,17 @@ impl OffsetClient {
         if self.waiting.is_empty() {
             return;
         }
-        while let Some((id, answer)) = self.group.poll() {
+        while let Some((id, response)) = self.group.poll() {
             if self.waiting.contains(&id) {
-                self.answers.insert(id, answer);
+                self.responses.insert(id, response);
             }
         }
     }
 
-    pub(super) fn answer(&mut self, id: RequestId) -> Option<Result<GroupResponse, ClusterError>> {
-        let answer = self.answers.remove(&id)?;
+    pub(super) fn response(&mut self, id: RequestId) -> Option<Result<GroupResponse, ClusterError>> {
+        let response = self.responses.remove(&id)?;
         self.waiting.retain(|w| *w != id);
-        Some(answer)
+        Some(response)
     }
 }
 
@@ -85,7 +85,7 @@ impl CommitIo for Io<'_> {
     }
     fn answer(&mut self, id: RequestId) -> Option<Result<GroupResponse, ClusterError>> {
         self.offsets.pump();
-        self.offsets.answer(id)
+        self.offsets.response(id)
     }
     fn identity(&self) -> Option<GroupIdentity> {
         self.member.identity()

@@ -57,7 +57,7 @@ impl StreamThread {
     fn may_overlap(&self) -> bool {
         let config = &self.cx.config;
         let is_plain = matches!(self.purpose, Purpose::Regular)
-            && self.news.is_empty()
+            && self.events.is_empty()
             && self.leaving.is_none()
             && self.starts.waiting.is_empty()
             && self.key_migrations.is_empty()

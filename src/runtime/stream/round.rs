@@ -51,7 +51,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether there is time for another record. Cheap enough to call after each one.
-    pub(super) fn goes_on(&mut self) -> bool {
+    pub(super) fn can_continue(&mut self) -> bool {
         if let Some(at) = self.pace.look(&mut self.seen) {
             self.advance(at);
         }

@@ -41,7 +41,7 @@ impl StreamThread {
 
     pub(super) fn settle_confirmations(&mut self, now: Now) {
         for (ticket, task, mut opened, request) in std::mem::take(&mut self.starts.confirming) {
-            let Some(response) = self.offsets.answer(request) else {
+            let Some(response) = self.offsets.response(request) else {
                 self.starts.confirming.push((ticket, task, opened, request));
                 continue;
             };

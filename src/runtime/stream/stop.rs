@@ -135,15 +135,15 @@ pub(super) struct Failing {
     left: bool,
 }
 
-const WIND_UP: Duration = Duration::from_secs(3);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a thread may take to stop after another has failed. It could wait forever if the brokers caused the
 /// failure.
-const BESIDE_A_FAILURE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 impl StreamThread {
     /// Starts or continues the shutdown. Returns whether the time for a graceful stop has run out.
-    pub(super) fn begins_to_leave(&mut self, now: Now) -> bool {
+    pub(super) fn begin_shutdown(&mut self, now: Now) -> bool {
         let since = match self.leaving {
             Some(since) => since,
             None => {
@@ -153,11 +153,11 @@ impl StreamThread {
                 *self.leaving.insert(now.elapsed)
             }
         };
-        now.elapsed >= since + BESIDE_A_FAILURE && self.cx.state.error().is_some()
+        now.elapsed >= since + STOP_TIMEOUT_AFTER_FAILURE && self.cx.state.error().is_some()
     }
 
     /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
-    pub(super) fn wind_up(&mut self, now: Now) -> Result<Next> {
+    pub(super) fn step_shutdown(&mut self, now: Now) -> Result<Next> {
         let stays = self.cx.stop.stay.load(SeqCst);
         if (stays || self.commit_is_due(now)) && self.anything_to_commit() {
             self.begin_commit(Purpose::Regular, now)?;
@@ -181,7 +181,7 @@ impl StreamThread {
         self.failing = Some(Failing {
             error,
             action,
-            deadline: now.elapsed + WIND_UP,
+            deadline: now.elapsed + FAILURE_TIMEOUT,
             left: false,
         });
     }
@@ -189,12 +189,12 @@ impl StreamThread {
     /// Releases the remaining tasks, aborts any open transaction so that consumers need not wait for its timeout, and
     /// leaves the group.
     pub(super) fn step_failing(&mut self, now: Now) -> Next {
-        let news: Vec<ToThread> = self.link.news.try_iter().chain(self.news.drain(..)).collect();
+        let events: Vec<ToThread> = self.link.events.try_iter().chain(self.events.drain(..)).collect();
         let Some(failing) = &mut self.failing else {
             return Next::Again;
         };
-        for news in news {
-            match news {
+        for event in events {
+            match event {
                 ToThread::Left => failing.left = true,
                 ToThread::Revoke(_) | ToThread::Assign(_) | ToThread::Lost => {
                     self.link.acknowledge(TaskLists::default());

@@ -65,6 +65,6 @@ pub(super) fn advance(
     task.resume_timers(consumer);
     // Records that waited for the emission are already buffered, so nothing else would wake the thread.
     let was_emitting = task.graph().is_emitting();
-    task.advance_time(now.wall_ms, cx.stop.finished_stages(), || round.goes_on())?;
+    task.advance_time(now.wall_ms, cx.stop.finished_stages(), || round.can_continue())?;
     Ok((was_emitting || task.graph().is_emitting()) && !task.graph().is_full())
 }

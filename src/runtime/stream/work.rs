@@ -134,8 +134,8 @@ fn process(
     let (is_blocked, limit) = (caches.blocks(task), caches.limit(task));
     let batch = if is_blocked { 0 } else { batch };
     let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
-    work.any |= task.poll(|graph| round.goes_on() && has_room(graph))?;
-    let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.goes_on() && has_room(graph))?;
+    work.any |= task.poll(|graph| round.can_continue() && has_room(graph))?;
+    let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.can_continue() && has_room(graph))?;
     work.any |= task.poll(|_| false)?;
     work.any |= records > 0 || is_blocked;
     if let Some(at) = wake_at {

@@ -61,7 +61,7 @@ impl Upkeep {
     /// `running` is true once tasks have been opened, which implies that all internal topics exist.
     pub(super) fn step(&mut self, admin: &mut dyn Admin, running: bool, now: Duration) -> Next {
         if running {
-            self.replicas.look(admin);
+            self.replicas.check(admin);
         }
         let next = self.purge.step(admin, now);
         sooner(next, self.partitions.step(admin, now))

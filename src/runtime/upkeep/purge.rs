@@ -36,7 +36,7 @@ impl Processed {
     }
 
     /// Records a committed offset, if it belongs to a repartition topic.
-    pub(crate) fn is_committed(&self, partition: &TopicPartition, offset: i64) {
+    pub(crate) fn record_commit(&self, partition: &TopicPartition, offset: i64) {
         if self.topics.contains(&partition.topic) {
             self.lock().insert(partition.clone(), offset);
         }
@@ -64,7 +64,7 @@ pub(super) struct Purge {
     processed: Arc<Processed>,
     every: Every,
     /// Whether a permanent failure has been logged.
-    said: bool,
+    has_warned: bool,
 }
 
 impl Purge {
@@ -72,7 +72,7 @@ impl Purge {
         Self {
             processed,
             every: Every::new(interval),
-            said: false,
+            has_warned: false,
         }
     }
 
@@ -103,15 +103,17 @@ impl Purge {
             }
             Err(e) => {
                 self.processed.put_back(offsets);
-                self.say(topic, &e);
+                self.log_failure(topic, &e);
             }
         }
     }
 
     /// Logs a failure. It warns only once, because the usual cause is a missing ACL and the application works without
     /// it.
-    fn say(&mut self, topic: &str, error: &ClusterError) {
-        if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || std::mem::replace(&mut self.said, true) {
+    fn log_failure(&mut self, topic: &str, error: &ClusterError) {
+        if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown)
+            || std::mem::replace(&mut self.has_warned, true)
+        {
             tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");
             return;
         }
@@ -132,16 +134,16 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_committed_last_of_repartition_topics_counts() {
+    fn tracks_latest_commit_of_repartition_topics_only() {
         let processed = Processed {
             topics: BTreeSet::from(["app-words-repartition".into()]),
             committed: Mutex::default(),
         };
-        processed.is_committed(&at("lines"), 9);
-        processed.is_committed(&at("app-words-repartition"), 3);
+        processed.record_commit(&at("lines"), 9);
+        processed.record_commit(&at("app-words-repartition"), 3);
         let taken = processed.take();
         assert_eq!(taken, Offsets::from([(at("app-words-repartition"), 3)]));
-        processed.is_committed(&at("app-words-repartition"), 5);
+        processed.record_commit(&at("app-words-repartition"), 5);
         processed.put_back(taken);
         assert_eq!(processed.take(), Offsets::from([(at("app-words-repartition"), 5)]));
     }

@@ -18,7 +18,7 @@ impl Replicas {
         }
     }
 
-    pub(super) fn look(&mut self, admin: &mut dyn Admin) {
+    pub(super) fn check(&mut self, admin: &mut dyn Admin) {
         let changelogs = std::mem::take(&mut self.changelogs);
         if changelogs.is_empty() {
             return;

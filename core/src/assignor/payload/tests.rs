@@ -35,7 +35,7 @@ fn subscription_of(version: i16, user_data: &str) -> Vec<u8> {
         bytes("00000007"),
         bytes("ffff"),
     ];
-    let behind = owned_on.into_iter().take(version.try_into().unwrap()).flatten();
+    let trailing = owned_on.into_iter().take(version.try_into().unwrap()).flatten();
     let topics = bytes("00000001 0001 72");
     version
         .to_be_bytes()
@@ -43,7 +43,7 @@ fn subscription_of(version: i16, user_data: &str) -> Vec<u8> {
         .chain(topics)
         .chain(length)
         .chain(data)
-        .chain(behind)
+        .chain(trailing)
         .collect()
 }
 
@@ -135,7 +135,7 @@ fn older_envelopes_lack_owned_partitions_and_generation() {
 }
 
 #[test]
-fn no_task_yet_but_a_copy_of_one() {
+fn assignment_with_only_a_standby() {
     let recorded = bytes(
         "0003 00000000 0000004e 0000000b 0000000b
          00000000
@@ -152,7 +152,7 @@ fn no_task_yet_but_a_copy_of_one() {
 }
 
 #[test]
-fn tasks_and_a_copy_of_one() {
+fn assignment_with_active_and_standby_tasks() {
     let recorded = bytes(
         "0003 00000002 0002 696e 00000001 00000001 0010 762d62792d7265706172746974696f6e 00000001 00000001
          00000066 0000000b 0000000b 00000002 00000000 00000001 00000000 00000001 00000001 00000000
@@ -169,7 +169,7 @@ fn tasks_and_a_copy_of_one() {
 }
 
 #[test]
-fn hosts_of_kafka_streams_can_be_asked() {
+fn decodes_java_endpoints() {
     let recorded = bytes(
         "0003 00000002 0002 696e 00000001 00000001 0001 72 00000001 00000000 0000008c
          0000000b 0000000b 00000002 00000000 00000001 00000000 00000001 00000000 00000000
@@ -193,7 +193,7 @@ fn hosts_of_kafka_streams_can_be_asked() {
 }
 
 #[test]
-fn an_old_client_is_told_by_its_version() {
+fn old_protocol_version_is_reported() {
     let old = WITH_ENDPOINT_AND_TAGS.replacen("0000000b", "00000008", 1);
     let error = Subscription::decode(&subscription_of(1, &old)).unwrap_err();
     assert_eq!(error, PayloadError::Version(8));
@@ -204,7 +204,7 @@ fn an_old_client_is_told_by_its_version() {
 }
 
 #[test]
-fn a_plain_consumer_is_no_member_of_ours() {
+fn plain_consumer_is_rejected() {
     assert_eq!(
         Subscription::decode(&bytes("0001 00000000 ffffffff 00000000")),
         Err(PayloadError::Plain)
@@ -212,7 +212,7 @@ fn a_plain_consumer_is_no_member_of_ours() {
 }
 
 #[test]
-fn a_list_takes_no_more_memory_than_its_entries() {
+fn list_count_does_not_drive_allocation() {
     // The count claims two billion topics, but only one follows.
     assert_eq!(
         Subscription::decode(&bytes("0003 7fffffff 0001 61")),
@@ -322,31 +322,31 @@ proptest! {
     #![proptest_config(quick())]
 
     #[test]
-    fn subscriptions_are_read_as_they_were_written(subscription in subscriptions(), behind in vec(any::<u8>(), 0..4)) {
+    fn subscriptions_round_trip(subscription in subscriptions(), trailing in vec(any::<u8>(), 0..4)) {
         let mut encoded = subscription.encode().unwrap();
         let (_, mut envelope) = encoded.split_at(2);
         ConsumerProtocolSubscription::decode(&mut envelope, 3).unwrap();
-        encoded.extend(behind);
+        encoded.extend(trailing);
         prop_assert_eq!(Subscription::decode(&encoded), Ok(subscription));
     }
 
     #[test]
-    fn instructions_are_read_as_they_were_written(instructions in instructions(), behind in vec(any::<u8>(), 0..4)) {
+    fn assignments_round_trip(instructions in instructions(), trailing in vec(any::<u8>(), 0..4)) {
         let mut encoded = instructions.encode().unwrap();
         let (_, mut envelope) = encoded.split_at(2);
         ConsumerProtocolAssignment::decode(&mut envelope, 3).unwrap();
-        encoded.extend(behind);
+        encoded.extend(trailing);
         prop_assert_eq!(Instructions::decode(&encoded), Ok(instructions));
     }
 
     #[test]
-    fn any_bytes_give_a_value_or_an_error(bytes in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..200)) {
         let _ = Subscription::decode(&bytes);
         let _ = Instructions::decode(&bytes);
     }
 
     #[test]
-    fn damaged_bytes_give_a_value_or_an_error(
+    fn corrupt_bytes_do_not_panic(
         subscription in subscriptions(),
         instructions in instructions(),
         (at, value, end) in any::<(prop::sample::Index, u8, prop::sample::Index)>(),

@@ -13,12 +13,12 @@ use crate::{
 /// A changelog that is longer than the acceptable recovery lag.
 const LONG: Option<i64> = Some(1_000_000);
 
-fn active(told: &Instructions) -> Vec<TaskId> {
-    told.active.iter().map(|(task, _)| *task).collect()
+fn active(assignment: &Instructions) -> Vec<TaskId> {
+    assignment.active.iter().map(|(task, _)| *task).collect()
 }
 
-fn standby(told: &Instructions) -> Vec<TaskId> {
-    told.standby.iter().map(|(task, _)| *task).collect()
+fn standby(assignment: &Instructions) -> Vec<TaskId> {
+    assignment.standby.iter().map(|(task, _)| *task).collect()
 }
 
 /// Returns the number of active tasks of each member.
@@ -35,19 +35,19 @@ fn member(id: &str, subscription: &Subscription) -> JoinedMember {
 }
 
 #[test]
-fn the_first_member_gets_everything_at_once() {
+fn first_member_gets_all_tasks_immediately() {
     let mut world = World::new([subtopology(0, 3, None), subtopology(1, 3, LONG)]);
     world.start(1, 1);
-    let told = &world.plan().instructions["001-0"];
+    let assignment = &world.plan().instructions["001-0"];
     assert_eq!(
-        active(told),
+        active(assignment),
         [task(0, 0), task(0, 1), task(0, 2), task(1, 0), task(1, 1), task(1, 2)]
     );
-    assert_eq!((told.join_again_ms, told.error), (None, Instructions::NONE));
+    assert_eq!((assignment.join_again_ms, assignment.error), (None, Instructions::NONE));
 }
 
 #[test]
-fn a_second_member_gets_its_half_once_the_first_has_given_it_back() {
+fn second_member_gets_its_half_after_revocation() {
     let mut world = World::new([subtopology(0, 4, None)]);
     world.start(1, 1);
     world.settle();
@@ -60,11 +60,15 @@ fn a_second_member_gets_its_half_once_the_first_has_given_it_back() {
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]), [task(0, 0), task(0, 1)]);
     assert_eq!(active(&plan.instructions["002-0"]), [task(0, 2), task(0, 3)]);
-    assert!(plan.instructions.values().all(|told| told.join_again_ms.is_none()));
+    assert!(
+        plan.instructions
+            .values()
+            .all(|assignment| assignment.join_again_ms.is_none())
+    );
 }
 
 #[test]
-fn state_is_copied_before_a_task_moves_to_it_and_only_so_much_at_a_time() {
+fn tasks_move_after_a_limited_number_of_warmups() {
     let mut world = World::new([subtopology(0, 8, LONG)]);
     world.start(1, 1);
     world.settle();
@@ -74,18 +78,18 @@ fn state_is_copied_before_a_task_moves_to_it_and_only_so_much_at_a_time() {
         assert_eq!(running(&world), [8 - moved, moved]);
         let warming = if moved < 4 { 2 } else { 0 };
         assert_eq!(standby(&plan.instructions["002-0"]).len(), warming);
-        let looks: Vec<i64> = plan
+        let probes: Vec<i64> = plan
             .instructions
             .values()
-            .filter_map(|told| told.join_again_ms)
+            .filter_map(|assignment| assignment.join_again_ms)
             .collect();
-        assert_eq!(looks, if warming > 0 { vec![NOW_MS + 600_000] } else { vec![] });
+        assert_eq!(probes, if warming > 0 { vec![NOW_MS + 600_000] } else { vec![] });
         world.catch_up();
     }
 }
 
 #[test]
-fn a_copy_that_has_not_caught_up_is_finished_before_others_are_begun() {
+fn warmups_in_progress_finish_before_new_ones_start() {
     let mut world = World::new([subtopology(0, 8, LONG)]);
     world.start(1, 1);
     world.settle();
@@ -105,7 +109,7 @@ fn a_copy_that_has_not_caught_up_is_finished_before_others_are_begun() {
 }
 
 #[test]
-fn standbys_take_over_at_once() {
+fn standbys_take_over_in_one_rebalance() {
     let mut world = World::new([subtopology(0, 9, LONG)]).with_standbys(1);
     (1..=3).for_each(|process| world.start(process, 1));
     world.settle();
@@ -123,7 +127,7 @@ fn standbys_take_over_at_once() {
 }
 
 #[test]
-fn a_process_that_comes_back_gets_the_tasks_it_has_the_state_of() {
+fn restarted_process_gets_the_tasks_of_its_local_state() {
     let mut world = World::new([subtopology(0, 6, LONG)]);
     (1..=3).for_each(|process| world.start(process, 1));
     world.settle();
@@ -136,7 +140,7 @@ fn a_process_that_comes_back_gets_the_tasks_it_has_the_state_of() {
 }
 
 #[test]
-fn an_instance_keeps_its_place_under_another_member_id() {
+fn static_member_keeps_its_tasks_with_a_new_member_id() {
     let mut world = World::new([subtopology(0, 3, None)]);
     world.start(1, 2);
     let tasks = |member_ids: [&str; 2]| {
@@ -188,7 +192,7 @@ fn costly_and_cheap_subtopologies_are_mixed() {
 }
 
 #[test]
-fn copies_are_in_other_zones_as_long_as_there_are_any() {
+fn standbys_are_spread_over_zones() {
     let mut world = World::new([subtopology(0, 12, LONG)]).with_standbys(2);
     for (process, zone) in [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")] {
         world.zones.insert(process, zone.to_owned());
@@ -239,31 +243,31 @@ fn two_claims(generations: [i32; 2]) -> [Vec<TaskId>; 2] {
     let world = World::new([subtopology(0, 1, None), subtopology(1, 1, None)]);
     let owned = world.tasks[&task(0, 0)].inputs.clone();
     let joined = [(1, generations[0]), (2, generations[1])].map(|(process, generation)| {
-        let said = Subscription {
+        let subscription = Subscription {
             owned: owned.clone(),
             generation,
             process_id: [process; 16],
             ..Subscription::default()
         };
-        member(&process.to_string(), &said)
+        member(&process.to_string(), &subscription)
     });
     let plan = plan(&joined, &world.tasks, &world.settings, NOW_MS);
     ["1", "2"].map(|id| active(&plan.instructions[id]))
 }
 
 #[test]
-fn of_two_claims_the_newer_counts() {
+fn claim_of_the_newer_generation_wins() {
     assert_eq!(two_claims([7, 8]), [[task(1, 0)], [task(0, 0)]]);
     assert_eq!(two_claims([8, 7]), [[task(0, 0)], [task(1, 0)]]);
 }
 
 #[test]
-fn of_two_claims_of_one_generation_both_are_given_back() {
+fn conflicting_claims_of_one_generation_are_both_revoked() {
     assert_eq!(two_claims([7, 7]), [vec![], vec![task(1, 0)]]);
 }
 
 #[test]
-fn a_claim_to_a_part_of_a_task_holds_it_back() {
+fn partially_claimed_task_is_withheld() {
     // This happens when a topic moves to another sub-topology.
     let world = World::new([subtopology(0, 1, None)]);
     let [a, b] = [0, 1].map(|at| vec![world.tasks[&task(0, 0)].inputs[at].clone()]);
@@ -278,23 +282,31 @@ fn a_claim_to_a_part_of_a_task_holds_it_back() {
         )
     });
     let plan = plan(&joined, &world.tasks, &world.settings, NOW_MS);
-    assert!(plan.instructions.values().all(|told| told.active.is_empty()));
-    assert!(plan.instructions.values().any(|told| told.join_again_ms == Some(0)));
+    assert!(
+        plan.instructions
+            .values()
+            .all(|assignment| assignment.active.is_empty())
+    );
+    assert!(
+        plan.instructions
+            .values()
+            .any(|assignment| assignment.join_again_ms == Some(0))
+    );
 }
 
 #[test]
-fn unknown_topics_and_tasks_are_passed_over() {
+fn unknown_topics_and_tasks_are_ignored() {
     let mut world = World::new([subtopology(0, 2, LONG)]);
     world.start(1, 1);
-    let mut said = world.subscription("001-0");
-    said.owned = vec![TopicPartition::new(Arc::from("gone"), 3)];
-    said.positions = vec![(task(9, 9), Position::Running), (task(0, -1), Position::At(3))];
-    let plan = plan(&[member("001-0", &said)], &world.tasks, &world.settings, NOW_MS);
+    let mut subscription = world.subscription("001-0");
+    subscription.owned = vec![TopicPartition::new(Arc::from("gone"), 3)];
+    subscription.positions = vec![(task(9, 9), Position::Running), (task(0, -1), Position::At(3))];
+    let plan = plan(&[member("001-0", &subscription)], &world.tasks, &world.settings, NOW_MS);
     assert_eq!(plan, world.plan());
 }
 
 #[test]
-fn a_member_that_is_not_understood_is_named_and_gets_nothing() {
+fn invalid_subscription_is_reported_and_gets_no_tasks() {
     let mut world = World::new([subtopology(0, 2, None)]);
     world.start(1, 1);
     let mut joined = world.joined();
@@ -313,7 +325,7 @@ fn a_member_that_is_not_understood_is_named_and_gets_nothing() {
 }
 
 #[test]
-fn when_one_member_wants_the_application_to_stop_all_are_told() {
+fn shutdown_request_reaches_all_members() {
     let mut world = World::new([subtopology(0, 2, None)]);
     world.start(1, 2);
     let mut joined = world.joined();
@@ -329,11 +341,11 @@ fn when_one_member_wants_the_application_to_stop_all_are_told() {
         error: Instructions::SHUTDOWN,
         ..Instructions::default()
     };
-    assert!(plan.instructions.values().all(|told| *told == stop));
+    assert!(plan.instructions.values().all(|assignment| *assignment == stop));
 }
 
 #[test]
-fn nobody_is_there() {
+fn empty_group_has_an_empty_plan() {
     let world = World::new([subtopology(0, 2, LONG)]);
     assert_eq!(world.plan(), crate::assignor::Plan::default());
 }

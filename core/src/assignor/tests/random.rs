@@ -121,7 +121,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
         -2 => Position::Running,
         sum => Position::At(sum),
     };
-    let said = Subscription {
+    let subscription = Subscription {
         owned: owned.flat_map(|facts| facts.inputs.clone()).collect(),
         generation: *generation,
         process_id: [*process; 16],
@@ -134,7 +134,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
     JoinedMember {
         member_id: at.to_string(),
         instance_id: None,
-        subscription: said.encode().unwrap(),
+        subscription: subscription.encode().unwrap(),
     }
 }
 
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_members_say_nobody_gets_what_another_one_has(claims in claims(), ends in vec(prop::option::of(0..30_000_i64), 2), standbys in 0..3_usize) {
+    fn claimed_tasks_are_never_assigned_to_another_member(claims in claims(), ends in vec(prop::option::of(0..30_000_i64), 2), standbys in 0..3_usize) {
         let mut world = World::new([subtopology(0, 4, Some(1)), subtopology(1, 4, Some(1)), subtopology(2, 4, None)]).with_standbys(standbys);
         for (id, facts) in &mut world.tasks {
             facts.end = ends.get(id.subtopology as usize).copied().flatten();
@@ -179,16 +179,16 @@ proptest! {
         let plan = plan(&members, &world.tasks, &world.settings, 0);
         let mut given = BTreeSet::new();
         for (at, (process, ..)) in claims.iter().enumerate() {
-            let told = &plan.instructions[&at.to_string()];
-            for (id, _) in &told.active {
+            let assignment = &plan.instructions[&at.to_string()];
+            for (id, _) in &assignment.active {
                 prop_assert!(given.insert(*id), "{id:?} has two owners");
                 let claim = |(_, generation, owned, _): &Claims| owned.contains(&(id.subtopology, id.partition)).then_some(*generation);
                 let newest = claims.iter().filter_map(claim).max();
                 let others = claims.iter().enumerate().filter(|(other, _)| *other != at);
-                prop_assert!(newest.is_none() || others.filter_map(|(_, said)| claim(said)).max() < newest, "{id:?} is not free");
+                prop_assert!(newest.is_none() || others.filter_map(|(_, subscription)| claim(subscription)).max() < newest, "{id:?} is not free");
             }
-            for (id, _) in &told.standby {
-                let of_process = claims.iter().enumerate().filter(|(_, said)| said.0 == *process);
+            for (id, _) in &assignment.standby {
+                let of_process = claims.iter().enumerate().filter(|(_, subscription)| subscription.0 == *process);
                 let runs = |(other, _): (usize, &Claims)| plan.instructions[&other.to_string()].active.iter().any(|(task, _)| task == id);
                 prop_assert!(!of_process.into_iter().any(runs), "two copies of {id:?} in a process");
             }

@@ -26,9 +26,9 @@ pub(super) fn always(world: &World, plan: &Plan) {
     let mut read = BTreeSet::new();
     let mut running = BTreeMap::<TaskId, u8>::new();
     let mut copies = BTreeSet::<(TaskId, u8)>::new();
-    for (id, told) in &plan.instructions {
+    for (id, assignment) in &plan.instructions {
         let process = world.threads[id].process;
-        for (task, partitions) in &told.active {
+        for (task, partitions) in &assignment.active {
             assert_eq!(*partitions, world.tasks[task].inputs);
             assert!(running.insert(*task, process).is_none(), "{task:?} has two owners");
             assert!(copies.insert((*task, process)), "two copies of {task:?} in a process");
@@ -40,7 +40,7 @@ pub(super) fn always(world: &World, plan: &Plan) {
                 );
             }
         }
-        for (task, partitions) in &told.standby {
+        for (task, partitions) in &assignment.standby {
             assert_eq!(*partitions, world.tasks[task].inputs);
             assert!(world.is_stateful(task), "a copy of {task:?}, which has no state");
             assert!(copies.insert((*task, process)), "two copies of {task:?} in a process");
@@ -73,8 +73,9 @@ pub(super) fn always(world: &World, plan: &Plan) {
         }
     }
     assert!(warmups <= world.settings.warmups, "{warmups} warm-ups");
-    let looks = |told: &&Instructions| told.join_again_ms == Some(NOW_MS + world.settings.probing_interval_ms);
-    assert!(plan.instructions.values().filter(looks).count() <= 1);
+    let probes =
+        |assignment: &&Instructions| assignment.join_again_ms == Some(NOW_MS + world.settings.probing_interval_ms);
+    assert!(plan.instructions.values().filter(probes).count() <= 1);
 }
 
 /// Checks that the join order does not affect the assignment.

@@ -12,7 +12,7 @@ fn cpu_time() -> Duration {
 }
 
 #[test]
-fn a_thousand_tasks_of_fifty_members_are_shared_out_within_a_moment() {
+fn assigns_a_thousand_tasks_to_fifty_members_quickly() {
     let mut world = World::new((0..4).map(|number| subtopology(number, 250, Some(1_000_000)))).with_standbys(1);
     (0..49).for_each(|process| world.start(process, 1));
     let mut slowest = Duration::ZERO;

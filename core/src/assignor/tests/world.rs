@@ -156,12 +156,12 @@ impl World {
     pub(super) fn follow(&mut self, plan: &Plan) -> bool {
         self.generation += 1;
         let mut again = false;
-        for (id, told) in &plan.instructions {
-            let told = Instructions::decode(&told.encode().unwrap()).unwrap();
-            let active: BTreeSet<TaskId> = told.active.iter().map(|(task, _)| *task).collect();
-            let standby = told.standby.iter().map(|(task, _)| *task).collect();
+        for (id, assignment) in &plan.instructions {
+            let assignment = Instructions::decode(&assignment.encode().unwrap()).unwrap();
+            let active: BTreeSet<TaskId> = assignment.active.iter().map(|(task, _)| *task).collect();
+            let standby = assignment.standby.iter().map(|(task, _)| *task).collect();
             let thread = self.threads.get_mut(id).unwrap();
-            again |= told.join_again_ms == Some(0) || !thread.active.is_subset(&active);
+            again |= assignment.join_again_ms == Some(0) || !thread.active.is_subset(&active);
             *thread = Thread {
                 active,
                 standby,
@@ -212,7 +212,11 @@ impl World {
         for rounds in 0..1_000 {
             let (_, plan) = self.rebalance();
             self.catch_up();
-            if plan.instructions.values().all(|told| told.join_again_ms.is_none()) {
+            if plan
+                .instructions
+                .values()
+                .all(|assignment| assignment.join_again_ms.is_none())
+            {
                 return rounds;
             }
         }

@@ -1,5 +1,5 @@
 //! The state of a classic group member, and the interface for its driver.
-use super::{Answer, ClassicAction, ClassicConfig};
+use super::{ClassicAction, ClassicConfig, Response};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, TaskLists, classic::JoinedGroup},
     membership::{Timing, tasks},
@@ -7,7 +7,7 @@ use crate::{
 
 /// How long the leader retries computing an assignment. Other members cannot commit meanwhile, and some abort their
 /// transaction after five seconds.
-const PLAN_PATIENCE_MS: i64 = 3_000;
+const PLAN_TIMEOUT_MS: i64 = 3_000;
 
 /// The member's stage in the group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +26,12 @@ pub(super) enum Phase {
 
 /// The action that the driver has not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum Pending {
     Nothing,
     /// Commit and close these tasks.
-    GiveBack(TaskLists),
+    Revoke(TaskLists),
     /// Open these tasks. The driver may already have done so.
-    Take(TaskLists),
+    Assign(TaskLists),
     /// Drop all tasks. A join must wait for this, or it would claim lost tasks or immediately get them back.
     Drop,
 }
@@ -46,7 +46,7 @@ pub(super) enum Kind {
 
 /// A request that awaits its response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UnderWay {
+pub(super) struct InFlight {
     pub(super) kind: Kind,
     pub(super) since_ms: i64,
     /// Whether it belongs to a membership that has since ended.
@@ -60,7 +60,7 @@ pub(super) struct Planning {
     since_ms: i64,
     failures: u32,
     /// When to retry.
-    pub(super) again_ms: i64,
+    pub(super) retry_at_ms: i64,
 }
 
 /// A member of a classic group. It is driven like [`Membership`](crate::membership::Membership).
@@ -78,14 +78,14 @@ pub struct ClassicMembership {
     /// The leader's assignments for the next `SyncGroup`.
     pub(super) assignments: Vec<(String, Vec<u8>)>,
 
-    pub(super) asked: Asked,
+    pub(super) pending: Pending,
     /// The tasks that the driver last acknowledged.
     pub(super) owned: TaskLists,
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
     pub(super) assigned_in: i32,
     /// When a join that may still arrive was abandoned: since the last assignment, and before it.
-    pub(super) given_up_ms: Option<i64>,
+    pub(super) abandoned_join_ms: Option<i64>,
     pub(super) outdated_join_ms: Option<i64>,
     /// Set if such a delayed join stood in for this member, which freed its tasks for others. Holds the generation in
     /// which they were assigned.
@@ -95,10 +95,10 @@ pub struct ClassicMembership {
     /// Whether the group is waiting for a claimed task, so that the member must rejoin once it is revoked.
     pub(super) hands_over: bool,
     /// Whether to rejoin as soon as no action is pending.
-    pub(super) wish: bool,
+    pub(super) rejoin_requested: bool,
     pub(super) join_again_ms: i64,
 
-    pub(super) under_way: Option<UnderWay>,
+    pub(super) in_flight: Option<InFlight>,
     /// The earliest time for the next request.
     pub(super) next_ms: i64,
     /// The number of consecutive failed requests.
@@ -110,13 +110,13 @@ pub struct ClassicMembership {
     /// The number of consecutive assignments that omitted this member.
     pub(super) left_out: u32,
     /// The last time that the coordinator is known to have renewed the session.
-    pub(super) heard_ms: i64,
+    pub(super) session_renewed_ms: i64,
     /// Since when the group has had members of another protocol.
-    pub(super) refused_since_ms: Option<i64>,
+    pub(super) rejected_since_ms: Option<i64>,
 
     pub(super) leaving: bool,
     /// Since when a rebalance has been waiting for this member to leave.
-    pub(super) held_up_ms: Option<i64>,
+    pub(super) blocking_since_ms: Option<i64>,
     /// When the first leave was sent.
     pub(super) leave_since_ms: Option<i64>,
     /// The error that caused the member to leave.
@@ -135,42 +135,42 @@ impl ClassicMembership {
             leads: false,
             planning: None,
             assignments: Vec::new(),
-            asked: Asked::Nothing,
+            pending: Pending::Nothing,
             owned: TaskLists::default(),
             target: TaskLists::default(),
             assigned_in: -1,
-            given_up_ms: None,
+            abandoned_join_ms: None,
             outdated_join_ms: None,
             overtaken: None,
             claimed: TaskLists::default(),
             hands_over: false,
-            wish: false,
+            rejoin_requested: false,
             join_again_ms: i64::MAX,
-            under_way: None,
+            in_flight: None,
             next_ms: i64::MIN,
             failures: 0,
             in_doubt_until_ms: i64::MIN,
             fenced_ms: [i64::MIN; 2],
             left_out: 0,
-            heard_ms: i64::MIN,
-            refused_since_ms: None,
+            session_renewed_ms: i64::MIN,
+            rejected_since_ms: None,
             leaving: false,
-            held_up_ms: None,
+            blocking_since_ms: None,
             leave_since_ms: None,
             failure: None,
         }
     }
 
     /// Advances the state machine. `response` is the result of the last request, once it is known.
-    pub fn step(&mut self, now_ms: i64, answer: Option<Result<Answer, ClusterError>>) -> Vec<ClassicAction> {
+    pub fn step(&mut self, now_ms: i64, response: Option<Result<Response, ClusterError>>) -> Vec<ClassicAction> {
         let mut actions = Vec::new();
-        if let Some(answer) = answer
-            && let Some(request) = self.under_way.take()
+        if let Some(response) = response
+            && let Some(request) = self.in_flight.take()
             && self.phase != Phase::Finished
             && !request.outdated
         {
-            match answer {
-                Ok(answer) => self.on_answer(now_ms, request, answer, &mut actions),
+            match response {
+                Ok(response) => self.on_response(now_ms, request, response, &mut actions),
                 Err(error) => self.on_error(now_ms, request, error, &mut actions),
             }
         }
@@ -205,8 +205,8 @@ impl ClassicMembership {
             }
             Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
                 planning.failures += 1;
-                planning.again_ms = now_ms + Timing::default().retry_ms(planning.failures);
-                if now_ms >= planning.since_ms + PLAN_PATIENCE_MS {
+                planning.retry_at_ms = now_ms + Timing::default().retry_ms(planning.failures);
+                if now_ms >= planning.since_ms + PLAN_TIMEOUT_MS {
                     self.join_at(now_ms);
                 }
             }
@@ -217,22 +217,22 @@ impl ClassicMembership {
     /// Reports that the driver has completed its actions and owns exactly these tasks. Call `step` soon after.
     pub fn acknowledge(&mut self, owned: TaskLists) {
         self.owned = tasks::normalized(owned);
-        let done = match &self.asked {
-            Asked::Nothing => true,
-            Asked::GiveBack(lists) => tasks::minus(lists, &self.owned) == *lists,
-            Asked::Take(lists) => tasks::is_empty(&tasks::minus(lists, &self.owned)),
-            Asked::Drop => tasks::is_empty(&self.owned),
+        let done = match &self.pending {
+            Pending::Nothing => true,
+            Pending::Revoke(lists) => tasks::minus(lists, &self.owned) == *lists,
+            Pending::Assign(lists) => tasks::is_empty(&tasks::minus(lists, &self.owned)),
+            Pending::Drop => tasks::is_empty(&self.owned),
         };
         // Otherwise this acknowledges an earlier action, and the latest is still pending.
         if done {
-            self.overtaken = self.overtaken.filter(|_| self.asked != Asked::Drop);
-            self.asked = Asked::Nothing;
+            self.overtaken = self.overtaken.filter(|_| self.pending != Pending::Drop);
+            self.pending = Pending::Nothing;
         }
     }
 
     /// Requests a rebalance, because topics have changed or a replica has caught up. Call `step` soon after.
     pub fn join_again(&mut self) {
-        self.wish = true;
+        self.rejoin_requested = true;
     }
 
     /// Leaves the group: emits [`ClassicAction::Revoke`] for owned tasks, then [`ClassicAction::Left`]. Call `step`
@@ -262,7 +262,7 @@ impl ClassicMembership {
     /// Returns whether the member owns its whole assignment and has no handover pending.
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Stable
-            && self.asked == Asked::Nothing
+            && self.pending == Pending::Nothing
             && self.owned == self.target
             && !self.hands_over
             && !self.leaving
@@ -275,10 +275,10 @@ impl ClassicMembership {
 
     /// Returns the deadline for the next `step`, or `i64::MAX` if only a response or a call can change the state.
     pub fn next_wake_ms(&self) -> i64 {
-        let planning = self.planning.as_ref().map_or(i64::MAX, |planning| planning.again_ms);
+        let planning = self.planning.as_ref().map_or(i64::MAX, |planning| planning.retry_at_ms);
         let request = match self.phase {
             Phase::Finished => return i64::MAX,
-            _ if self.under_way.is_some() || self.must_wait() => i64::MAX,
+            _ if self.in_flight.is_some() || self.must_wait() => i64::MAX,
             Phase::Stable => self.next_ms.min(self.join_due_ms()),
             _ => self.next_ms,
         };
@@ -291,7 +291,7 @@ impl ClassicMembership {
             group,
             since_ms: now_ms,
             failures: 0,
-            again_ms: i64::MAX,
+            retry_at_ms: i64::MAX,
         });
     }
 }

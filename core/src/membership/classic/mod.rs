@@ -2,9 +2,9 @@
 //!
 //! Rebalances are cooperative. A member reports its tasks when it joins and keeps processing them. They are reassigned
 //! only after it has revoked them and rejoined.
-mod answers;
 mod machine;
 mod requests;
+mod responses;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +29,7 @@ pub struct ClassicConfig {
 
 /// A coordinator response, with the assignment decoded.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum Response {
     Joined(JoinedGroup),
     Named(String),
     /// `None` if the leader omitted this member or sent an invalid assignment.

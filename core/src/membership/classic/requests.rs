@@ -1,7 +1,7 @@
 //! Chooses the next action for the driver and the next request to the coordinator.
 use super::{
     ClassicAction,
-    machine::{Asked, ClassicMembership, Kind, Phase, UnderWay},
+    machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
 };
 use crate::{
     cluster::{
@@ -14,28 +14,28 @@ use crate::{
 impl ClassicMembership {
     /// Moves the owned tasks towards the assignment, revoking before assigning.
     pub(super) fn reconcile(&mut self, actions: &mut Vec<ClassicAction>) {
-        if self.asked != Asked::Nothing || self.phase == Phase::Finished {
+        if self.pending != Pending::Nothing || self.phase == Phase::Finished {
             return;
         }
         if self.leaving {
-            self.give_back(self.owned.clone(), actions);
+            self.revoke(self.owned.clone(), actions);
             return;
         }
         // A join invalidates the last assignment. A task opened now would be unclaimed and could go to another member.
         if self.phase != Phase::Stable {
             return;
         }
-        self.give_back(tasks::minus(&self.owned, &self.target), actions);
+        self.revoke(tasks::minus(&self.owned, &self.target), actions);
         let missing = tasks::minus(&self.target, &self.owned);
-        if self.asked == Asked::Nothing && !tasks::is_empty(&missing) {
-            self.asked = Asked::Take(missing.clone());
+        if self.pending == Pending::Nothing && !tasks::is_empty(&missing) {
+            self.pending = Pending::Assign(missing.clone());
             actions.push(ClassicAction::Assign(missing));
         }
     }
 
-    fn give_back(&mut self, lists: TaskLists, actions: &mut Vec<ClassicAction>) {
+    fn revoke(&mut self, lists: TaskLists, actions: &mut Vec<ClassicAction>) {
         if !tasks::is_empty(&lists) {
-            self.asked = Asked::GiveBack(lists.clone());
+            self.pending = Pending::Revoke(lists.clone());
             actions.push(ClassicAction::Revoke(lists));
         }
     }
@@ -44,15 +44,15 @@ impl ClassicMembership {
         if self.phase == Phase::Finished {
             return;
         }
-        if self.leaving && self.asked == Asked::Nothing && tasks::is_empty(&self.owned) {
+        if self.leaving && self.pending == Pending::Nothing && tasks::is_empty(&self.owned) {
             self.send_leave(now_ms, actions);
             return;
         }
-        if let Some(planning) = self.planning.as_mut().filter(|planning| now_ms >= planning.again_ms) {
-            planning.again_ms = i64::MAX;
+        if let Some(planning) = self.planning.as_mut().filter(|planning| now_ms >= planning.retry_at_ms) {
+            planning.retry_at_ms = i64::MAX;
             actions.push(ClassicAction::Plan(planning.group.clone()));
         }
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return;
         }
         if self.phase == Phase::Stable && now_ms >= self.join_due_ms() {
@@ -66,34 +66,34 @@ impl ClassicMembership {
             Phase::Syncing => (
                 Kind::Sync,
                 ClassicAction::Sync(SyncGroup {
-                    identity: self.speaker(self.generation),
+                    identity: self.identity_at(self.generation),
                     protocol: self.protocol.clone(),
                     assignments: self.assignments.clone(),
                 }),
             ),
-            _ => (Kind::Beat, ClassicAction::Beat(self.speaker(self.generation))),
+            _ => (Kind::Beat, ClassicAction::Beat(self.identity_at(self.generation))),
         };
         self.begin(kind, now_ms);
         actions.push(action);
     }
 
     fn join(&mut self) -> ClassicAction {
-        self.claimed = match &self.asked {
-            Asked::Take(lists) => tasks::plus(&self.owned, lists),
+        self.claimed = match &self.pending {
+            Pending::Assign(lists) => tasks::plus(&self.owned, lists),
             _ => self.owned.clone(),
         };
         self.hands_over = false;
-        self.wish = false;
+        self.rejoin_requested = false;
         self.join_again_ms = i64::MAX;
         ClassicAction::Join {
-            identity: self.speaker(self.assigned_in),
+            identity: self.identity_at(self.assigned_in),
             owned: self.claimed.clone(),
         }
     }
 
     /// Sends the leave even while a join is pending, because only the leave ends that wait.
     fn send_leave(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
-        let kind = self.under_way.map(|request| request.kind);
+        let kind = self.in_flight.map(|request| request.kind);
         // The group may know the member before the member knows its ID. The instance ID then identifies it.
         let joined = !self.member_id.is_empty() || kind == Some(Kind::Join);
         if !joined {
@@ -102,19 +102,19 @@ impl ClassicMembership {
             self.leave_since_ms.get_or_insert(now_ms);
             self.planning = None;
             self.begin(Kind::Leave, now_ms);
-            actions.push(ClassicAction::Leave(self.speaker(self.generation)));
+            actions.push(ClassicAction::Leave(self.identity_at(self.generation)));
         }
     }
 
     fn begin(&mut self, kind: Kind, now_ms: i64) {
-        self.under_way = Some(UnderWay {
+        self.in_flight = Some(InFlight {
             kind,
             since_ms: now_ms,
             outdated: false,
         });
     }
 
-    fn speaker(&self, generation: i32) -> ClassicIdentity {
+    fn identity_at(&self, generation: i32) -> ClassicIdentity {
         ClassicIdentity {
             member_id: self.member_id.clone(),
             instance_id: Some(self.config.instance_id.clone()),
@@ -124,25 +124,25 @@ impl ClassicMembership {
 
     /// Returns whether the driver must act before the next request.
     pub(super) fn must_wait(&self) -> bool {
-        self.asked == Asked::Drop && self.phase == Phase::Joining
+        self.pending == Pending::Drop && self.phase == Phase::Joining
     }
 
     /// Returns when a stable member rejoins on its own initiative.
     pub(super) fn join_due_ms(&self) -> i64 {
-        let given_back = || match &self.asked {
-            Asked::Nothing => true,
+        let is_revoked = || match &self.pending {
+            Pending::Nothing => true,
             // The driver may be opening a task that it must revoke next.
-            Asked::Take(lists) => tasks::is_empty(&tasks::minus(lists, &self.target)),
-            Asked::GiveBack(_) | Asked::Drop => false,
+            Pending::Assign(lists) => tasks::is_empty(&tasks::minus(lists, &self.target)),
+            Pending::Revoke(_) | Pending::Drop => false,
         };
         if self.leaving {
             i64::MAX
-        } else if self.hands_over && given_back() {
+        } else if self.hands_over && is_revoked() {
             // The join also claims the tasks that are being opened.
             i64::MIN
-        } else if self.asked != Asked::Nothing {
+        } else if self.pending != Pending::Nothing {
             i64::MAX
-        } else if self.wish {
+        } else if self.rejoin_requested {
             i64::MIN
         } else {
             self.join_again_ms
@@ -152,8 +152,8 @@ impl ClassicMembership {
     /// Returns the estimated time at which the coordinator expires the session.
     pub(super) fn session_end_ms(&self) -> i64 {
         let waits = matches!(
-            self.under_way,
-            Some(UnderWay {
+            self.in_flight,
+            Some(InFlight {
                 kind: Kind::Join | Kind::Sync | Kind::Leave,
                 ..
             })
@@ -162,7 +162,9 @@ impl ClassicMembership {
             Phase::Finished => i64::MAX,
             // The session does not expire while a join or a sync is pending.
             _ if waits || self.member_id.is_empty() => i64::MAX,
-            _ => self.heard_ms.saturating_add(i64::from(self.config.session_timeout_ms)),
+            _ => self
+                .session_renewed_ms
+                .saturating_add(i64::from(self.config.session_timeout_ms)),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Checks the exact actions of a member against scripted broker responses.
-mod looks;
+mod audit;
 
 use std::{fmt::Write, sync::Arc};
 
@@ -92,8 +92,8 @@ impl Script {
         }
     }
 
-    fn step(&mut self, answer: Option<crate::cluster::Result<HeartbeatResponse>>) -> &mut Self {
-        let actions = self.member.step(self.now_ms, answer);
+    fn step(&mut self, result: Option<crate::cluster::Result<HeartbeatResponse>>) -> &mut Self {
+        let actions = self.member.step(self.now_ms, result);
         self.log
             .extend(actions.iter().map(|action| format!("{} {}", self.now_ms, show(action))));
         self
@@ -106,11 +106,11 @@ impl Script {
         self.step(None)
     }
 
-    fn answer(&mut self, epoch: i32, assigned: Option<&[i32]>) -> &mut Self {
-        self.answer_with(epoch, assigned, &[])
+    fn respond(&mut self, epoch: i32, assigned: Option<&[i32]>) -> &mut Self {
+        self.respond_with(epoch, assigned, &[])
     }
 
-    fn answer_with(&mut self, epoch: i32, assigned: Option<&[i32]>, status: &[(i8, &str)]) -> &mut Self {
+    fn respond_with(&mut self, epoch: i32, assigned: Option<&[i32]>, status: &[(i8, &str)]) -> &mut Self {
         self.now_ms += 1;
         let response = HeartbeatResponse {
             member_epoch: epoch,
@@ -151,9 +151,9 @@ impl Script {
         let mut script = Self::new("a");
         script
             .wake()
-            .answer(2, Some(partitions))
+            .respond(2, Some(partitions))
             .owns(partitions)
-            .answer(2, None);
+            .respond(2, None);
         script.log.clear();
         assert!(script.member.is_settled());
         script
@@ -164,33 +164,33 @@ impl Script {
 fn two_members_share_the_tasks_without_ever_owning_one_twice() {
     let (mut a, mut b) = (Script::new("a"), Script::new("b"));
     a.now_ms = 10;
-    a.step(None).answer(2, Some(&[0, 1, 2, 3]));
+    a.step(None).respond(2, Some(&[0, 1, 2, 3]));
     a.check(&["10 join", "11 ASSIGN [0_0 0_1 0_2 0_3]"]);
-    a.owns(&[0, 1, 2, 3]).answer(2, None);
+    a.owns(&[0, 1, 2, 3]).respond(2, None);
     a.check(&["11 beat 2 owned [0_0 0_1 0_2 0_3]"]);
 
     b.now_ms = 100;
-    b.step(None).answer(3, Some(&[])).wake();
+    b.step(None).respond(3, Some(&[])).wake();
     b.check(&["100 join", "201 beat 3 owned []"]);
 
     // A revocation does not advance the epoch, but its acknowledgement does.
-    a.wake().answer(2, Some(&[0, 1]));
+    a.wake().respond(2, Some(&[0, 1]));
     a.check(&["1012 beat 2", "1013 REVOKE [0_2 0_3]"]);
-    a.owns(&[0, 1]).answer(3, None);
+    a.owns(&[0, 1]).respond(3, None);
     a.check(&["1013 beat 2 owned [0_0 0_1]"]);
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(3));
 
-    b.answer(3, Some(&[2, 3])).owns(&[2, 3]).answer(3, None);
+    b.respond(3, Some(&[2, 3])).owns(&[2, 3]).respond(3, None);
     b.check(&["202 ASSIGN [0_2 0_3]", "202 beat 3 owned [0_2 0_3]"]);
     assert!(a.member.is_settled() && b.member.is_settled());
 
-    a.leave().owns(&[]).answer(-1, None);
+    a.leave().owns(&[]).respond(-1, None);
     a.check(&["1014 REVOKE [0_0 0_1]", "1014 leave", "1015 LEFT"]);
     assert_eq!(a.member.identity(), None);
     b.wake()
-        .answer(4, Some(&[0, 1, 2, 3]))
+        .respond(4, Some(&[0, 1, 2, 3]))
         .owns(&[0, 1, 2, 3])
-        .answer(4, None);
+        .respond(4, None);
     b.check(&[
         "1203 beat 3",
         "1204 ASSIGN [0_0 0_1]",
@@ -199,7 +199,7 @@ fn two_members_share_the_tasks_without_ever_owning_one_twice() {
 }
 
 #[test]
-fn a_lost_answer_makes_the_member_commit_give_back_and_rejoin_under_the_same_id() {
+fn lost_response_causes_revocation_and_rejoin_with_the_same_id() {
     let mut a = Script::settled(&[0, 1]);
     let start_ms = a.now_ms;
     a.wake()
@@ -217,64 +217,64 @@ fn a_lost_answer_makes_the_member_commit_give_back_and_rejoin_under_the_same_id(
         ]
     );
     // The coordinator is back and sends no assignment, but the lost response may have had one.
-    a.answer(3, None);
+    a.respond(3, None);
     assert_eq!(
         a.member.identity().map(|i| i.member_epoch),
         Some(3),
         "the last commit needs the epoch of the moment"
     );
-    a.owns(&[]).answer(3, Some(&[0, 1, 2]));
+    a.owns(&[]).respond(3, Some(&[0, 1, 2]));
     let t = start_ms + 1_303;
     a.check(&[
         &format!("{t} REVOKE [0_0 0_1]"),
         &format!("{t} join"),
         &format!("{} ASSIGN [0_0 0_1 0_2]", t + 1),
     ]);
-    a.owns(&[0, 1, 2]).answer(3, None);
+    a.owns(&[0, 1, 2]).respond(3, None);
     assert!(a.member.is_settled());
 }
 
 /// The stale response would restore the old membership, in which the group believes that the member owns the tasks that
 /// it has dropped.
 #[test]
-fn an_answer_from_before_the_rejoin_does_not_cancel_it() {
+fn stale_response_does_not_cancel_a_rejoin() {
     let mut a = Script::settled(&[0, 1]);
-    a.wake().fail(ErrorClass::Retry, -195).wake().answer(2, None);
+    a.wake().fail(ErrorClass::Retry, -195).wake().respond(2, None);
     // A heartbeat is sent while the driver commits and revokes.
     a.wake();
     a.log.clear();
     a.owns(&[]);
     a.check(&[]);
     let t = a.now_ms;
-    a.answer(2, None);
-    a.answer(2, Some(&[0, 1]));
+    a.respond(2, None);
+    a.respond(2, Some(&[0, 1]));
     a.check(&[&format!("{} join", t + 1), &format!("{} ASSIGN [0_0 0_1]", t + 2)]);
 }
 
 #[test]
-fn lists_in_the_next_answer_end_the_doubt_without_a_rejoin() {
+fn assignment_in_the_next_response_avoids_a_rejoin() {
     let mut a = Script::settled(&[0, 1]);
     a.wake().fail(ErrorClass::Unknown, -185).wake();
     a.log.clear();
-    a.answer(2, Some(&[0]));
+    a.respond(2, Some(&[0]));
     let t = a.now_ms;
-    a.owns(&[0]).answer(3, None);
+    a.owns(&[0]).respond(3, None);
     a.check(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2 owned [0_0]")]);
     assert!(a.member.is_settled());
 }
 
 /// The group treats an omitted task as released, and would assign it to a second member.
 #[test]
-fn what_the_driver_is_about_to_take_counts_as_owned() {
+fn pending_tasks_are_reported_as_owned() {
     let mut a = Script::new("a");
-    a.step(None).answer(2, Some(&[0, 1]));
+    a.step(None).respond(2, Some(&[0, 1]));
     let since = a.log.len();
     a.wake().fail(ErrorClass::Unknown, -185).wake();
     let beats: Vec<_> = a.log[since..].iter().filter(|line| line.contains("owned")).collect();
     assert_eq!(beats.len(), 1, "{:?}", a.log);
     assert!(beats[0].ends_with("beat 2 owned [0_0 0_1]"), "{}", beats[0]);
     // The group revokes one task meanwhile. The driver must acknowledge the assignment before the revocation.
-    a.answer(2, Some(&[0]));
+    a.respond(2, Some(&[0]));
     a.log.clear();
     let t = a.now_ms;
     a.owns(&[0, 1]);
@@ -283,9 +283,9 @@ fn what_the_driver_is_about_to_take_counts_as_owned() {
 
 /// The tasks are lost while the acknowledgement of an earlier action is in flight.
 #[test]
-fn an_acknowledgement_of_something_older_does_not_count() {
+fn stale_acknowledgement_is_ignored() {
     let mut a = Script::new("a");
-    a.step(None).answer(2, Some(&[0]));
+    a.step(None).respond(2, Some(&[0]));
     a.wake().fail(ErrorClass::Migrated, 110);
     a.log.clear();
     a.owns(&[0]);
@@ -296,13 +296,13 @@ fn an_acknowledgement_of_something_older_does_not_count() {
 }
 
 #[test]
-fn a_refused_beat_loses_nothing() {
+fn rejected_heartbeat_keeps_the_tasks() {
     for code in [14, 15, 16, -187] {
         let mut a = Script::settled(&[0, 1]);
         a.wake().fail(ErrorClass::Retry, code).wake();
         let last = a.log.last().cloned().unwrap_or_default();
         assert!(last.ends_with("beat 2"), "after {code}: {last}");
-        a.answer(2, None);
+        a.respond(2, None);
         assert!(a.member.is_settled());
     }
 }
@@ -320,7 +320,7 @@ fn a_fenced_member_drops_everything_before_it_rejoins() {
         a.step(None);
         a.check(&[&format!("{t} LOST")]);
         assert_eq!(a.member.next_wake_ms(), i64::MAX, "waits for the driver");
-        a.owns(&[]).answer(7, Some(&[1]));
+        a.owns(&[]).respond(7, Some(&[1]));
         a.check(&[&format!("{} join", t + 10_000), &format!("{} ASSIGN [0_1]", t + 10_001)]);
     }
 }
@@ -360,10 +360,10 @@ fn beats_eagerly_while_the_broker_reports_a_status() {
     let mut a = Script::new("a");
     a.now_ms = 0;
     a.step(None)
-        .answer_with(1, Some(&[]), &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
+        .respond_with(1, Some(&[]), &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
     a.wake()
-        .answer_with(1, None, &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
-    a.wake().answer(2, Some(&[0]));
+        .respond_with(1, None, &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
+    a.wake().respond(2, Some(&[0]));
     a.check(&[
         "0 join",
         "1 STATUS [MissingInternalTopics, AssignmentDelayed]",
@@ -375,12 +375,12 @@ fn beats_eagerly_while_the_broker_reports_a_status() {
 }
 
 #[test]
-fn goes_on_beating_while_the_driver_works_but_reports_only_what_it_confirmed() {
+fn heartbeats_continue_but_report_only_acknowledged_tasks() {
     let mut a = Script::settled(&[0, 1]);
-    a.wake().answer(2, Some(&[0]));
+    a.wake().respond(2, Some(&[0]));
     a.log.clear();
     let t = a.now_ms;
-    a.wake().answer(2, None);
+    a.wake().respond(2, None);
     a.check(&[&format!("{} beat 2", t + 100)]);
     a.owns(&[0]);
     a.check(&[&format!("{} beat 2 owned [0_0]", t + 101)]);
@@ -390,11 +390,11 @@ fn goes_on_beating_while_the_driver_works_but_reports_only_what_it_confirmed() {
 fn a_failed_acknowledgement_is_sent_again() {
     let mut a = Script::settled(&[0, 1]);
     a.wake()
-        .answer(2, Some(&[0]))
+        .respond(2, Some(&[0]))
         .owns(&[0])
         .fail(ErrorClass::Retry, 16)
         .wake()
-        .answer(3, None);
+        .respond(3, None);
     assert!(
         a.log.iter().filter(|line| line.ends_with("beat 2 owned [0_0]")).count() == 2,
         "{:?}",
@@ -404,10 +404,10 @@ fn a_failed_acknowledgement_is_sent_again() {
 }
 
 #[test]
-fn leaving_before_the_first_answer_waits_for_it_and_then_leaves() {
+fn leave_waits_for_the_join_response() {
     let mut a = Script::new("a");
     a.now_ms = 0;
-    a.step(None).leave().answer(2, Some(&[0, 1])).answer(-1, None);
+    a.step(None).leave().respond(2, Some(&[0, 1])).respond(-1, None);
     a.check(&["0 join", "1 leave", "2 LEFT"]);
 
     let mut never = Script::new("b");
@@ -417,7 +417,7 @@ fn leaving_before_the_first_answer_waits_for_it_and_then_leaves() {
 }
 
 #[test]
-fn leaving_ends_whatever_the_answer_is() {
+fn failed_leave_still_ends_the_membership() {
     let mut a = Script::settled(&[0]);
     a.leave().owns(&[]).fail(ErrorClass::Retry, -195);
     assert_eq!(a.log.last().map(|line| line.ends_with("LEFT")), Some(true));
@@ -433,21 +433,21 @@ fn a_member_fenced_while_it_leaves_is_out() {
 }
 
 #[test]
-fn leaving_in_doubt_still_takes_leave() {
+fn leave_is_sent_despite_an_uncertain_assignment() {
     let mut a = Script::settled(&[0]);
-    a.wake().fail(ErrorClass::Retry, -195).wake().answer(2, None).leave();
+    a.wake().fail(ErrorClass::Retry, -195).wake().respond(2, None).leave();
     a.log.clear();
-    a.owns(&[]).answer(-1, None);
+    a.owns(&[]).respond(-1, None);
     let t = a.now_ms;
     a.check(&[&format!("{} leave", t - 1), &format!("{t} LEFT")]);
 }
 
 #[test]
-fn the_shutdown_of_all_members_is_asked_for_and_reported() {
+fn application_shutdown_is_requested_and_reported() {
     let mut a = Script::settled(&[0]);
     a.member.request_shutdown();
     let t = a.now_ms;
-    a.step(None).answer_with(2, None, &[(4, "stop")]);
+    a.step(None).respond_with(2, None, &[(4, "stop")]);
     a.check(&[
         &format!("{t} beat 2 shutdown"),
         &format!("{} STATUS [ShutdownApplication]", t + 1),

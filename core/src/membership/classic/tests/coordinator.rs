@@ -51,10 +51,10 @@ pub(super) struct Coordinator {
     ids: u32,
     /// Whether the broker supports `JoinGroup` version 9, which notifies a restarted leader that it still leads.
     pub(super) skips_assignment: bool,
-    pub(super) answers: Vec<(Token, Result<ClassicResponse>)>,
+    pub(super) responses: Vec<(Token, Result<ClassicResponse>)>,
 }
 
-pub(super) fn refusal(code: i32) -> ClusterError {
+pub(super) fn error_of(code: i32) -> ClusterError {
     let class = match code {
         14..=16 | ..0 => ErrorClass::Retry,
         _ => ErrorClass::Fatal,
@@ -78,7 +78,7 @@ impl Coordinator {
             broker: 0,
             ids: 0,
             skips_assignment: true,
-            answers: Vec::new(),
+            responses: Vec::new(),
         }
     }
 
@@ -105,7 +105,7 @@ impl Coordinator {
         self.broker += 1;
         for member in self.group.members.values() {
             let waiting = member.join.iter().chain(&member.sync);
-            self.answers.extend(waiting.map(|token| (*token, Err(refusal(16)))));
+            self.responses.extend(waiting.map(|token| (*token, Err(error_of(16)))));
         }
         self.group = self.stored.clone();
         for member in self.group.members.values_mut() {
@@ -141,18 +141,18 @@ impl Coordinator {
 
     pub(super) fn handle(&mut self, now_ms: i64, token: Token, request: ClassicRequest) {
         if now_ms < self.away_until_ms {
-            self.answers.push((token, Err(refusal(16))));
+            self.responses.push((token, Err(error_of(16))));
             return;
         }
-        let answer = match request {
+        let response = match request {
             ClassicRequest::Join(join) => self.join(now_ms, token, join),
             ClassicRequest::Sync(sync) => self.sync(now_ms, token, sync),
             ClassicRequest::Beat(identity) => self.beat(now_ms, &identity).map(Some),
             ClassicRequest::Leave(identity) => self.leave(now_ms, identity).map(Some),
             _ => unreachable!(),
         };
-        if let Some(answer) = answer.transpose() {
-            self.answers.push((token, answer));
+        if let Some(response) = response.transpose() {
+            self.responses.push((token, response));
         }
     }
 
@@ -167,9 +167,9 @@ impl Coordinator {
             .instance(&identity.instance_id)
             .is_some_and(|id| id != identity.member_id)
         {
-            return Err(refusal(82));
+            return Err(error_of(82));
         }
-        self.group.members.get_mut(&identity.member_id).ok_or(refusal(25))
+        self.group.members.get_mut(&identity.member_id).ok_or(error_of(25))
     }
 
     fn join(&mut self, now_ms: i64, token: Token, join: JoinGroup) -> Result<Option<ClassicResponse>> {
@@ -184,7 +184,7 @@ impl Coordinator {
             if let Some(old) = &former {
                 member = self.group.members.remove(old).unwrap();
                 let waiting = member.join.take().into_iter().chain(member.sync.take());
-                self.answers.extend(waiting.map(|token| (token, Err(refusal(82)))));
+                self.responses.extend(waiting.map(|token| (token, Err(error_of(82)))));
             }
             self.group.members.insert(id.clone(), member);
             false
@@ -192,7 +192,7 @@ impl Coordinator {
             self.member(&join.identity)?.subscription == join.protocols[0].1
         };
         let leads = former.as_ref().unwrap_or(&id) == &self.group.leader;
-        let told = match &former {
+        let reported_leader = match &former {
             Some(old) if leads && !self.skips_assignment => old.clone(),
             _ if leads => id.clone(),
             _ => self.group.leader.clone(),
@@ -216,7 +216,7 @@ impl Coordinator {
                 self.stored = self.group.clone();
             }
             let mut joined = self.joined(&id, leads);
-            joined.leader = told;
+            joined.leader = reported_leader;
             joined.skip_assignment = leads && former.is_some() && self.skips_assignment;
             return Ok(Some(ClassicResponse::Joined(joined)));
         }
@@ -251,14 +251,14 @@ impl Coordinator {
         for member in self.group.members.values_mut() {
             if let Some(token) = member.sync.take() {
                 member.expires_ms = now_ms + member.session_ms;
-                self.answers.push((token, Err(refusal(27))));
+                self.responses.push((token, Err(error_of(27))));
             }
             member.synced = false;
             member.assignment.clear();
         }
         self.group.state = State::Preparing;
-        let patience_ms = self.group.members.values().map(|m| m.rebalance_ms).max();
-        self.until_ms = now_ms + patience_ms.unwrap_or(0);
+        let timeout_ms = self.group.members.values().map(|m| m.rebalance_ms).max();
+        self.until_ms = now_ms + timeout_ms.unwrap_or(0);
     }
 
     fn complete_if_all_joined(&mut self, now_ms: i64) {
@@ -272,8 +272,8 @@ impl Coordinator {
         self.group
             .members
             .retain(|_, m| m.join.is_some() || m.instance_id.is_some());
-        let patience_ms = self.group.members.values().map(|m| m.rebalance_ms).max();
-        self.until_ms = patience_ms.map_or(i64::MAX, |patience_ms| now_ms + patience_ms);
+        let timeout_ms = self.group.members.values().map(|m| m.rebalance_ms).max();
+        self.until_ms = timeout_ms.map_or(i64::MAX, |timeout_ms| now_ms + timeout_ms);
         let mut there = self
             .group
             .members
@@ -298,7 +298,7 @@ impl Coordinator {
             let member = self.group.members.get_mut(&id).unwrap();
             if let Some(token) = member.join.take() {
                 member.expires_ms = now_ms + member.session_ms;
-                self.answers.push((token, Ok(ClassicResponse::Joined(joined))));
+                self.responses.push((token, Ok(ClassicResponse::Joined(joined))));
             }
         }
     }
@@ -308,8 +308,8 @@ impl Coordinator {
         let leads = sync.identity.member_id == self.group.leader;
         let member = self.member(&sync.identity)?;
         match state {
-            _ if sync.identity.generation != generation => return Err(refusal(22)),
-            State::Preparing | State::Empty => return Err(refusal(27)),
+            _ if sync.identity.generation != generation => return Err(error_of(22)),
+            State::Preparing | State::Empty => return Err(error_of(27)),
             State::Completing => member.sync = Some(token),
             State::Stable => {
                 member.synced = true;
@@ -325,7 +325,7 @@ impl Coordinator {
                     member.synced = true;
                     member.expires_ms = now_ms + member.session_ms;
                     let synced = ClassicResponse::Synced(member.assignment.clone());
-                    self.answers.push((token, Ok(synced)));
+                    self.responses.push((token, Ok(synced)));
                 }
             }
             self.group.state = State::Stable;
@@ -338,18 +338,18 @@ impl Coordinator {
         let (state, generation) = (self.group.state, self.group.generation);
         let member = self.member(identity)?;
         if identity.generation != generation {
-            return Err(refusal(22));
+            return Err(error_of(22));
         }
         member.expires_ms = now_ms + member.session_ms;
         match state {
-            State::Preparing => Err(refusal(27)),
+            State::Preparing => Err(error_of(27)),
             _ => Ok(ClassicResponse::Beaten),
         }
     }
 
     fn leave(&mut self, now_ms: i64, mut identity: ClassicIdentity) -> Result<ClassicResponse> {
         if identity.member_id.is_empty() {
-            identity.member_id = self.instance(&identity.instance_id).ok_or(refusal(25))?;
+            identity.member_id = self.instance(&identity.instance_id).ok_or(error_of(25))?;
         }
         self.member(&identity)?;
         self.remove(now_ms, &identity.member_id);
@@ -361,7 +361,7 @@ impl Coordinator {
             return;
         };
         let waiting = member.join.into_iter().chain(member.sync);
-        self.answers.extend(waiting.map(|token| (token, Err(refusal(25)))));
+        self.responses.extend(waiting.map(|token| (token, Err(error_of(25)))));
         if self.group.state != State::Preparing {
             self.prepare(now_ms);
         }

@@ -40,7 +40,7 @@ pub(super) fn assigned(now_ms: i64, bytes: &[u8]) -> Option<Assigned> {
     })
 }
 
-pub(super) fn share_out(group: &JoinedGroup, partitions: u8) -> Vec<(String, Vec<u8>)> {
+pub(super) fn assign(group: &JoinedGroup, partitions: u8) -> Vec<(String, Vec<u8>)> {
     let mut owners: BTreeMap<u8, (i32, &str)> = BTreeMap::new();
     for member in &group.members {
         let generation = i32::from_be_bytes(member.subscription[1..5].try_into().unwrap());
@@ -60,12 +60,12 @@ pub(super) fn share_out(group: &JoinedGroup, partitions: u8) -> Vec<(String, Vec
     let mut plan: BTreeMap<&str, (bool, Tasks)> = members.iter().map(|id| (*id, (false, Tasks::new()))).collect();
     let mut free: Vec<u8> = (0..partitions).filter(|task| !owners.contains_key(task)).collect();
     for (rank, id) in members.iter().enumerate() {
-        let (gives_back, tasks) = plan.get_mut(id).unwrap();
+        let (revokes, tasks) = plan.get_mut(id).unwrap();
         for (task, _) in owners.iter().filter(|(_, (_, owner))| owner == id) {
             if tasks.len() < share(rank) {
                 tasks.insert(*task);
             } else {
-                *gives_back = true;
+                *revokes = true;
             }
         }
     }
@@ -75,7 +75,7 @@ pub(super) fn share_out(group: &JoinedGroup, partitions: u8) -> Vec<(String, Vec
             tasks.insert(free.remove(0));
         }
     }
-    let bytes = |(gives_back, tasks): (bool, Tasks)| [gives_back.into()].into_iter().chain(tasks).collect();
+    let bytes = |(revokes, tasks): (bool, Tasks)| [revokes.into()].into_iter().chain(tasks).collect();
     plan.into_iter()
         .map(|(id, what)| (id.to_owned(), bytes(what)))
         .collect()

@@ -2,8 +2,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    coordinator::{Token, refusal},
-    leader::{Tasks, assigned, lists, share_out, subscription, tasks},
+    coordinator::{Token, error_of},
+    leader::{Tasks, assign, assigned, lists, subscription, tasks},
     world::{BEAT_MS, Event, REBALANCE_MS, SESSION_MS, World},
 };
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
         Result, TaskLists,
         classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
     },
-    membership::classic::{Answer, ClassicAction, ClassicConfig, ClassicMembership},
+    membership::classic::{ClassicAction, ClassicConfig, ClassicMembership, Response},
 };
 
 #[derive(Clone, Debug)]
@@ -113,12 +113,12 @@ impl World {
         }
     }
 
-    pub(super) fn step(&mut self, number: usize, answer: Option<Result<Answer>>) {
+    pub(super) fn step(&mut self, number: usize, response: Option<Result<Response>>) {
         let actor = self.actors.get_mut(&number).unwrap();
         if actor.end.is_some() {
             return;
         }
-        for action in actor.machine.step(self.now_ms, answer) {
+        for action in actor.machine.step(self.now_ms, response) {
             let actor = self.actors.get_mut(&number).unwrap();
             actor.log.push((self.now_ms, action.clone()));
             match action {
@@ -144,8 +144,8 @@ impl World {
                 ClassicAction::Leave(identity) => self.request(number, ClassicRequest::Leave(identity), 2_000),
                 ClassicAction::Plan(group) => {
                     let plan = match self.random.percent(self.faults.plan_fails) {
-                        true => Err(refusal(-185)),
-                        false => Ok(share_out(&group, self.partitions)),
+                        true => Err(error_of(-185)),
+                        false => Ok(assign(&group, self.partitions)),
                     };
                     let delay_ms = self.random.below(self.faults.plan_ms);
                     self.after(delay_ms, number, Event::Planned(group.generation, plan));
@@ -201,13 +201,13 @@ impl World {
     }
 }
 
-pub(super) fn read(now_ms: i64, response: ClassicResponse) -> Answer {
+pub(super) fn read(now_ms: i64, response: ClassicResponse) -> Response {
     match response {
-        ClassicResponse::Joined(group) => Answer::Joined(group),
-        ClassicResponse::Named(id) => Answer::Named(id),
-        ClassicResponse::Synced(bytes) => Answer::Synced(assigned(now_ms, &bytes)),
-        ClassicResponse::Beaten => Answer::Beaten,
-        ClassicResponse::Left => Answer::Left,
+        ClassicResponse::Joined(group) => Response::Joined(group),
+        ClassicResponse::Named(id) => Response::Named(id),
+        ClassicResponse::Synced(bytes) => Response::Synced(assigned(now_ms, &bytes)),
+        ClassicResponse::Beaten => Response::Beaten,
+        ClassicResponse::Left => Response::Left,
         _ => unreachable!(),
     }
 }

@@ -52,7 +52,7 @@ fn tasks_of_a_killed_member_run_elsewhere_after_its_session() {
 }
 
 #[test]
-fn a_leader_may_die_before_and_after_its_word_has_arrived() {
+fn group_survives_leader_failure_in_every_state() {
     for dies_in in [State::Preparing, State::Completing, State::Stable] {
         let (mut world, members) = group(&["a", "b", "c"]);
         world.faults.plan_ms = 200;
@@ -65,7 +65,7 @@ fn a_leader_may_die_before_and_after_its_word_has_arrived() {
 }
 
 #[test]
-fn a_restarted_member_finds_its_tasks_again_and_nobody_notices() {
+fn static_member_restart_causes_no_rebalance() {
     for skips_assignment in [true, false] {
         let (mut world, members) = group(&["a", "b"]);
         world.coordinator.skips_assignment = skips_assignment;
@@ -101,7 +101,7 @@ fn a_restarted_leader_leads_again() {
 /// The restarted member inherits an assignment without the revoked tasks, and no other member would request a
 /// rebalance.
 #[test]
-fn a_member_restarted_while_it_gives_tasks_back_does_not_leave_them_lying() {
+fn restart_during_revocation_completes_the_handover() {
     let (mut world, members) = group(&["a"]);
     world.start("b");
     world.faults.driver_ms = 1_000;
@@ -157,7 +157,7 @@ fn a_leader_that_plans_for_longer_than_a_session_stays() {
 
 /// The rebalance completes without the slow member's tasks, which are reassigned only once they are closed.
 #[test]
-fn a_member_may_be_slower_than_the_rebalance_time_out() {
+fn revocation_may_outlast_the_rebalance_timeout() {
     let (mut world, members) = group(&["a", "b"]);
     world.faults.driver_ms = 3 * i64::from(REBALANCE_MS);
     world.actors.get_mut(&members[1]).unwrap().machine.leave();

@@ -1,6 +1,6 @@
 //! Checks the exact actions of one member against scripted coordinator responses.
 use super::{
-    coordinator::refusal,
+    coordinator::error_of,
     leader::lists,
     show::show,
     world::{BEAT_MS, SESSION_MS},
@@ -10,7 +10,7 @@ use crate::{
         ClusterError, ErrorClass, Result,
         classic::{JoinedGroup, JoinedMember},
     },
-    membership::classic::{Answer, Assigned, ClassicConfig, ClassicMembership},
+    membership::classic::{Assigned, ClassicConfig, ClassicMembership, Response},
 };
 
 struct Script {
@@ -36,8 +36,8 @@ impl Script {
         script
     }
 
-    fn step(&mut self, answer: Option<Result<Answer>>) -> &mut Self {
-        let actions = self.member.step(self.now_ms, answer);
+    fn step(&mut self, response: Option<Result<Response>>) -> &mut Self {
+        let actions = self.member.step(self.now_ms, response);
         self.log.extend(actions.iter().map(show));
         self
     }
@@ -49,14 +49,14 @@ impl Script {
         self.step(None)
     }
 
-    fn answer(&mut self, answer: Answer) -> &mut Self {
+    fn respond(&mut self, response: Response) -> &mut Self {
         self.now_ms += 1;
-        self.step(Some(Ok(answer)))
+        self.step(Some(Ok(response)))
     }
 
     fn fail(&mut self, code: i32) -> &mut Self {
         self.now_ms += 1;
-        self.step(Some(Err(refusal(code))))
+        self.step(Some(Err(error_of(code))))
     }
 
     fn joined(&mut self, generation: i32, leader: &str) -> &mut Self {
@@ -64,7 +64,7 @@ impl Script {
             member_id: "a-1".into(),
             ..JoinedMember::default()
         };
-        self.answer(Answer::Joined(JoinedGroup {
+        self.respond(Response::Joined(JoinedGroup {
             generation,
             protocol: "millstream".into(),
             leader: leader.into(),
@@ -75,7 +75,7 @@ impl Script {
     }
 
     fn synced(&mut self, tasks: &[u8]) -> &mut Self {
-        self.answer(Answer::Synced(Some(Assigned {
+        self.respond(Response::Synced(Some(Assigned {
             tasks: lists(tasks.iter().copied()),
             join_again_ms: None,
         })))
@@ -114,34 +114,38 @@ impl Script {
 fn fatal() -> ClusterError {
     ClusterError {
         class: ErrorClass::Fatal,
-        ..refusal(29)
+        ..error_of(29)
     }
 }
 
 #[test]
 fn the_first_member_is_named_joins_leads_and_has_all_tasks() {
     let mut a = Script::new();
-    a.answer(Answer::Named("a-1".into())).joined(1, "a-1");
+    a.respond(Response::Named("a-1".into())).joined(1, "a-1");
     a.check(&["join new -1 []", "join a-1 -1 []", "PLAN 1 for 1"]);
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(1));
     a.wake().planned(1, Ok(vec![("a-1".into(), vec![0, 7])]));
     a.check(&["beat a-1 1"]);
-    a.answer(Answer::Beaten).synced(&[7]).owns(&[7]);
+    a.respond(Response::Beaten).synced(&[7]).owns(&[7]);
     a.check(&["sync a-1 1 with 1", "ASSIGN [7]"]);
     assert!(a.member.is_settled() && a.member.is_leader());
 }
 
 #[test]
-fn a_rebalance_takes_nothing_away_before_the_assignment_does() {
+fn rebalance_revokes_nothing_before_the_assignment() {
     let mut a = Script::settled(&[1, 2]);
-    a.fail(27).joined(6, "b-1").synced(&[1]).wake().answer(Answer::Beaten);
+    a.fail(27)
+        .joined(6, "b-1")
+        .synced(&[1])
+        .wake()
+        .respond(Response::Beaten);
     a.check(&["join a-1 5 [1, 2]", "sync a-1 6", "REVOKE [2]", "beat a-1 6"]);
     a.owns(&[1]).joined(7, "b-1").synced(&[1]);
     a.check(&["join a-1 6 [1]", "sync a-1 7"]);
 }
 
 #[test]
-fn what_the_driver_gives_back_while_the_join_waits_is_told_with_one_more() {
+fn revocation_during_a_join_causes_another_join() {
     let mut a = Script::settled(&[1, 2]);
     a.fail(27).joined(6, "b-1").synced(&[1]).wake().fail(27);
     a.check(&[
@@ -156,7 +160,7 @@ fn what_the_driver_gives_back_while_the_join_waits_is_told_with_one_more() {
 }
 
 #[test]
-fn what_the_driver_is_about_to_take_is_claimed_and_nothing_is_taken_after_that() {
+fn join_claims_pending_tasks_and_suspends_further_assignment() {
     let mut a = Script::settled(&[1, 2]);
     a.fail(27).joined(6, "b-1").synced(&[1, 3]).wake().fail(27);
     a.log.clear();
@@ -169,7 +173,7 @@ fn what_the_driver_is_about_to_take_is_claimed_and_nothing_is_taken_after_that()
 
 /// Otherwise the group would rebalance repeatedly while the driver is slow.
 #[test]
-fn what_is_being_taken_is_given_back_before_the_next_join() {
+fn pending_tasks_are_revoked_before_the_next_join() {
     let mut a = Script::new();
     a.joined(1, "b-1").synced(&[1, 2]).wake().fail(27).joined(2, "b-1");
     a.log.clear();
@@ -186,7 +190,7 @@ fn an_old_generation_drops_nothing() {
 }
 
 #[test]
-fn a_member_that_was_thrown_out_joins_when_everything_is_dropped() {
+fn removed_member_rejoins_after_dropping_its_tasks() {
     let mut a = Script::settled(&[1]);
     a.fail(25).check(&["LOST"]);
     assert_eq!((a.member.identity(), a.member.next_wake_ms()), (None, i64::MAX));
@@ -205,7 +209,7 @@ fn tasks_are_lost_with_the_session() {
     let mut b = Script::settled(&[1]);
     b.wake()
         .owns(&[])
-        .answer(Answer::Beaten)
+        .respond(Response::Beaten)
         .check(&["LOST", "join new -1 []"]);
 }
 
@@ -219,11 +223,11 @@ fn a_join_that_waits_for_longer_than_a_session_loses_nothing() {
 }
 
 #[test]
-fn no_assignment_is_not_an_empty_one() {
+fn missing_assignment_keeps_the_tasks() {
     let mut a = Script::settled(&[1]);
     a.fail(27)
         .joined(6, "b-1")
-        .answer(Answer::Synced(None))
+        .respond(Response::Synced(None))
         .joined(7, "b-1")
         .synced(&[1]);
     a.check(&["join a-1 5 [1]", "sync a-1 6", "join a-1 5 [1]", "sync a-1 7"]);
@@ -231,7 +235,7 @@ fn no_assignment_is_not_an_empty_one() {
 
 /// The delayed join claims no tasks, so the member's task may go to another member.
 #[test]
-fn a_copy_of_an_old_join_that_arrives_late_costs_the_tasks_but_no_commit_of_others() {
+fn delayed_duplicate_join_drops_tasks_without_committing() {
     let mut a = Script::new();
     a.fail(-195).wake().joined(5, "b-1").synced(&[1]).owns(&[1]).wake();
     a.log.clear();
@@ -244,23 +248,23 @@ fn a_copy_of_an_old_join_that_arrives_late_costs_the_tasks_but_no_commit_of_othe
 }
 
 #[test]
-fn members_of_another_kind_are_waited_for_and_then_named() {
+fn inconsistent_protocol_is_retried_then_fatal() {
     let mut a = Script::new();
     while !a.fail(23).log.last().unwrap().starts_with("FATAL") {
         a.wake();
     }
     assert!((21_000..23_000).contains(&a.now_ms), "{}", a.now_ms);
-    let said = a.log.last().unwrap();
+    let message = a.log.last().unwrap();
     assert!(
-        said.contains("the group app has members that are not of this kind"),
-        "{said}"
+        message.contains("the group app has members that are not of this kind"),
+        "{message}"
     );
 }
 
 #[test]
-fn leaving_waits_for_nobody() {
+fn leave_does_not_wait_for_a_pending_join() {
     let mut a = Script::settled(&[1]);
-    a.fail(27).leave().owns(&[]).answer(Answer::Left);
+    a.fail(27).leave().owns(&[]).respond(Response::Left);
     a.check(&["join a-1 5 [1]", "REVOKE [1]", "leave a-1 5", "LEFT"]);
     // The member does not know its ID yet.
     let mut new = Script::new();
@@ -268,7 +272,7 @@ fn leaving_waits_for_nobody() {
 }
 
 #[test]
-fn who_leaves_does_not_make_the_others_join_twice() {
+fn leaving_member_does_not_rejoin() {
     let mut a = Script::settled(&[1]);
     a.leave()
         .fail(27)
@@ -277,17 +281,17 @@ fn who_leaves_does_not_make_the_others_join_twice() {
         .owns(&[])
         .fail(16)
         .wake()
-        .answer(Answer::Left);
+        .respond(Response::Left);
     a.check(&["REVOKE [1]", "beat a-1 5", "leave a-1 5", "leave a-1 5", "LEFT"]);
 }
 
 #[test]
-fn a_plan_that_fails_is_made_again_and_in_the_end_with_a_new_join() {
+fn failed_plan_is_retried_then_causes_a_rejoin() {
     let mut a = Script::new();
-    a.joined(1, "a-1").planned(1, Err(refusal(-185))).wake();
+    a.joined(1, "a-1").planned(1, Err(error_of(-185))).wake();
     a.check(&["join new -1 []", "PLAN 1 for 1", "PLAN 1 for 1"]);
     a.now_ms += 3_000;
-    a.planned(1, Err(refusal(-185))).check(&["join a-1 -1 []"]);
+    a.planned(1, Err(error_of(-185))).check(&["join a-1 -1 []"]);
 }
 
 /// A generation number can repeat after the coordinator has moved.
@@ -303,16 +307,16 @@ fn a_plan_for_other_members_does_not_count() {
 
 /// The final commit would be rejected while the group waits for the assignment.
 #[test]
-fn a_plan_that_cannot_be_made_ends_the_round_gives_back_and_leaves() {
+fn fatal_plan_error_ends_the_rebalance_and_leaves() {
     let mut a = Script::settled(&[1]);
     a.fail(27).joined(6, "a-1").planned(6, Err(fatal()));
     a.check(&["join a-1 5 [1]", "PLAN 6 for 1", "REVOKE [1]", "sync a-1 6"]);
-    a.answer(Answer::Synced(None)).owns(&[]).answer(Answer::Left);
+    a.respond(Response::Synced(None)).owns(&[]).respond(Response::Left);
     a.check(&["leave a-1 6", "FATAL error 29"]);
 }
 
 #[test]
-fn a_wish_waits_for_what_is_going_on() {
+fn requested_rejoin_waits_for_pending_actions() {
     let mut a = Script::new();
     a.joined(1, "b-1").synced(&[1]);
     a.log.clear();
@@ -321,7 +325,7 @@ fn a_wish_waits_for_what_is_going_on() {
     a.owns(&[1]).check(&["join a-1 1 [1]"]);
 
     a.joined(2, "b-1");
-    a.answer(Answer::Synced(Some(Assigned {
+    a.respond(Response::Synced(Some(Assigned {
         tasks: lists([1]),
         join_again_ms: Some(100),
     })));

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    coordinator::{Coordinator, Token, refusal},
+    coordinator::{Coordinator, Token, error_of},
     process::{Actor, read},
     show::show,
 };
@@ -40,7 +40,7 @@ impl Random {
 pub(super) enum Event {
     /// A request reaches the coordinator.
     Request(Token, ClassicRequest),
-    Answer(Token, Result<ClassicResponse>),
+    Response(Token, Result<ClassicResponse>),
     Planned(i32, Result<Vec<(String, Vec<u8>)>>),
     /// The driver finishes its oldest command.
     Done,
@@ -201,13 +201,13 @@ impl World {
     }
 
     fn deliver(&mut self) {
-        for (token, answer) in std::mem::take(&mut self.coordinator.answers) {
+        for (token, response) in std::mem::take(&mut self.coordinator.responses) {
             let Some((number, arrives)) = self.routes.remove(&token) else {
                 continue;
             };
             let delay_ms = self.random.below(if arrives { 10 } else { 300 });
-            let answer = if arrives { answer } else { Err(refusal(-195)) };
-            self.after(delay_ms, number, Event::Answer(token, answer));
+            let response = if arrives { response } else { Err(error_of(-195)) };
+            self.after(delay_ms, number, Event::Response(token, response));
         }
     }
 
@@ -217,7 +217,7 @@ impl World {
             match self.actors.get_mut(&number) {
                 Some(actor) if actor.broker != coordinator.broker => {
                     actor.broker = coordinator.broker;
-                    coordinator.answers.push((token, Err(refusal(16))));
+                    coordinator.responses.push((token, Err(error_of(16))));
                 }
                 _ => coordinator.handle(self.now_ms, token, request),
             }
@@ -231,16 +231,16 @@ impl World {
             return self.after(wait_ms, number, event);
         }
         match event {
-            Event::Answer(token, answer) if actor.waits_for == Some(token) => {
+            Event::Response(token, response) if actor.waits_for == Some(token) => {
                 actor.waits_for = None;
-                actor.join_failed = answer.is_err();
-                match &answer {
+                actor.join_failed = response.is_err();
+                match &response {
                     Ok(ClassicResponse::Joined(_)) => actor.holds_commits = true,
                     Ok(ClassicResponse::Synced(_)) => actor.holds_commits = false,
                     _ => {}
                 }
                 let now_ms = self.now_ms;
-                self.step(number, Some(answer.map(|response| read(now_ms, response))));
+                self.step(number, Some(response.map(|response| read(now_ms, response))));
                 self.commit(number);
             }
             Event::Planned(generation, plan) => {
@@ -268,7 +268,7 @@ impl World {
         due.into_iter().for_each(|number| self.step(number, None));
     }
 
-    pub(super) fn request(&mut self, number: usize, request: ClassicRequest, patience_ms: i64) {
+    pub(super) fn request(&mut self, number: usize, request: ClassicRequest, timeout_ms: i64) {
         self.count += 1;
         let token = self.count;
         let leaves = matches!(request, ClassicRequest::Leave(_));
@@ -278,19 +278,19 @@ impl World {
         let fault = self.random.percent(self.faults.lost).then(|| self.random.below(4));
         let delay_ms = self.random.below(10);
         self.routes.insert(token, (number, fault.is_none()));
-        self.after(patience_ms, number, Event::Answer(token, Err(refusal(-185))));
+        self.after(timeout_ms, number, Event::Response(token, Err(error_of(-185))));
         match fault {
             // The request arrives. With a fault, its response is lost.
             None | Some(0) => self.after(delay_ms, number, Event::Request(token, request)),
             // The request is lost with its connection.
-            Some(1) => self.after(delay_ms, number, Event::Answer(token, Err(refusal(-195)))),
+            Some(1) => self.after(delay_ms, number, Event::Response(token, Err(error_of(-195)))),
             // The request is lost silently.
             Some(2) => {}
             // The request arrives after its connection was closed, and perhaps after its retry.
             _ => {
                 self.arrived_late = true;
                 self.routes.remove(&token);
-                self.after(delay_ms, number, Event::Answer(token, Err(refusal(-195))));
+                self.after(delay_ms, number, Event::Response(token, Err(error_of(-195))));
                 let delay_ms = self.random.below(400);
                 self.after(delay_ms, number, Event::Request(token, request));
             }

@@ -21,7 +21,7 @@ export async function loadStores() {
   }
 }
 
-/** @returns {Promise<[scope: string, answer: string]>} */
+/** @returns {Promise<[scope: string, result: string]>} */
 async function query() {
   const [store, ...rest] = location.hash.slice(1).split("/").map(decodeURIComponent);
   const key = rest.join("/");
@@ -41,10 +41,10 @@ async function run() {
   const number = ++latest;
   fill("scope", "Querying…");
   fill("answer");
-  const [scope, answer] = await query().catch((error) => ["", error.message]);
+  const [scope, result] = await query().catch((error) => ["", error.message]);
   if (number !== latest) return;
   fill("scope", scope);
-  fill("answer", answer);
+  fill("answer", result);
 }
 
 byId("query").addEventListener("submit", (event) => {

@@ -35,11 +35,11 @@ pub(super) fn meaning(name: &str) -> Meaning {
     if let Some((setting, known)) = setting(name) {
         return Meaning::Setting(setting, known);
     }
-    if let Some(tag) = behind(name, TAGS).filter(|tag| !tag.is_empty()) {
+    if let Some(tag) = strip_prefix(name, TAGS).filter(|tag| !tag.is_empty()) {
         return Meaning::Tag(tag.into());
     }
     let (prefix, bare) = split(name);
-    if behind(bare, HTTP_TOKEN).is_some() {
+    if strip_prefix(bare, HTTP_TOKEN).is_some() {
         // Such as `http_token_file`: ignoring it would serve state without authentication.
         return Meaning::Unknown(Some(HTTP_TOKEN.into()));
     }
@@ -65,7 +65,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
             _ => Meaning::Elsewhere(ALL_CLIENTS, is_security(known)),
         };
     }
-    if behind(name, TOPICS).is_some() {
+    if strip_prefix(name, TOPICS).is_some() {
         return Meaning::Elsewhere("topic_config(..) of the store, or defaults of the brokers", false);
     }
     Meaning::Unknown(closest(prefix, bare))
@@ -90,11 +90,11 @@ fn setting(name: &str) -> Option<(&'static Setting, &'static str)> {
 fn split(name: &str) -> (&'static str, &str) {
     let found = PREFIXES
         .iter()
-        .find_map(|prefix| Some((*prefix, behind(name, prefix)?)));
+        .find_map(|prefix| Some((*prefix, strip_prefix(name, prefix)?)));
     found.unwrap_or(("", name))
 }
 
-fn behind<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
+fn strip_prefix<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
     let (start, rest) = name.split_at_checked(prefix.len())?;
     same(start, prefix).then_some(rest)
 }
@@ -110,7 +110,7 @@ fn closest(prefix: &str, bare: &str) -> Option<String> {
 mod tests {
     use super::{Meaning, meaning, rank};
 
-    fn told(name: &str) -> String {
+    fn describe(name: &str) -> String {
         match meaning(name) {
             Meaning::Setting(setting, known) => format!("{} by {known}", setting.method),
             Meaning::Tag(tag) => format!("tag {tag}"),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_both_families_are_understood_in_every_spelling() {
+    fn resolves_native_and_java_names_in_every_spelling() {
         for (name, meant) in [
             ("commit_interval", "commit_interval(..) by commit_interval"),
             ("commit.interval.ms", "commit_interval(..) by commit.interval.ms"),
@@ -153,12 +153,12 @@ mod tests {
             ("", "unknown "),
             ("\u{e4}\u{e4}\u{e4}", "unknown "),
         ] {
-            assert_eq!(told(name), meant, "{name}");
+            assert_eq!(describe(name), meant, "{name}");
         }
     }
 
     #[test]
-    fn what_is_set_for_one_client_comes_last() {
+    fn client_prefixes_take_precedence() {
         let mut names = ["main.consumer.a", "a", "consumer.a"];
         names.sort_by_key(|name| rank(name));
         assert_eq!(names, ["a", "consumer.a", "main.consumer.a"]);

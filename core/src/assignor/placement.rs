@@ -2,80 +2,86 @@
 use std::collections::BTreeMap;
 
 use super::{
+    balance::{Item, Load, Readiness, distribute},
     group::{Group, Process, Progress, Task},
-    shares::{Load, Nearness, Piece, share},
 };
 use crate::cluster::TaskId;
 
 /// The processes of an active task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Placement {
     /// The process in the balanced assignment.
-    pub(super) home: usize,
+    pub(super) target: usize,
     /// The process that runs the task in this generation.
-    pub(super) runs: usize,
+    pub(super) current: usize,
 }
 
 /// Returns the placement of each task, and the load of each process in the target assignment.
-pub(super) fn places(
+pub(super) fn place_tasks(
     group: &Group<'_>,
     tasks: &[Task<'_>],
     acceptable_lag: i64,
-    stay: bool,
-) -> (BTreeMap<TaskId, Place>, Vec<Load>) {
+    sticky: bool,
+) -> (BTreeMap<TaskId, Placement>, Vec<Load>) {
     let idle = |process: &Process| Load {
         capacity: process.members.len(),
         tasks: 0,
     };
     let mut loads: Vec<Load> = group.processes.iter().map(idle).collect();
     let owner = |task: &Task<'_>| Some(group.members.get(*task.owners.first()?)?.process);
-    let mut homes = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     // Stateful tasks come first, so that they are balanced on their own.
     for stateful in [true, false] {
-        let pieces: Vec<Piece> = tasks
+        let items: Vec<Item> = tasks
             .iter()
             .filter(|task| task.is_stateful() == stateful)
-            .map(|task| Piece {
+            .map(|task| Item {
                 task: task.id,
                 owner: owner(task),
-                nearness: task
+                readiness: task
                     .progress
                     .iter()
-                    .map(|progress| progress.nearness(acceptable_lag))
+                    .map(|progress| progress.readiness(acceptable_lag))
                     .collect(),
             })
             .collect();
-        homes.extend(share(&mut loads, &pieces, stay));
+        targets.extend(distribute(&mut loads, &items, sticky));
     }
     let mut running: Vec<Load> = group.processes.iter().map(idle).collect();
-    let mut places = BTreeMap::new();
+    let mut placements = BTreeMap::new();
     for task in tasks {
-        let Some(home) = homes.get(&task.id).copied() else {
+        let Some(target) = targets.get(&task.id).copied() else {
             continue;
         };
         let owner = owner(task);
-        let runs = if stay && owner.is_some() {
-            home
+        let current = if sticky && owner.is_some() {
+            target
         } else {
-            meanwhile(task, home, owner, acceptable_lag, &running)
+            interim_process(task, target, owner, acceptable_lag, &running)
         };
-        if let Some(load) = running.get_mut(runs) {
+        if let Some(load) = running.get_mut(current) {
             load.tasks += 1;
         }
         // A sticky assignment schedules no later moves.
-        places.insert(
+        placements.insert(
             task.id,
-            Place {
-                home: if stay { runs } else { home },
-                runs,
+            Placement {
+                target: if sticky { current } else { target },
+                current,
             },
         );
     }
-    (places, loads)
+    (placements, loads)
 }
 
 /// Chooses among the processes that have caught up: the target, else the current owner, else the least loaded.
-fn meanwhile(task: &Task<'_>, home: usize, owner: Option<usize>, acceptable_lag: i64, running: &[Load]) -> usize {
+fn interim_process(
+    task: &Task<'_>,
+    target: usize,
+    owner: Option<usize>,
+    acceptable_lag: i64,
+    running: &[Load],
+) -> usize {
     // If no process has caught up, measure the acceptable lag from the most advanced one.
     let nearest = task.progress.iter().map(|progress| progress.lag).min().unwrap_or(0);
     let enough = if nearest <= acceptable_lag {
@@ -89,10 +95,10 @@ fn meanwhile(task: &Task<'_>, home: usize, owner: Option<usize>, acceptable_lag:
             .is_none_or(|progress| progress.lag <= enough)
     };
     let busy = |process: &usize| running.get(*process).map(|load| load.with_next());
-    let known = [Some(home), owner].into_iter().flatten().find(near);
+    let known = [Some(target), owner].into_iter().flatten().find(near);
     known
         .or_else(|| (0..running.len()).filter(near).min_by_key(busy))
-        .unwrap_or(home)
+        .unwrap_or(target)
 }
 
 impl Task<'_> {
@@ -102,11 +108,11 @@ impl Task<'_> {
 }
 
 impl Progress {
-    pub(super) fn nearness(&self, acceptable_lag: i64) -> Nearness {
+    pub(super) fn readiness(&self, acceptable_lag: i64) -> Readiness {
         match self {
-            Self { on_disk: false, .. } => Nearness::Nothing,
-            Self { lag, .. } if *lag <= acceptable_lag => Nearness::Ready,
-            Self { lag, .. } => Nearness::Behind(*lag),
+            Self { on_disk: false, .. } => Readiness::Nothing,
+            Self { lag, .. } if *lag <= acceptable_lag => Readiness::Ready,
+            Self { lag, .. } => Readiness::Behind(*lag),
         }
     }
 }

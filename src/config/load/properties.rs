@@ -17,28 +17,28 @@ pub(super) fn read(text: &str) -> Found {
             continue;
         }
         let mut logical = String::new();
-        while goes_on(natural) {
+        while is_continued(natural) {
             logical.push_str(natural.strip_suffix('\\').unwrap_or(natural));
             let next = lines.next().map_or("", |(line, _)| line);
             natural = next.trim_start_matches(BLANKS);
         }
         logical.push_str(natural);
         let end = natural.trim_end_matches(BLANKS);
-        if end.len() < natural.len() && goes_on(end) {
+        if end.len() < natural.len() && is_continued(end) {
             let what = "has blanks after its final `\\`: remove them to continue on the next line";
-            found.wrong.push((number, what.into()));
+            found.errors.push((number, what.into()));
             continue;
         }
         match pair(&logical) {
             Ok((name, value)) => found.pairs.push((number, name, value)),
-            Err(what) => found.wrong.push((number, what.into())),
+            Err(what) => found.errors.push((number, what.into())),
         }
     }
     found
 }
 
 /// Returns whether a line ends in an unescaped `\`.
-fn goes_on(line: &str) -> bool {
+fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
@@ -117,36 +117,36 @@ mod tests {
         ] {
             let found = read(text);
             assert_eq!(found.pairs, [(1, name.into(), value.into())], "{text}");
-            assert!(found.wrong.is_empty(), "{text}");
+            assert!(found.errors.is_empty(), "{text}");
         }
     }
 
     #[test]
-    fn lines_are_counted_over_comments_and_continued_ones() {
+    fn line_numbers_include_comments_and_continuations() {
         let found = read("# one\n! two\n\n a=1\\\n2\nb=3\n");
         assert_eq!(found.pairs, [(4, "a".into(), "12".into()), (6, "b".into(), "3".into())]);
     }
 
     #[test]
-    fn a_line_that_is_none_is_told_and_the_others_are_read() {
+    fn invalid_lines_are_reported_and_skipped() {
         let found = read("canary\na=\\uers\nb=\\ud83d\nc=canary\\ \nd=1");
         assert_eq!(found.pairs, [(5, "d".into(), "1".into())]);
-        let lines: Vec<_> = found.wrong.iter().map(|(line, _)| *line).collect();
+        let lines: Vec<_> = found.errors.iter().map(|(line, _)| *line).collect();
         assert_eq!(lines, [1, 2, 3, 4]);
-        assert!(found.wrong.iter().all(|(_, what)| !what.contains("canary")));
+        assert!(found.errors.iter().all(|(_, what)| !what.contains("canary")));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
         #[test]
-        fn any_text_is_survived(text in "([ab=:# \\\\\n]|\\\\u[0-9a-f]{0,4}|\\PC){0,60}") {
+        fn arbitrary_text_does_not_panic(text in "([ab=:# \\\\\n]|\\\\u[0-9a-f]{0,4}|\\PC){0,60}") {
             let found = read(&text);
             let lines = text.split('\n').count();
-            prop_assert!(found.pairs.len() + found.wrong.len() <= lines);
+            prop_assert!(found.pairs.len() + found.errors.len() <= lines);
         }
 
         #[test]
-        fn what_is_escaped_comes_back(name in "\\PC{1,9}", value in "\\PC{0,20}") {
+        fn escaped_text_round_trips(name in "\\PC{1,9}", value in "\\PC{0,20}") {
             let escaped = |text: &str| text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect::<String>();
             let found = read(&format!("{}={}", escaped(&name), escaped(&value)));
             prop_assert_eq!(found.pairs, [(1, name, value.trim().to_owned())]);

@@ -14,7 +14,7 @@ use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::
 
 /// All metrics other than the instance-wide counters.
 #[derive(Debug, Default)]
-pub(crate) struct Board {
+pub(crate) struct Registry {
     threads: Mutex<BTreeMap<usize, ThreadCell>>,
     pub(crate) stores: StoreNotes,
     #[cfg(feature = "http")]
@@ -28,7 +28,7 @@ pub(crate) struct Board {
     pub(crate) calls: OnceLock<Arc<crate::dsl::engine::calls::CallRuntime>>,
 }
 
-impl Board {
+impl Registry {
     /// Returns the cell of a stream thread. A replacement thread continues the counters of its predecessor.
     pub(crate) fn cell(&self, thread: usize) -> ThreadCell {
         lock(&self.threads).entry(thread).or_default().clone()

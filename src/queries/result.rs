@@ -49,12 +49,12 @@ pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> 
 }
 
 /// Deserializes rows into the result type of each kind of query.
-pub(super) struct Shaping<'a, K, V> {
+pub(super) struct RowDecoder<'a, K, V> {
     pub(super) store: &'a str,
     pub(super) format: &'a RowFormat<K, V>,
 }
 
-impl<K, V> Shaping<'_, K, V> {
+impl<K, V> RowDecoder<'_, K, V> {
     fn value(&self, row: &FoundRow) -> Result<V> {
         let value = self.format.read_value(&row.value);
         value.map_err(|error| unreadable(self.store, &error))

@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct Source {
     pub(super) entries: Vec<Entry>,
     /// Syntax errors, with the line numbers by which they are sorted.
-    pub(super) wrong: Vec<(usize, String)>,
+    pub(super) errors: Vec<(usize, String)>,
     /// Whether every entry is meant for Millstream, which makes an unknown name an error.
     pub(super) ours_alone: bool,
     /// Formats a setting's name as this source would spell it.
@@ -30,9 +30,9 @@ pub(super) struct Entry {
 }
 
 /// Bounds the time spent searching for similar names. A larger input is certainly a mistake.
-const MOST_ENTRIES: usize = 1000;
+const MAX_ENTRIES: usize = 1000;
 /// The maximum number of problems listed in an error.
-const MOST_SHOWN: usize = 50;
+const MAX_SHOWN: usize = 50;
 
 /// The result of applying an entry: a note if it has no effect, or a problem.
 type Outcome = std::result::Result<Option<String>, String>;
@@ -44,23 +44,23 @@ type Outcome = std::result::Result<Option<String>, String>;
 /// One `Configuration` error that lists the problems, and never contains a value.
 pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<StreamsConfig> {
     let count = source.entries.len();
-    if count > MOST_ENTRIES {
-        let message = format!("there are {count} settings, but at most {MOST_ENTRIES} are allowed");
+    if count > MAX_ENTRIES {
+        let message = format!("there are {count} settings, but at most {MAX_ENTRIES} are allowed");
         return Err(Error::new(ErrorKind::Configuration, message));
     }
     let mut entries: Vec<(&Entry, Meaning)> = source.entries.iter().map(|e| (e, meaning(&e.name))).collect();
     // Reserved names come last, because their valid values depend on the other settings.
     entries.sort_by_key(|(entry, meaning)| (matches!(meaning, Meaning::Reserved(_)), rank(&entry.name)));
-    let mut wrong = source.wrong.clone();
+    let mut errors = source.errors.clone();
     let mut notes = Vec::new();
     for (entry, meaning) in entries {
         match take(&mut config, entry, meaning, &source) {
             Ok(note) => notes.extend(note.map(|what| (entry.line, format!("{}: {what}", entry.place)))),
-            Err(what) => wrong.push((entry.line, format!("{}: {what}", entry.place))),
+            Err(what) => errors.push((entry.line, format!("{}: {what}", entry.place))),
         }
     }
-    if !wrong.is_empty() {
-        return Err(error(wrong));
+    if !errors.is_empty() {
+        return Err(error(errors));
     }
     notes.sort_by_key(|(line, _)| *line);
     for (_, note) in notes {
@@ -140,15 +140,15 @@ fn without_effect(instead: &str) -> String {
     }
 }
 
-fn error(mut wrong: Vec<(usize, String)>) -> Error {
-    let count = wrong.len();
-    wrong.sort_by_key(|(line, _)| *line);
-    wrong.truncate(MOST_SHOWN);
-    let rest = match count - wrong.len() {
+fn error(mut errors: Vec<(usize, String)>) -> Error {
+    let count = errors.len();
+    errors.sort_by_key(|(line, _)| *line);
+    errors.truncate(MAX_SHOWN);
+    let rest = match count - errors.len() {
         0 => String::new(),
         rest => format!("; and {rest} more"),
     };
-    let shown: Vec<String> = wrong.into_iter().map(|(_, what)| what).collect();
+    let shown: Vec<String> = errors.into_iter().map(|(_, what)| what).collect();
     let message = format!("{count} setting(s) cannot be used: {}{rest}", shown.join("; "));
     Error::new(ErrorKind::Configuration, message)
 }

@@ -2,16 +2,16 @@
 mod apply;
 mod environment;
 mod file;
-mod java;
 mod names;
+mod properties;
 mod settings;
 #[cfg(test)]
 mod table_tests;
-#[cfg(feature = "toml")]
-mod tables;
 #[cfg(test)]
 mod tests;
 mod text;
+#[cfg(feature = "toml")]
+mod toml;
 mod values;
 
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::error::{Error, ErrorKind, Result};
 #[derive(Default)]
 struct Found {
     pairs: Vec<(usize, String, String)>,
-    wrong: Vec<(usize, String)>,
+    errors: Vec<(usize, String)>,
 }
 
 /// Loading from files and the environment. Later sources override earlier ones, typically in the order file,

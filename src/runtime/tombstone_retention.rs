@@ -16,9 +16,9 @@ const SETTING: &str = "delete.retention.ms";
 
 /// A cache of `delete.retention.ms` by topic.
 #[derive(Default)]
-pub(crate) struct DeletionsKept(BTreeMap<Arc<str>, i64>);
+pub(crate) struct TombstoneRetention(BTreeMap<Arc<str>, i64>);
 
-impl DeletionsKept {
+impl TombstoneRetention {
     /// Returns a topic's retention in milliseconds, or Kafka's default if it is unavailable.
     pub(super) fn of(&mut self, topic: &Arc<str>, admin: &mut dyn Admin) -> i64 {
         if let Some(kept) = self.0.get(topic) {
@@ -40,7 +40,7 @@ impl DeletionsKept {
     }
 
     /// Wipes the stores that may have missed tombstones. If no old rows remain, records the state as complete now.
-    pub(super) fn refuse_outdated(
+    pub(super) fn wipe_outdated(
         &mut self,
         task: &str,
         database: &mut TaskDatabase,

@@ -14,12 +14,12 @@ pub(super) fn read(text: &str) -> Found {
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         // Omit the source excerpt, which may contain secrets.
-        found.wrong.push((
+        found.errors.push((
             line(error.span().map_or(0, |span| span.start)),
             error.message().to_owned(),
         ));
     }
-    if !found.wrong.is_empty() {
+    if !found.errors.is_empty() {
         return found;
     }
     let own = document.get_ref().iter().find(|(name, _)| name.get_ref() == OWN);
@@ -30,7 +30,7 @@ pub(super) fn read(text: &str) -> Found {
     for (at, name, value) in places {
         match value {
             Some(value) => found.pairs.push((line(at), name, value)),
-            None => found.wrong.push((
+            None => found.errors.push((
                 line(at),
                 "has a value that is not a string, number, boolean or list of these".into(),
             )),
@@ -76,7 +76,7 @@ mod tests {
 
     fn pairs(text: &str) -> Vec<(usize, String, String)> {
         let found = read(text);
-        assert!(found.wrong.is_empty(), "{:?}", found.wrong);
+        assert!(found.errors.is_empty(), "{:?}", found.errors);
         found.pairs
     }
 
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_shared_file_only_the_own_table_is_read() {
+    fn shared_file_yields_only_the_millstream_table() {
         let text =
             "name = 'shop'\n[web]\nport = 80\n[millstream]\n\"commit.interval.ms\" = 1_000\nstate.dir = '/data'\n";
         let expected = [(5, "commit.interval.ms", "1000"), (6, "state.dir", "/data")];
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_toml_is_told_by_line_without_a_value() {
+    fn invalid_toml_is_reported_by_line_without_values() {
         for (text, line) in [
             ("a = 1\nsasl.password = canary", 2),
             ("a = \"canary", 1),
@@ -116,8 +116,8 @@ mod tests {
             ("a = [[1]]", 1),
         ] {
             let found = read(text);
-            assert_eq!(found.wrong.first().map(|(line, _)| *line), Some(line), "{text}");
-            assert!(!format!("{:?}", found.wrong).contains("canary"), "{text}");
+            assert_eq!(found.errors.first().map(|(line, _)| *line), Some(line), "{text}");
+            assert!(!format!("{:?}", found.errors).contains("canary"), "{text}");
         }
     }
 }

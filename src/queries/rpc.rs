@@ -16,25 +16,25 @@ use hyper_util::{
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{
-    answer::{Found, Freshness},
-    lookup::{FoundRow, Question},
+    lookup::{FoundRow, KeyQuery},
+    result::{Found, Freshness},
 };
 use crate::{
     dsl::{store::QueryKey, window::Window},
     error::{Error, ErrorKind, Result},
-    hosting::places::Address,
+    hosting::owners::Address,
 };
 
 /// The header with the staleness of a standby replica, in milliseconds or `unknown`.
-pub(crate) const BEHIND: &str = "millstream-copy-behind-ms";
+pub(crate) const STALENESS_HEADER: &str = "millstream-copy-behind-ms";
 /// The request path, which is followed by the store name.
 pub(crate) const PATH: &str = "/instance/rows/";
 /// The size limit of a response, which is ample for one key and protects against a misbehaving peer.
-const MOST_BYTES: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const UNKNOWN: &str = "unknown";
 const NO_END: i64 = i64::MAX;
 /// Short, because the tasks of an unreachable host will move elsewhere.
-const TO_CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The destination and the options of a request.
 pub(crate) struct Call<'a> {
@@ -52,42 +52,44 @@ fn client() -> &'static Http {
     static CLIENT: OnceLock<Http> = OnceLock::new();
     CLIENT.get_or_init(|| {
         let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(TO_CONNECT));
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
         Client::builder(TokioExecutor::new()).build(connector)
     })
 }
 
 /// Looks a key up on another instance. Fails with `Retry` if a different instance or a later attempt may succeed.
-pub(crate) async fn ask(call: &Call<'_>, key: &QueryKey, question: Question, limit: Duration) -> Result<Found> {
+pub(crate) async fn lookup(call: &Call<'_>, key: &QueryKey, query: KeyQuery, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
-    let silent = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
-    let request = request(call, key, question).map_err(|error| silent(format!("cannot be queried: {error}")))?;
+    let unavailable = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
+    let request = request(call, key, query).map_err(|error| unavailable(format!("cannot be queried: {error}")))?;
     let exchange = async {
-        let answer = client().request(request).await.map_err(|error| {
+        let response = client().request(request).await.map_err(|error| {
             use std::error::Error as _;
             let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            silent(format!("does not respond ({error}{cause})"))
+            unavailable(format!("does not respond ({error}{cause})"))
         })?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, MOST_BYTES).collect().await;
-        let body = body.map_err(|error| silent(format!("sent an incomplete response: {error}")))?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(|error| unavailable(format!("sent an incomplete response: {error}")))?;
         Ok((head, body.to_bytes()))
     };
     let sent = Instant::now();
-    let answered = tokio::time::timeout(limit, exchange).await;
-    let (head, body) = answered.unwrap_or_else(|_| Err(silent(format!("has not responded within {limit:.1?}"))))?;
+    let outcome = tokio::time::timeout(limit, exchange).await;
+    let (head, body) = outcome.unwrap_or_else(|_| Err(unavailable(format!("has not responded within {limit:.1?}"))))?;
     let text = || cause(&body);
     match head.status {
         StatusCode::OK => {
-            let rows = decode(&body).ok_or_else(|| silent("sent a malformed response".into()))?;
-            let behind = head.headers.get(BEHIND).and_then(|value| value.to_str().ok());
+            let rows = decode(&body).ok_or_else(|| unavailable("sent a malformed response".into()))?;
+            let behind = head.headers.get(STALENESS_HEADER).and_then(|value| value.to_str().ok());
             let freshness = behind.map_or(Freshness::Current, |behind| {
                 Freshness::Copy(behind.parse().ok().map(|ms| Duration::from_millis(ms) + sent.elapsed()))
             });
             Ok((rows, freshness))
         }
-        StatusCode::MISDIRECTED_REQUEST | StatusCode::SERVICE_UNAVAILABLE => Err(silent(format!("says: {}", text()))),
+        StatusCode::MISDIRECTED_REQUEST | StatusCode::SERVICE_UNAVAILABLE => {
+            Err(unavailable(format!("says: {}", text())))
+        }
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Error::new(
             ErrorKind::Configuration,
             format!(
@@ -128,7 +130,7 @@ fn cause(body: &[u8]) -> String {
 fn request(
     call: &Call<'_>,
     key: &QueryKey,
-    question: Question,
+    query: KeyQuery,
 ) -> std::result::Result<Request<Full<Bytes>>, hyper::http::Error> {
     let (host, port) = call.address;
     let host = match host.contains(':') && !host.starts_with('[') {
@@ -140,7 +142,7 @@ fn request(
         escaped(call.store),
         call.partition,
         call.copies,
-        written(question, key.window),
+        query_string(query, key.window),
     );
     if let Some(bound) = call.max_staleness {
         uri += &format!("&max_staleness_ms={}", bound.as_millis().min(u64::MAX.into()));
@@ -158,25 +160,25 @@ fn escaped(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()
 }
 
-fn written(question: Question, window: Option<Window>) -> String {
-    let (ask, from, to) = match (question, window) {
-        (Question::Latest, None) => return "ask=latest".into(),
-        (Question::Latest, Some(window)) => ("window", window.start, window.end),
-        (Question::AsOf(time), _) => ("as-of", time, time),
-        (Question::History(from, to), _) => ("history", from, to),
-        (Question::Windows(from, to), _) => ("windows", from, to),
+fn query_string(query: KeyQuery, window: Option<Window>) -> String {
+    let (ask, from, to) = match (query, window) {
+        (KeyQuery::Latest, None) => return "ask=latest".into(),
+        (KeyQuery::Latest, Some(window)) => ("window", window.start, window.end),
+        (KeyQuery::AsOf(time), _) => ("as-of", time, time),
+        (KeyQuery::History(from, to), _) => ("history", from, to),
+        (KeyQuery::Windows(from, to), _) => ("windows", from, to),
     };
     format!("ask={ask}&from={from}&to={to}")
 }
 
 /// Parses the parameters of a request into the query and the window of its key.
-pub(crate) fn read(ask: &str, from: i64, to: i64) -> Option<(Question, Option<Window>)> {
+pub(crate) fn read(ask: &str, from: i64, to: i64) -> Option<(KeyQuery, Option<Window>)> {
     Some(match ask {
-        "latest" => (Question::Latest, None),
-        "window" => (Question::Latest, Some(Window { start: from, end: to })),
-        "as-of" => (Question::AsOf(from), None),
-        "history" => (Question::History(from, to), None),
-        "windows" => (Question::Windows(from, to), None),
+        "latest" => (KeyQuery::Latest, None),
+        "window" => (KeyQuery::Latest, Some(Window { start: from, end: to })),
+        "as-of" => (KeyQuery::AsOf(from), None),
+        "history" => (KeyQuery::History(from, to), None),
+        "windows" => (KeyQuery::Windows(from, to), None),
         _ => return None,
     })
 }
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_arrive_as_they_were_sent_and_half_a_row_is_none() {
+    fn rows_round_trip_and_truncated_rows_are_rejected() {
         let row = |from_ms, to_ms, value: &[u8]| FoundRow {
             from_ms,
             to_ms,
@@ -246,18 +248,18 @@ mod tests {
     }
 
     #[test]
-    fn questions_arrive_as_they_were_sent() {
+    fn queries_round_trip() {
         let window = Window { start: 5, end: 9 };
-        for (question, window) in [
-            (Question::Latest, None),
-            (Question::Latest, Some(window)),
-            (Question::AsOf(-3), None),
-            (Question::History(1, 2), None),
-            (Question::Windows(0, i64::MAX), None),
+        for (query, window) in [
+            (KeyQuery::Latest, None),
+            (KeyQuery::Latest, Some(window)),
+            (KeyQuery::AsOf(-3), None),
+            (KeyQuery::History(1, 2), None),
+            (KeyQuery::Windows(0, i64::MAX), None),
         ] {
-            let written = written(question, window);
+            let query_string = query_string(query, window);
             let part = |name: &str| {
-                written
+                query_string
                     .split('&')
                     .find_map(|part| part.strip_prefix(name))
                     .map(str::to_owned)
@@ -265,7 +267,7 @@ mod tests {
             let number = |name: &str| part(name).map_or(0, |text| text.parse().unwrap());
             assert_eq!(
                 read(&part("ask=").unwrap(), number("from="), number("to=")),
-                Some((question, window))
+                Some((query, window))
             );
         }
         assert_eq!(escaped("my store/ü"), "my%20store%2F%C3%BC");

@@ -2,7 +2,7 @@
 use std::{fs::File, io::Read, path::Path};
 
 /// The size limit of a configuration file.
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 1 << 20;
 
 /// Returns the text with `\n` line endings. With `latin1`, invalid UTF-8 is decoded as Latin-1. An error message omits
 /// the file name.
@@ -10,8 +10,8 @@ pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
     let cannot = |error| format!("cannot be read: {error}");
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(cannot)?;
-    file.take(MOST_BYTES + 1).read_to_end(&mut bytes).map_err(cannot)?;
-    if bytes.len() as u64 > MOST_BYTES {
+    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(cannot)?;
+    if bytes.len() as u64 > MAX_BYTES {
         return Err("is larger than 1 MiB, the limit for a configuration file".into());
     }
     decoded(bytes, latin1)
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_a_sentence() {
+    fn invalid_encoding_is_rejected_with_a_reason() {
         for (bytes, part) in [
             (&b"a=1\n\xfc"[..], "not UTF-8 in line 2"),
             (b"\xef\xbb\xbf\xfc", "not UTF-8 in line 1"),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_file_and_a_folder_are_refused() {
+    fn large_file_and_directory_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         assert!(read(folder.path(), true).unwrap_err().contains("cannot be read"));
         let file = folder.path().join("large");

@@ -16,7 +16,7 @@ use crate::{cluster::UnreadablePartition, metrics::Holdup};
 
 /// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
 /// stall.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_THRESHOLD: Duration = Duration::from_secs(30);
 
 /// A stall: the instance cannot commit its work or cannot read a partition, although it may still be `Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ const WRITER: &str = "the slowest input of an ordered topology";
 impl Standstill {
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
     pub(crate) fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
-        unreadable.retain(|partition| partition.lasting > PATIENCE);
+        unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
         unreadable.sort_by_key(|partition| std::cmp::Reverse(partition.lasting));
         let (lasting, waits_for) = match commits {
             Some(commits) => (commits.lasting, commits.waits_for),
@@ -53,9 +53,9 @@ impl Standstill {
     }
 
     /// Adds the waits for ordered writers that have lasted too long.
-    pub(crate) fn with_holdups(other: Option<Self>, mut holdups: Vec<Holdup>) -> Option<Self> {
-        holdups.retain(|holdup| holdup.lasting > PATIENCE);
-        holdups.sort_by_key(|holdup| std::cmp::Reverse(holdup.lasting));
+    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut holdups: Vec<Holdup>) -> Option<Self> {
+        holdups.retain(|wait| wait.lasting > STALL_THRESHOLD);
+        holdups.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         Some(match other {
             Some(other) => Self { holdups, ..other },
             None => Self {
@@ -100,7 +100,7 @@ impl fmt::Display for Standstill {
 
 /// The progress of one stream thread.
 #[derive(Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct ThreadProgress {
     /// When the thread last had no uncommitted work, in monotonic milliseconds, or `u64::MAX` before it has started.
     clean_ms: AtomicU64,
     /// When the thread was last outside the topology's functions, in the same form.
@@ -111,7 +111,7 @@ pub(crate) struct Pulse {
 /// The default reason for a stall.
 const WORK: &str = "a function of the topology to return";
 
-impl Default for Pulse {
+impl Default for ThreadProgress {
     fn default() -> Self {
         Self {
             clean_ms: AtomicU64::new(u64::MAX),
@@ -121,17 +121,17 @@ impl Default for Pulse {
     }
 }
 
-impl Pulse {
+impl ThreadProgress {
     pub(crate) fn responds(&self, now: Duration) {
         self.responded_ms.store(millis(now), Relaxed);
     }
 
     /// A thread that waits for brokers keeps polling. One that does not is stuck, and only a restart can free it.
     pub(crate) fn is_stuck(&self, now: Duration, commit_interval: Duration) -> bool {
-        now.saturating_sub(Duration::from_millis(self.responded_ms.load(Relaxed))) > commit_interval + PATIENCE
+        now.saturating_sub(Duration::from_millis(self.responded_ms.load(Relaxed))) > commit_interval + STALL_THRESHOLD
     }
 
-    pub(crate) fn got_on(&self, now: Duration) {
+    pub(crate) fn mark_progress(&self, now: Duration) {
         self.clean_ms.store(millis(now), Relaxed);
         self.waits_for(WORK);
     }
@@ -140,9 +140,9 @@ impl Pulse {
         *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
-    pub(crate) fn standstill(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
+    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
         let lasting = now.saturating_sub(Duration::from_millis(self.clean_ms.load(Relaxed)));
-        (lasting > commit_interval + PATIENCE).then(|| Standstill {
+        (lasting > commit_interval + STALL_THRESHOLD).then(|| Standstill {
             lasting,
             waits_for: match self.is_stuck(now, commit_interval) {
                 true => WORK,
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unreadable_partitions_are_a_standstill_that_does_not_block_commits() {
+    fn unreadable_partitions_stall_without_blocking_commits() {
         let unreadable = |partition, seconds| {
             let (failures, since) = (crate::cluster::ReadFailures::default(), std::time::Instant::now());
             let (topic, now) = ("orders".into(), since + Duration::from_secs(seconds));
@@ -176,51 +176,51 @@ mod tests {
             failures.unreadable(now).remove(0)
         };
         assert_eq!(Standstill::of(None, vec![unreadable(0, 20)]), None);
-        let still = Standstill::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
+        let stall = Standstill::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
         let expected = "partition orders-2 could not be read for 50 s (2 partitions are unreadable): no leader";
-        assert_eq!((&*still.to_string(), still.blocks_commits()), (expected, false));
-        let pulse = Pulse::default();
-        pulse.got_on(Duration::ZERO);
-        let both = Standstill::of(pulse.standstill(PATIENCE * 2, Duration::ZERO), still.unreadable).unwrap();
+        assert_eq!((&*stall.to_string(), stall.blocks_commits()), (expected, false));
+        let progress = ThreadProgress::default();
+        progress.mark_progress(Duration::ZERO);
+        let both = Standstill::of(progress.stall(STALL_THRESHOLD * 2, Duration::ZERO), stall.unreadable).unwrap();
         assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{WORK}; {expected}")));
     }
 
     #[test]
     fn a_stalled_writer_is_named_and_does_not_block_commits() {
-        let holdup = |seconds| {
-            let mut holdup = Holdup::default();
-            holdup.task = "1_0".into();
-            holdup.topic = "t".into();
-            holdup.writer = Some("0_3".into());
-            holdup.records = 7;
-            holdup.lasting = Duration::from_secs(seconds);
-            holdup
+        let wait = |seconds| {
+            let mut wait = Holdup::default();
+            wait.task = "1_0".into();
+            wait.topic = "t".into();
+            wait.writer = Some("0_3".into());
+            wait.records = 7;
+            wait.lasting = Duration::from_secs(seconds);
+            wait
         };
-        assert_eq!(Standstill::with_holdups(None, vec![holdup(20)]), None);
-        let still = Standstill::with_holdups(None, vec![holdup(40)]).unwrap();
+        assert_eq!(Standstill::with_blocked_tasks(None, vec![wait(20)]), None);
+        let stall = Standstill::with_blocked_tasks(None, vec![wait(40)]).unwrap();
         assert!(
-            still
+            stall
                 .to_string()
                 .starts_with("task 1_0 holds 7 records and has waited 40 s for task 0_3")
         );
-        assert!(!still.blocks_commits());
+        assert!(!stall.blocks_commits());
     }
 
     #[test]
-    fn work_that_stays_uncommitted_is_a_standstill_with_its_reason() {
-        let (pulse, interval) = (Pulse::default(), Duration::from_secs(5));
+    fn uncommitted_work_is_a_stall_with_a_reason() {
+        let (progress, interval) = (ThreadProgress::default(), Duration::from_secs(5));
         let at = Duration::from_secs;
-        assert_eq!(pulse.standstill(at(99), interval), None, "not begun");
-        pulse.got_on(at(100));
-        pulse.waits_for("somebody");
-        assert_eq!(pulse.standstill(at(135), interval), None);
-        let still = pulse.standstill(at(140), interval).unwrap();
+        assert_eq!(progress.stall(at(99), interval), None, "not begun");
+        progress.mark_progress(at(100));
+        progress.waits_for("somebody");
+        assert_eq!(progress.stall(at(135), interval), None);
+        let stall = progress.stall(at(140), interval).unwrap();
         assert_eq!(
-            still.to_string(),
+            stall.to_string(),
             "nothing has been committed for 40 s, waiting for somebody"
         );
-        pulse.got_on(at(141));
-        assert_eq!(pulse.standstill(at(142), interval), None);
-        assert_eq!(pulse.standstill(at(200), interval).unwrap().waits_for, WORK);
+        progress.mark_progress(at(141));
+        assert_eq!(progress.stall(at(142), interval), None);
+        assert_eq!(progress.stall(at(200), interval).unwrap().waits_for, WORK);
     }
 }

@@ -4,9 +4,8 @@ use std::path::Path;
 use super::{
     Found,
     apply::{Entry, Source},
-    java,
     names::{Meaning, meaning},
-    text,
+    properties, text,
 };
 
 /// Reads a `.toml` file as TOML, and any other as Java properties. An error message starts with the path.
@@ -14,9 +13,13 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     let place = path.display();
     let text = text::read(path, !is_toml).map_err(|what| format!("{place} {what}"))?;
-    let found = if is_toml { toml(&text) } else { java::read(&text) };
-    let wrong = found
-        .wrong
+    let found = if is_toml {
+        read_toml(&text)
+    } else {
+        properties::read(&text)
+    };
+    let errors = found
+        .errors
         .iter()
         .map(|(line, what)| (*line, format!("{place}:{line}: {what}")));
     let pairs = found.pairs.into_iter();
@@ -35,7 +38,7 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     });
     Ok(Source {
         entries: entries.collect(),
-        wrong: wrong.collect(),
+        errors: errors.collect(),
         ours_alone: is_toml,
         spelling: Box::new(str::to_owned),
     })
@@ -49,15 +52,15 @@ fn can_be_shown(name: &str) -> bool {
 }
 
 #[cfg(feature = "toml")]
-fn toml(text: &str) -> Found {
-    super::tables::read(text)
+fn read_toml(text: &str) -> Found {
+    super::toml::read(text)
 }
 
 #[cfg(not(feature = "toml"))]
-fn toml(_: &str) -> Found {
+fn read_toml(_: &str) -> Found {
     Found {
         pairs: Vec::new(),
-        wrong: vec![(
+        errors: vec![(
             1,
             "reading TOML requires the cargo feature `toml`; enable it or use a properties file".into(),
         )],

@@ -9,7 +9,7 @@ use super::{
 /// Returns the variables that start with `prefix`, sorted by name. Empty ones count as unset.
 pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsString)>) -> Source {
     let mut entries = Vec::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (name, value) in variables {
         let Some(name) = name.to_str() else { continue };
         let Some(own) = name.strip_prefix(prefix).filter(|own| !own.is_empty()) else {
@@ -24,14 +24,14 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
                 name: own.to_ascii_lowercase(),
                 value: super::unquoted(value).to_owned(),
             }),
-            None => wrong.push((0, format!("{name}: is not UTF-8"))),
+            None => errors.push((0, format!("{name}: is not UTF-8"))),
         }
     }
     entries.sort_by(|a, b| a.place.cmp(&b.place));
     let prefix = prefix.to_owned();
     Source {
         entries,
-        wrong,
+        errors,
         ours_alone: false,
         spelling: Box::new(move |known| format!("{prefix}{}", known.replace(['.', '-'], "_").to_ascii_uppercase())),
     }

@@ -221,7 +221,7 @@ fn a_build_without_toml_says_so() {
 }
 
 #[test]
-fn everything_wrong_is_told_at_once_with_its_place_and_no_value() {
+fn all_problems_are_reported_with_their_location_and_no_value() {
     let text = "num.stream.treads=canary\n\
         commit_interval=canary\n\
         sasl.pasword=canary\n\
@@ -261,7 +261,7 @@ fn everything_wrong_is_told_at_once_with_its_place_and_no_value() {
 }
 
 #[test]
-fn variables_are_told_by_their_names_and_those_of_others_do_not_matter() {
+fn variables_are_reported_by_name_and_other_prefixes_ignored() {
     let config = from_variables(
         "MILLSTREAM_",
         &[
@@ -286,7 +286,7 @@ fn variables_are_told_by_their_names_and_those_of_others_do_not_matter() {
 }
 
 #[test]
-fn what_is_read_later_counts() {
+fn later_sources_override_earlier_ones() {
     let (_folder, path) = with_file(
         "a.properties",
         "num.stream.threads=2\nclient.tag.zone=a\npoll.ms=7\nretries=1\n",
@@ -313,11 +313,11 @@ fn the_environment_of_the_process_is_read() {
         assert_eq!(StreamsConfig::from_env().unwrap().buffered_records, 4711);
         return;
     }
-    let name = "config::outside::tests::the_environment_of_the_process_is_read";
+    let name = "config::load::tests::the_environment_of_the_process_is_read";
     let mut command = Command::new(std::env::current_exe().unwrap());
     let output = command.args([name, "--exact"]).env(VARIABLE, "4711").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn handlers_of_kafka_streams_are_taken_by_their_classes() {
 }
 
 #[test]
-fn a_file_with_more_than_a_configuration_has_is_refused() {
+fn oversized_or_missing_file_is_rejected() {
     let error = from("a.properties", "a=1\n".repeat(1001)).unwrap_err();
     assert!(error.message().contains("1001 settings"), "{error}");
     let error = StreamsConfig::from_file("/nowhere/a.properties").unwrap_err();
@@ -365,14 +365,14 @@ const OF_KAFKA_STREAMS: &str = "acceptable.recovery.lag allow.os.group.write.acc
     windowstore.changelog.additional.retention.ms";
 
 #[test]
-fn every_name_of_kafka_streams_has_an_answer() {
+fn every_kafka_streams_name_is_known() {
     for name in OF_KAFKA_STREAMS.split_whitespace() {
         assert!(!matches!(meaning(name), Meaning::Unknown(_)), "{name}");
     }
 }
 
 #[test]
-fn what_only_java_needs_does_not_stop_a_start() {
+fn java_only_settings_become_notes() {
     let text = "default.key.serde=org.apache.kafka.common.serialization.Serdes$StringSerde\n\
         metrics.recording.level=DEBUG\n\
         topology.optimization=none\n\

@@ -13,13 +13,13 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const SHORTEST: Duration = Duration::from_millis(100);
 
 /// Tracks how long each task directory has been unused.
-pub(super) struct Leftovers {
+pub(super) struct StateCleaner {
     delay: Duration,
     idle: BTreeMap<String, Duration>,
     next: Duration,
 }
 
-impl Leftovers {
+impl StateCleaner {
     /// Creates a cleaner for directories that are unused for `delay`.
     pub(super) fn new(delay: Duration) -> Self {
         Self {
@@ -64,18 +64,18 @@ mod tests {
     use crate::state::MemoryDisk;
 
     #[test]
-    fn state_is_deleted_once_its_task_has_been_away_for_the_delay() {
+    fn unassigned_state_is_deleted_after_the_delay() {
         let disk = MemoryDisk::new("p");
         let engine = StateEngine::on_memory_disk(&disk);
         for task in ["0_0", "0_1", "0_2"] {
             drop(engine.open_task(task, &[]).unwrap());
         }
         let _open = engine.open_task("0_1", &[]).unwrap();
-        let mut leftovers = Leftovers::new(Duration::from_secs(100));
+        let mut cleaner = StateCleaner::new(Duration::from_secs(100));
         let mut after = |seconds, state| {
             let elapsed = Duration::from_secs(seconds);
             let now = Now { elapsed, wall_ms: 0 };
-            leftovers.step(&engine, state, |task| task == "0_2", now);
+            cleaner.step(&engine, state, |task| task == "0_2", now);
             disk.tasks()
         };
         assert_eq!(after(0, State::Running).len(), 3);

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_bytes_unless_they_say_more() {
+    fn sizes_default_to_bytes() {
         let read = |text| Given { name: "", text }.bytes();
         for (text, bytes) in [
             ("10485760", 10 << 20),

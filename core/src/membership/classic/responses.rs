@@ -1,7 +1,7 @@
 //! Handles the coordinator's responses and errors.
 use super::{
-    Answer, Assigned, ClassicAction,
-    machine::{Asked, ClassicMembership, Kind, Phase, UnderWay},
+    Assigned, ClassicAction, Response,
+    machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
 };
 use crate::cluster::codes::*;
 use crate::{
@@ -15,34 +15,34 @@ const FENCED_SESSIONS: i64 = 3;
 const OTHERS_LEAVE_MS: i64 = 15_000;
 /// How long a failed leave is retried, since the tasks would otherwise idle until the session expires. Also how long a
 /// leaving member may delay a rebalance.
-const LEAVE_PATIENCE_MS: i64 = 3_000;
+const LEAVE_TIMEOUT_MS: i64 = 3_000;
 
 impl ClassicMembership {
-    pub(super) fn on_answer(
+    pub(super) fn on_response(
         &mut self,
         now_ms: i64,
-        request: UnderWay,
-        answer: Answer,
+        request: InFlight,
+        response: Response,
         actions: &mut Vec<ClassicAction>,
     ) {
         self.failures = 0;
         // The coordinator renews the session when it receives a heartbeat, but when it responds to a join or a sync.
-        self.heard_ms = match request.kind {
+        self.session_renewed_ms = match request.kind {
             Kind::Beat => request.since_ms,
             _ => now_ms,
         };
-        match answer {
-            Answer::Joined(group) => self.joined(now_ms, group, actions),
-            Answer::Named(member_id) => {
+        match response {
+            Response::Joined(group) => self.joined(now_ms, group, actions),
+            Response::Named(member_id) => {
                 // Rebalances wait for every member that was given an ID, so rejoin immediately.
                 self.member_id = member_id;
                 self.join_at(now_ms);
             }
-            Answer::Synced(assigned) => self.synced(now_ms, assigned, actions),
+            Response::Synced(assigned) => self.synced(now_ms, assigned, actions),
             // The phase changed during the heartbeat, so do not delay the next request.
-            Answer::Beaten if !matches!(self.phase, Phase::Stable | Phase::Planning) => {}
-            Answer::Beaten => self.next_ms = now_ms + self.config.beat_interval_ms,
-            Answer::Left => self.finish(actions),
+            Response::Beaten if !matches!(self.phase, Phase::Stable | Phase::Planning) => {}
+            Response::Beaten => self.next_ms = now_ms + self.config.beat_interval_ms,
+            Response::Left => self.finish(actions),
         }
     }
 
@@ -59,7 +59,7 @@ impl ClassicMembership {
         self.assignments.clear();
         // Brokers without `skip_assignment` name a restarted leader's old member ID as the leader. No member would then
         // monitor the topics, so force an election by joining with a different subscription.
-        self.wish |= self.assigned_in < 0 && !self.leads && self.was(&group.leader);
+        self.rejoin_requested |= self.assigned_in < 0 && !self.leads && self.is_own_member_id(&group.leader);
         if self.leads && !group.skip_assignment {
             actions.push(ClassicAction::Plan(group.clone()));
             self.begin_planning(now_ms, group);
@@ -72,13 +72,13 @@ impl ClassicMembership {
     }
 
     /// Returns whether `member_id` was derived from this member's instance ID.
-    fn was(&self, member_id: &str) -> bool {
+    fn is_own_member_id(&self, member_id: &str) -> bool {
         let made_of = member_id.strip_prefix(self.config.instance_id.as_str());
         made_of.is_some_and(|rest| rest.starts_with('-'))
     }
 
     fn synced(&mut self, now_ms: i64, assigned: Option<Assigned>, actions: &mut Vec<ClassicAction>) {
-        self.refused_since_ms = None;
+        self.rejected_since_ms = None;
         let Some(assigned) = assigned else {
             // Without an assignment the member keeps its tasks. Back off, because the leader may omit it repeatedly.
             let wait_ms = match self.left_out {
@@ -102,66 +102,68 @@ impl ClassicMembership {
             // The tasks have had another owner, whose work a commit would undo. The next `Assign` reopens those that
             // are still assigned.
             self.drop_everything(actions);
-            self.overtaken = self.overtaken.filter(|_| self.asked == Asked::Drop);
+            self.overtaken = self.overtaken.filter(|_| self.pending == Pending::Drop);
         }
         let session_ms = i64::from(self.config.session_timeout_ms);
         let before = self.outdated_join_ms.filter(|at_ms| now_ms < at_ms + session_ms);
-        self.outdated_join_ms = self.given_up_ms.take().or(before);
+        self.outdated_join_ms = self.abandoned_join_ms.take().or(before);
     }
 
     pub(super) fn on_error(
         &mut self,
         now_ms: i64,
-        request: UnderWay,
+        request: InFlight,
         error: ClusterError,
         actions: &mut Vec<ClassicAction>,
     ) {
-        let passing = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown);
+        let retriable = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown);
         match (request.kind, error.code) {
             (Kind::Leave, _) => {
                 let since_ms = self.leave_since_ms.unwrap_or(now_ms);
-                match passing && now_ms < since_ms + LEAVE_PATIENCE_MS {
-                    true => self.again(now_ms, request, &error),
+                match retriable && now_ms < since_ms + LEAVE_TIMEOUT_MS {
+                    true => self.retry(now_ms, request, &error),
                     false => self.finish(actions),
                 }
             }
-            (_, FENCED_INSTANCE_ID) if request.since_ms < self.in_doubt_until_ms || self.is_haunted(now_ms) => {
+            (_, FENCED_INSTANCE_ID)
+                if request.since_ms < self.in_doubt_until_ms || self.fencing_may_be_transient(now_ms) =>
+            {
                 self.lose_everything(now_ms, actions);
-                self.again(now_ms, request, &error);
+                self.retry(now_ms, request, &error);
             }
-            (_, FENCED_INSTANCE_ID) => self.replaced(&error, now_ms, actions),
+            (_, FENCED_INSTANCE_ID) => self.on_fenced(&error, now_ms, actions),
             (_, UNKNOWN_MEMBER_ID) if !self.member_id.is_empty() => self.lose_everything(now_ms, actions),
             (Kind::Beat, GROUP_ID_NOT_FOUND) => self.lose_everything(now_ms, actions),
             // The member is still in the group and keeps its tasks.
             (Kind::Beat | Kind::Sync, ILLEGAL_GENERATION) => {
-                self.heard_ms = now_ms;
+                self.session_renewed_ms = now_ms;
                 self.join_at(now_ms);
             }
             (Kind::Beat | Kind::Sync, REBALANCE_IN_PROGRESS) => {
-                self.heard_ms = now_ms;
+                self.session_renewed_ms = now_ms;
                 self.failures = 0;
                 self.join_or_stay(now_ms, now_ms);
             }
             (Kind::Join | Kind::Sync, INCONSISTENT_GROUP_PROTOCOL | GROUP_ID_NOT_FOUND) => {
-                self.refused(now_ms, request, error);
+                self.on_inconsistent_protocol(now_ms, request, error);
             }
-            (_, UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS) => self.again(now_ms, request, &error),
-            _ if passing => self.again(now_ms, request, &error),
+            (_, UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS) => self.retry(now_ms, request, &error),
+            _ if retriable => self.retry(now_ms, request, &error),
             _ if error.class == ErrorClass::Migrated => self.lose_everything(now_ms, actions),
             _ => {
-                self.again(now_ms, request, &error);
+                self.retry(now_ms, request, &error);
                 self.fail(error);
             }
         }
     }
 
     /// Schedules a retry of the request after a backoff.
-    fn again(&mut self, now_ms: i64, request: UnderWay, error: &ClusterError) {
+    fn retry(&mut self, now_ms: i64, request: InFlight, error: &ClusterError) {
         // The session does not expire while a join or a sync is pending, which may take longer than its timeout. It
         // resumes when that wait ends, with a broken connection or an error from a coordinator that is moving.
         let waited = matches!(request.kind, Kind::Join | Kind::Sync) && (error.code == LOST || error.code > 0);
         if waited && self.failures == 0 {
-            self.heard_ms = now_ms;
+            self.session_renewed_ms = now_ms;
         }
         if self.assigned_in < 0 && error.code != FENCED_INSTANCE_ID {
             // A member can fence itself in two ways. An abandoned first join may arrive after its retry and get a newer
@@ -169,16 +171,16 @@ impl ClassicMembership {
             self.in_doubt_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
         }
         if request.kind == Kind::Join && error.code < 0 && error.code != NOT_SENT {
-            self.given_up_ms = Some(now_ms);
+            self.abandoned_join_ms = Some(now_ms);
         }
         self.failures = self.failures.saturating_add(1);
         self.next_ms = now_ms + Timing::default().retry_ms(self.failures);
     }
 
-    fn refused(&mut self, now_ms: i64, request: UnderWay, mut error: ClusterError) {
-        self.again(now_ms, request, &error);
+    fn on_inconsistent_protocol(&mut self, now_ms: i64, request: InFlight, mut error: ClusterError) {
+        self.retry(now_ms, request, &error);
         self.phase = Phase::Joining;
-        let since_ms = *self.refused_since_ms.get_or_insert(now_ms);
+        let since_ms = *self.rejected_since_ms.get_or_insert(now_ms);
         if now_ms >= since_ms + i64::from(self.config.session_timeout_ms) + OTHERS_LEAVE_MS {
             error.class = ErrorClass::Fatal;
             error.message = format!(
@@ -193,13 +195,13 @@ impl ClassicMembership {
 
     /// Records a fencing, and returns whether a delayed join of an earlier process could explain it. Such a join fences
     /// once, whereas a live process with the same instance ID would do so repeatedly.
-    fn is_haunted(&mut self, now_ms: i64) -> bool {
+    fn fencing_may_be_transient(&mut self, now_ms: i64) -> bool {
         let [earlier, last] = self.fenced_ms;
         self.fenced_ms = [last, now_ms];
         earlier.saturating_add(FENCED_SESSIONS * i64::from(self.config.session_timeout_ms)) < now_ms
     }
 
-    fn replaced(&mut self, error: &ClusterError, now_ms: i64, actions: &mut Vec<ClassicAction>) {
+    fn on_fenced(&mut self, error: &ClusterError, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         // Being fenced while leaving is not an error.
         if !self.leaving {
             self.failure = Some(ClusterError {
@@ -241,7 +243,7 @@ impl ClassicMembership {
         self.overtaken = None;
         self.target = TaskLists::default();
         self.join_at(now_ms);
-        if let Some(request) = &mut self.under_way {
+        if let Some(request) = &mut self.in_flight {
             request.outdated = true;
         }
         self.drop_everything(actions);
@@ -251,8 +253,8 @@ impl ClassicMembership {
     }
 
     fn drop_everything(&mut self, actions: &mut Vec<ClassicAction>) {
-        if !tasks::is_empty(&self.owned) || self.asked != Asked::Nothing {
-            self.asked = Asked::Drop;
+        if !tasks::is_empty(&self.owned) || self.pending != Pending::Nothing {
+            self.pending = Pending::Drop;
             actions.push(ClassicAction::Lost);
         }
     }
@@ -267,7 +269,7 @@ impl ClassicMembership {
     /// final commit is slow the member rejoins anyway, or the group would eventually remove it and reassign its tasks.
     fn join_or_stay(&mut self, now_ms: i64, at_ms: i64) {
         self.join_at(at_ms);
-        if self.leaving && now_ms < *self.held_up_ms.get_or_insert(now_ms) + LEAVE_PATIENCE_MS {
+        if self.leaving && now_ms < *self.blocking_since_ms.get_or_insert(now_ms) + LEAVE_TIMEOUT_MS {
             self.phase = Phase::Stable;
             self.next_ms = at_ms + self.config.beat_interval_ms;
         }

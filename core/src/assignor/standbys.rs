@@ -6,15 +6,15 @@ use std::{
 
 use super::{
     Settings,
+    balance::Load,
     group::{Group, Process, Progress, Task},
-    places::Place,
-    shares::Load,
+    placement::Placement,
 };
 use crate::cluster::TaskId;
 
 /// The standby and warm-up replicas of all tasks.
 #[derive(Default)]
-pub(super) struct Copies {
+pub(super) struct Standbys {
     /// The processes with a replica of each task, excluding the one that runs it.
     pub(super) of: BTreeMap<TaskId, Vec<usize>>,
     /// Whether a task or a standby will move once a replica has caught up.
@@ -22,78 +22,78 @@ pub(super) struct Copies {
 }
 
 /// A stateful task and its standby processes in the target assignment.
-struct Spread<'a> {
+struct Replicas<'a> {
     task: &'a Task<'a>,
-    place: Place,
+    placement: Placement,
     standbys: Vec<usize>,
 }
 
-struct Spreads<'a> {
+struct Layout<'a> {
     group: &'a Group<'a>,
     loads: Vec<Load>,
-    spreads: Vec<Spread<'a>>,
+    entries: Vec<Replicas<'a>>,
 }
 
 /// Assigns the replicas. `loads` counts the active tasks of the target assignment. If `sticky`, standbys are not
 /// balanced and no warm-ups are assigned.
-pub(super) fn copies(
+pub(super) fn assign_standbys(
     group: &Group<'_>,
     tasks: &[Task<'_>],
-    places: &BTreeMap<TaskId, Place>,
+    placements: &BTreeMap<TaskId, Placement>,
     loads: Vec<Load>,
     settings: &Settings,
-    stay: bool,
-) -> Copies {
+    sticky: bool,
+) -> Standbys {
     let stateful = tasks.iter().filter(|task| task.is_stateful());
-    let spread = |task| {
-        Some(Spread {
+    let replicas = |task| {
+        Some(Replicas {
             task,
-            place: *places.get(&task.id)?,
+            placement: *placements.get(&task.id)?,
             standbys: Vec::new(),
         })
     };
-    let mut all = Spreads {
+    let mut all = Layout {
         group,
         loads,
-        spreads: stateful.filter_map(spread).collect(),
+        entries: stateful.filter_map(replicas).collect(),
     };
     for _ in 0..settings.standbys.min(group.processes.len().saturating_sub(1)) {
         all.add_one_each();
     }
-    if !stay {
-        all.even_out(settings.acceptable_lag);
+    if !sticky {
+        all.rebalance(settings.acceptable_lag);
     }
-    let warmups = if stay { 0 } else { settings.warmups };
-    all.for_now(settings.acceptable_lag, warmups)
+    let warmups = if sticky { 0 } else { settings.warmups };
+    all.interim(settings.acceptable_lag, warmups)
 }
 
-impl Spreads<'_> {
+impl Layout<'_> {
     /// Adds one standby to each task, preferring different tags, then the lowest lag, then the lowest load.
     fn add_one_each(&mut self) {
         // The tasks of a failed process move to their standbys, so spread those over several processes.
         let mut together = BTreeMap::new();
-        for spread in &mut self.spreads {
-            let home = spread.place.home;
-            let tags = spread.tags(self.group, None);
+        for replicas in &mut self.entries {
+            let target = replicas.placement.target;
+            let tags = replicas.tags(self.group, None);
             let processes = self.group.processes.iter().zip(&self.loads).enumerate();
-            let free = processes.filter(|(at, _)| !spread.has(*at));
+            let free = processes.filter(|(at, _)| !replicas.has(*at));
             let next = free.min_by_key(|(at, (process, load))| {
-                let state = spread.progress(*at).filter(|progress| progress.on_disk);
+                let state = replicas.progress(*at).filter(|progress| progress.on_disk);
                 let lag = state.map_or(i64::MAX, |state| state.lag);
-                let together = together.get(&(home, *at)).copied().unwrap_or(0);
+                let together = together.get(&(target, *at)).copied().unwrap_or(0);
                 (alike(process, &tags), lag, load.with_next(), together)
             });
             let next = next.map(|(at, _)| at);
             if let Some(next) = next {
-                spread.standbys.push(next);
-                *together.entry((home, next)).or_insert(0) += 1;
+                replicas.standbys.push(next);
+                *together.entry((target, next)).or_insert(0) += 1;
                 add(&mut self.loads, next);
             }
         }
     }
 
     /// Moves standbys off the busiest processes until no single move improves the balance.
-    fn even_out(&mut self, acceptable_lag: i64) {
+    fn rebalance(&mut self, acceptable_lag: i64) {
         loop {
             let mut any = false;
             // Processes that cannot shed a standby unless another move makes room.
@@ -132,25 +132,27 @@ impl Spreads<'_> {
             return false;
         }
         let mut best = None;
-        for (at, spread) in self
-            .spreads
+        for (at, replicas) in self
+            .entries
             .iter()
             .enumerate()
-            .filter(|(_, spread)| spread.standbys.contains(&from))
+            .filter(|(_, replicas)| replicas.standbys.contains(&from))
         {
-            let tags = spread.tags(self.group, Some(from));
+            let tags = replicas.tags(self.group, Some(from));
             let as_now = alike(process, &tags);
-            for (to, (process, load)) in lighter.iter().filter(|(to, _)| !spread.has(*to)) {
+            for (to, (process, load)) in lighter.iter().filter(|(to, _)| !replicas.has(*to)) {
                 if alike(process, &tags) <= as_now {
-                    let nearness = spread.progress(*to).map(|progress| progress.nearness(acceptable_lag));
-                    let key = (nearness, load.with_next(), at, *to);
+                    let readiness = replicas
+                        .progress(*to)
+                        .map(|progress| progress.readiness(acceptable_lag));
+                    let key = (readiness, load.with_next(), at, *to);
                     best = Some(best.map_or(key, |best| key.min(best)));
                 }
             }
         }
         let Some((_, _, at, to)) = best else { return false };
         if let Some(standby) = self
-            .spreads
+            .entries
             .get_mut(at)
             .and_then(|s| s.standbys.iter_mut().find(|s| **s == from))
         {
@@ -164,32 +166,32 @@ impl Spreads<'_> {
     }
 
     /// Returns the replicas to use until the target processes have caught up.
-    fn for_now(&self, acceptable_lag: i64, warmups: usize) -> Copies {
-        let mut copies = Copies::default();
-        let mut wishes = Vec::new();
-        for spread in &self.spreads {
-            let (now, wanted) = spread.for_now(acceptable_lag);
-            let Place { home, runs } = spread.place;
-            copies.unfinished |= home != runs && now.contains(&home);
-            copies.of.insert(spread.task.id, now);
+    fn interim(&self, acceptable_lag: i64, warmups: usize) -> Standbys {
+        let mut standbys = Standbys::default();
+        let mut candidates = Vec::new();
+        for replicas in &self.entries {
+            let (now, wanted) = replicas.interim(acceptable_lag);
+            let Placement { target, current } = replicas.placement;
+            standbys.unfinished |= target != current && now.contains(&target);
+            standbys.of.insert(replicas.task.id, now);
             for process in wanted {
-                let started = spread.progress(process).is_some_and(|progress| progress.on_disk);
-                wishes.push((!started, process != home, spread.task.id, process));
+                let started = replicas.progress(process).is_some_and(|progress| progress.on_disk);
+                candidates.push((!started, process != target, replicas.task.id, process));
             }
         }
         // Finish warm-ups in progress before starting new ones, and move active tasks before standbys.
-        wishes.sort();
-        for (_, _, task, process) in wishes.into_iter().take(warmups) {
-            copies.of.entry(task).or_default().push(process);
-            copies.unfinished = true;
+        candidates.sort();
+        for (_, _, task, process) in candidates.into_iter().take(warmups) {
+            standbys.of.entry(task).or_default().push(process);
+            standbys.unfinished = true;
         }
-        copies
+        standbys
     }
 }
 
-impl Spread<'_> {
+impl Replicas<'_> {
     fn has(&self, process: usize) -> bool {
-        self.place.home == process || self.standbys.contains(&process)
+        self.placement.target == process || self.standbys.contains(&process)
     }
 
     fn progress(&self, process: usize) -> Option<&Progress> {
@@ -198,7 +200,7 @@ impl Spread<'_> {
 
     /// Returns the tags of the processes with a replica, except `without`.
     fn tags<'g>(&self, group: &'g Group<'_>, without: Option<usize>) -> Vec<&'g [Option<String>]> {
-        let processes = self.standbys.iter().chain([&self.place.home]);
+        let processes = self.standbys.iter().chain([&self.placement.target]);
         let others = processes.filter(|process| Some(**process) != without);
         others
             .filter_map(|process| Some(group.processes.get(*process)?.tags.as_slice()))
@@ -207,22 +209,22 @@ impl Spread<'_> {
 
     /// Returns the processes that get a standby now, and those to warm up. Where possible, the configured number of
     /// standbys stays on processes that have caught up.
-    fn for_now(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
-        let Place { home, runs } = self.place;
+    fn interim(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
+        let Placement { target, current } = self.placement;
         let caught_up = |process: &usize| {
             self.progress(*process)
                 .is_some_and(|progress| progress.lag <= acceptable_lag)
         };
         let mut others: Vec<usize> = (0..self.task.progress.len())
-            .filter(|process| *process != runs && !self.has(*process) && caught_up(process))
+            .filter(|process| *process != current && !self.has(*process) && caught_up(process))
             .collect();
         others.sort_by_key(|process| Reverse(self.progress(*process).map(|progress| progress.lag)));
         let mut now = Vec::new();
         let mut wanted = Vec::new();
         for standby in &self.standbys {
-            if *standby == runs {
+            if *standby == current {
                 // This process still runs the task. If no other has the state, the target process serves as a standby.
-                now.push(others.pop().unwrap_or(home));
+                now.push(others.pop().unwrap_or(target));
             } else if let Some(other) = others.pop_if(|_| !caught_up(standby)) {
                 now.push(other);
                 wanted.push(*standby);
@@ -230,8 +232,8 @@ impl Spread<'_> {
                 now.push(*standby);
             }
         }
-        if home != runs && !now.contains(&home) {
-            wanted.push(home);
+        if target != current && !now.contains(&target) {
+            wanted.push(target);
         }
         (now, wanted)
     }

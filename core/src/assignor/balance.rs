@@ -36,7 +36,7 @@ impl Load {
 
 /// How much of a task's state an assignee has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Nearness {
+pub(super) enum Readiness {
     /// The lag is acceptable.
     Ready,
     /// The lag, in records.
@@ -46,42 +46,42 @@ pub(super) enum Nearness {
 
 /// A task to distribute.
 #[derive(Clone, Debug)]
-pub(super) struct Piece {
+pub(super) struct Item {
     pub(super) task: TaskId,
     /// The current assignee.
     pub(super) owner: Option<usize>,
     /// Indexed by assignee; empty if none has state.
-    pub(super) nearness: Vec<Nearness>,
+    pub(super) readiness: Vec<Readiness>,
 }
 
-impl Piece {
-    fn nearness(&self, taker: usize) -> Nearness {
-        self.nearness.get(taker).copied().unwrap_or(Nearness::Nothing)
+impl Item {
+    fn readiness(&self, assignee: usize) -> Readiness {
+        self.readiness.get(assignee).copied().unwrap_or(Readiness::Nothing)
     }
 }
 
 /// Assigns each item and updates `loads`. If `sticky`, items stay with their owners regardless of the balance.
-pub(super) fn share(loads: &mut [Load], pieces: &[Piece], stay: bool) -> BTreeMap<TaskId, usize> {
-    let by_task = pieces.iter().map(|piece| (piece.task, piece)).collect();
-    let mut shares = Shares {
-        takers: quotas(loads, pieces, stay),
-        pieces: by_task,
+pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BTreeMap<TaskId, usize> {
+    let by_task = items.iter().map(|item| (item.task, item)).collect();
+    let mut matching = Matching {
+        assignees: quotas(loads, items, sticky),
+        items: by_task,
     };
-    let mut homeless = shares.keep(pieces);
+    let mut unassigned = matching.keep(items);
     // Make all assignments to assignees with state before any to assignees without.
-    for reach in [Nearness::Ready, Nearness::Behind(i64::MAX), Nearness::Nothing] {
-        let mut hopeless = BTreeSet::new();
-        homeless.retain(|piece| !shares.settle(piece, reach, &mut hopeless));
+    for reach in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
+        let mut exhausted = BTreeSet::new();
+        unassigned.retain(|item| !matching.settle(item, reach, &mut exhausted));
     }
     let mut given = BTreeMap::new();
-    for (at, (taker, load)) in shares.takers.iter().zip(loads).enumerate() {
-        load.tasks += taker.tasks.len();
-        given.extend(taker.tasks.iter().map(|task| (*task, at)));
+    for (at, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
+        load.tasks += assignee.tasks.len();
+        given.extend(assignee.tasks.iter().map(|task| (*task, at)));
     }
     given
 }
 
-struct Taker {
+struct Assignee {
     load: Load,
     owned: usize,
     /// The number of unowned items for which it has caught up.
@@ -93,7 +93,7 @@ struct Taker {
     alike: BTreeMap<u32, usize>,
 }
 
-impl Taker {
+impl Assignee {
     fn load_with_quota(&self) -> Load {
         Load {
             tasks: self.load.tasks + self.quota,
@@ -127,8 +127,8 @@ impl Taker {
     }
 }
 
-fn quotas(loads: &[Load], pieces: &[Piece], stay: bool) -> Vec<Taker> {
-    let taker = |load: &Load| Taker {
+fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
+    let assignee = |load: &Load| Assignee {
         load: *load,
         owned: 0,
         ready: 0,
@@ -136,82 +136,82 @@ fn quotas(loads: &[Load], pieces: &[Piece], stay: bool) -> Vec<Taker> {
         tasks: BTreeSet::new(),
         alike: BTreeMap::new(),
     };
-    let mut takers: Vec<Taker> = loads.iter().map(taker).collect();
-    for piece in pieces {
-        if let Some(owner) = piece.owner.and_then(|owner| takers.get_mut(owner)) {
+    let mut assignees: Vec<Assignee> = loads.iter().map(assignee).collect();
+    for item in items {
+        if let Some(owner) = item.owner.and_then(|owner| assignees.get_mut(owner)) {
             owner.owned += 1;
-            owner.quota += usize::from(stay);
+            owner.quota += usize::from(sticky);
         } else {
-            let near = takers.iter_mut().zip(&piece.nearness);
-            near.for_each(|(taker, nearness)| taker.ready += usize::from(*nearness == Nearness::Ready));
+            let near = assignees.iter_mut().zip(&item.readiness);
+            near.for_each(|(assignee, readiness)| assignee.ready += usize::from(*readiness == Readiness::Ready));
         }
     }
-    let dealt: usize = takers.iter().map(|taker| taker.quota).sum();
-    for _ in dealt..pieces.len() {
+    let dealt: usize = assignees.iter().map(|assignee| assignee.quota).sum();
+    for _ in dealt..items.len() {
         // On a tie, prefer an assignee that would otherwise lose a task, then one that has caught up on another.
-        let key = |taker: &&mut Taker| {
-            let load = taker.load_with_quota().with_next();
+        let key = |assignee: &&mut Assignee| {
+            let load = assignee.load_with_quota().with_next();
             (
                 load,
-                taker.quota >= taker.owned,
-                taker.quota >= taker.owned + taker.ready,
+                assignee.quota >= assignee.owned,
+                assignee.quota >= assignee.owned + assignee.ready,
             )
         };
-        if let Some(next) = takers.iter_mut().min_by_key(key) {
+        if let Some(next) = assignees.iter_mut().min_by_key(key) {
             next.quota += 1;
         }
     }
-    takers
+    assignees
 }
 
 /// A bipartite matching of tasks and assignees.
 ///
 /// A task whose assignees are full may displace one that has an alternative. Otherwise the result would depend on the
 /// order of tasks: a task revoked for one member could go to another in the next rebalance, and so on forever.
-struct Shares<'a> {
-    takers: Vec<Taker>,
-    pieces: BTreeMap<TaskId, &'a Piece>,
+struct Matching<'a> {
+    assignees: Vec<Assignee>,
+    items: BTreeMap<TaskId, &'a Item>,
 }
 
-impl<'a> Shares<'a> {
+impl<'a> Matching<'a> {
     /// Leaves items with their owners, up to the quota. Returns the rest, unowned items first.
-    fn keep(&mut self, pieces: &'a [Piece]) -> Vec<&'a Piece> {
+    fn keep(&mut self, items: &'a [Item]) -> Vec<&'a Item> {
         let mut seen = BTreeMap::new();
         let mut in_turn = Vec::new();
-        for piece in pieces {
-            let alike = seen.entry((piece.owner, piece.task.subtopology)).or_insert(0);
-            in_turn.push((piece.owner.is_some().then_some(*alike), piece));
+        for item in items {
+            let alike = seen.entry((item.owner, item.task.subtopology)).or_insert(0);
+            in_turn.push((item.owner.is_some().then_some(*alike), item));
             *alike += 1;
         }
         // An owner first loses tasks of the sub-topology of which it has most.
-        in_turn.sort_by_key(|(number, piece)| (*number, piece.task));
-        let mut homeless = Vec::new();
-        for (_, piece) in in_turn {
-            match piece.owner.and_then(|owner| self.takers.get_mut(owner)) {
-                Some(owner) if owner.room() > 0 => owner.insert(piece.task),
-                _ => homeless.push(piece),
+        in_turn.sort_by_key(|(number, item)| (*number, item.task));
+        let mut unassigned = Vec::new();
+        for (_, item) in in_turn {
+            match item.owner.and_then(|owner| self.assignees.get_mut(owner)) {
+                Some(owner) if owner.room() > 0 => owner.insert(item.task),
+                _ => unassigned.push(item),
             }
         }
-        homeless
+        unassigned
     }
 
     /// Searches breadth-first for an assignee within `reach`, for the task itself or for one that it displaces.
     /// `exhausted` holds the assignees from which earlier searches could move no task.
-    fn settle(&mut self, piece: &Piece, reach: Nearness, hopeless: &mut BTreeSet<usize>) -> bool {
-        let mut seen = hopeless.clone();
+    fn settle(&mut self, item: &Item, reach: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
+        let mut seen = exhausted.clone();
         let mut pushed_by = BTreeMap::new();
-        let mut queue = VecDeque::from([piece]);
+        let mut queue = VecDeque::from([item]);
         while let Some(next) = queue.pop_front() {
-            if let Some(taker) = self.open_taker(next, reach) {
-                self.move_along(next.task, taker, &pushed_by);
+            if let Some(assignee) = self.best_with_room(next, reach) {
+                self.augment(next.task, assignee, &pushed_by);
                 return true;
             }
-            for (at, taker) in self.takers.iter().enumerate() {
+            for (at, assignee) in self.assignees.iter().enumerate() {
                 // Displacing others' tasks pays only if the assignee has caught up. An owner may always swap its own.
-                let ready = reach == Nearness::Ready;
-                let may_push = next.owner == Some(at) || ready && next.nearness(at) <= reach;
+                let ready = reach == Readiness::Ready;
+                let may_push = next.owner == Some(at) || ready && next.readiness(at) <= reach;
                 if may_push && seen.insert(at) {
-                    let others = taker.tasks.iter().filter_map(|task| self.pieces.get(task).copied());
+                    let others = assignee.tasks.iter().filter_map(|task| self.items.get(task).copied());
                     for other in others.filter(|other| ready || other.owner == Some(at)) {
                         pushed_by.insert(other.task, (next.task, at));
                         queue.push_back(other);
@@ -219,24 +219,24 @@ impl<'a> Shares<'a> {
                 }
             }
         }
-        *hopeless = seen;
+        *exhausted = seen;
         false
     }
 
-    fn open_taker(&self, piece: &Piece, reach: Nearness) -> Option<usize> {
+    fn best_with_room(&self, item: &Item, reach: Readiness) -> Option<usize> {
         let open = self
-            .takers
+            .assignees
             .iter()
             .enumerate()
-            .filter(|(at, taker)| taker.room() > 0 && piece.nearness(*at) <= reach);
-        open.min_by_key(|(at, taker)| {
+            .filter(|(at, assignee)| assignee.room() > 0 && item.readiness(*at) <= reach);
+        open.min_by_key(|(at, assignee)| {
             let room = Load {
-                tasks: taker.room(),
-                ..taker.load
+                tasks: assignee.room(),
+                ..assignee.load
             };
             (
-                piece.nearness(*at),
-                taker.alike(piece.task).with_next(),
+                item.readiness(*at),
+                assignee.alike(item.task).with_next(),
                 Reverse(room.with_next()),
             )
         })
@@ -244,14 +244,14 @@ impl<'a> Shares<'a> {
     }
 
     /// Applies an augmenting path: the task moves to `assignee`, the task that displaced it takes its slot, and so on.
-    fn move_along(&mut self, task: TaskId, taker: usize, pushed_by: &BTreeMap<TaskId, (TaskId, usize)>) {
-        let mut step = Some((task, taker));
+    fn augment(&mut self, task: TaskId, assignee: usize, pushed_by: &BTreeMap<TaskId, (TaskId, usize)>) {
+        let mut step = Some((task, assignee));
         while let Some((task, to)) = step {
             step = pushed_by.get(&task).copied();
-            if let Some(from) = step.and_then(|(_, from)| self.takers.get_mut(from)) {
+            if let Some(from) = step.and_then(|(_, from)| self.assignees.get_mut(from)) {
                 from.remove(task);
             }
-            if let Some(to) = self.takers.get_mut(to) {
+            if let Some(to) = self.assignees.get_mut(to) {
                 to.insert(task);
             }
         }

@@ -12,24 +12,24 @@ use crate::{
 
 /// How long incorrect partitioning, or failed topic creation, may last before it is an error. Brokers try to create
 /// topics every ten seconds, so the latter allows three attempts.
-const STATUS_PATIENCE: Duration = Duration::from_secs(3);
-const CREATION_PATIENCE: Duration = Duration::from_secs(25);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const CREATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// A coordinator that is starting or moving rejects requests for about this long, which is not worth a warning.
 const COORDINATOR_MOVES: Duration = Duration::from_secs(5);
 /// How long `UNKNOWN_SERVER_ERROR` is retried.
 const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error to report if its cause persists, and the time at which it appeared.
-type Trouble = (Error, Duration);
+type PendingError = (Error, Duration);
 
 /// The problems that the group has reported to one member.
 #[derive(Default)]
-pub(super) struct Complaints {
-    trouble: Option<Trouble>,
+pub(super) struct StatusMonitor {
+    pending: Option<PendingError>,
     server_errors_since: Option<Duration>,
 }
 
-impl Complaints {
+impl StatusMonitor {
     /// Makes `UNKNOWN_SERVER_ERROR` retriable until it persists, because an overloaded coordinator can return it.
     pub(super) fn retry_server_error<T>(
         &mut self,
@@ -50,9 +50,9 @@ impl Complaints {
     }
 
     /// Handles a new, complete group status. Returns whether it requests an application shutdown.
-    pub(super) fn hear(&mut self, member: &str, status: &[GroupStatus], now: Duration) -> bool {
+    pub(super) fn on_status(&mut self, member: &str, status: &[GroupStatus], now: Duration) -> bool {
         let mut shutdown = false;
-        let mut trouble = None;
+        let mut pending = None;
         for s in status {
             tracing::info!(member, code = ?s.code, "group status: {}", s.detail);
             let kind = match s.code {
@@ -65,10 +65,10 @@ impl Complaints {
                 StatusCode::MissingInternalTopics if cannot_be_created(&s.detail) => ErrorKind::Fatal,
                 _ => continue,
             };
-            trouble.get_or_insert_with(|| {
+            pending.get_or_insert_with(|| {
                 let plain = || {
                     let error = Error::new(kind, s.detail.trim_end_matches('.').to_owned());
-                    match s.detail.contains(NO_RIGHT) {
+                    match s.detail.contains(UNAUTHORIZED) {
                         true => error.advised(
                             "grant the user of the application the CREATE ACL on topics prefixed with its ID, then \
                              start again",
@@ -80,30 +80,30 @@ impl Complaints {
             });
         }
         let creating = status.iter().any(|s| s.code == StatusCode::MissingInternalTopics);
-        self.trouble = lasting(self.trouble.take(), trouble, creating, now);
+        self.pending = pending_after(self.pending.take(), pending, creating, now);
         shutdown
     }
 
     /// Takes the pending error if it has outlasted its timeout.
-    pub(super) fn over(&mut self, now: Duration, missing_topic_patience: Duration) -> Option<Error> {
-        let (error, since) = self.trouble.as_ref()?;
-        let patience = match error.kind() {
-            ErrorKind::MissingSourceTopic => missing_topic_patience,
-            ErrorKind::IncorrectlyPartitioned | ErrorKind::PartitionsAdded => STATUS_PATIENCE,
-            _ => CREATION_PATIENCE,
+    pub(super) fn take_expired(&mut self, now: Duration, missing_topic_timeout: Duration) -> Option<Error> {
+        let (error, since) = self.pending.as_ref()?;
+        let timeout = match error.kind() {
+            ErrorKind::MissingSourceTopic => missing_topic_timeout,
+            ErrorKind::IncorrectlyPartitioned | ErrorKind::PartitionsAdded => STATUS_TIMEOUT,
+            _ => CREATION_TIMEOUT,
         };
-        (now >= *since + patience)
-            .then(|| self.trouble.take())?
+        (now >= *since + timeout)
+            .then(|| self.pending.take())?
             .map(|(error, _)| error)
     }
 }
 
 /// Phrases in the broker's status detail.
-pub(super) const NO_RIGHT: &str = "Unauthorized to CREATE";
+pub(super) const UNAUTHORIZED: &str = "Unauthorized to CREATE";
 pub(super) const NOT_CREATED: &str = "Creation failed";
 
 fn cannot_be_created(detail: &str) -> bool {
-    detail.contains(NOT_CREATED) || detail.contains(NO_RIGHT)
+    detail.contains(NOT_CREATED) || detail.contains(UNAUTHORIZED)
 }
 
 /// A period in which the group coordinator returned only retriable errors.
@@ -116,7 +116,7 @@ impl Outage {
     /// Records the result of a request. An outage is logged periodically, and kept for callers that time out waiting.
     pub(super) fn note(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
         let error = error.filter(|e| matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown));
-        state.set_trouble(error.map(|e| e.message.clone()));
+        state.set_coordinator_error(error.map(|e| e.message.clone()));
         let Some(error) = error else {
             self.since = None;
             return;
@@ -131,7 +131,12 @@ impl Outage {
 }
 
 /// Returns the pending error after a new status. `creating` is true while internal topics are missing.
-fn lasting(before: Option<Trouble>, new: Option<Error>, creating: bool, now: Duration) -> Option<Trouble> {
+fn pending_after(
+    before: Option<PendingError>,
+    new: Option<Error>,
+    creating: bool,
+    now: Duration,
+) -> Option<PendingError> {
     match (new, before) {
         (Some(new), Some((old, since))) if old.kind() == new.kind() => Some((new, since)),
         (Some(new), _) => Some((new, now)),
@@ -154,7 +159,7 @@ fn grown_input(detail: &str) -> Option<Error> {
             .parse::<i32>()
     };
     let (expected, found) = (digits(expected).ok()?, digits(rest).ok()?);
-    let way_out = if topic.ends_with(CHANGELOG) {
+    let remedy = if topic.ends_with(CHANGELOG) {
         format!(
             "To keep the state, put `.repartition_with(Repartitioned::named(\"...\").partitions({found}))` before \
              the stateful operator, stop all instances, and start this version"
@@ -167,7 +172,7 @@ fn grown_input(detail: &str) -> Option<Error> {
     };
     let message = format!(
         "the topic {topic} has {found} partitions, and the input of the application asks for {expected}: the \
-         downstream state is spread over {found} partitions. {way_out}"
+         downstream state is spread over {found} partitions. {remedy}"
     );
     Some(Error::new(ErrorKind::PartitionsAdded, message))
 }
@@ -178,10 +183,10 @@ mod tests {
 
     #[test]
     fn an_unknown_server_error_is_fatal_only_if_it_persists() {
-        let mut complaints = Complaints::default();
+        let mut monitor = StatusMonitor::default();
         let mut is_fatal = |(code, seconds)| {
             let response = Err::<(), _>(ClusterError::new(ErrorClass::Fatal, code, "heartbeat"));
-            let response = complaints.retry_server_error(response, Duration::from_secs(seconds));
+            let response = monitor.retry_server_error(response, Duration::from_secs(seconds));
             response.unwrap_err().class == ErrorClass::Fatal
         };
         let seen = [(-1, 0), (30, 5), (-1, 20), (-1, 29), (-1, 30)].map(&mut is_fatal);
@@ -189,26 +194,26 @@ mod tests {
     }
 
     #[test]
-    fn topics_that_cannot_be_created_are_trouble_also_between_two_attempts() {
+    fn creation_failure_persists_between_attempts() {
         let seconds = Duration::from_secs;
         let failed = || Some(Error::new(ErrorKind::Fatal, "Creation failed"));
-        let since = |trouble: &Option<Trouble>| trouble.as_ref().map(|(_, since)| *since);
-        let mut trouble = lasting(None, failed(), true, seconds(1));
-        trouble = lasting(trouble, None, true, seconds(11));
-        trouble = lasting(trouble, failed(), true, seconds(12));
-        assert_eq!(since(&trouble), Some(seconds(1)));
+        let since = |pending: &Option<PendingError>| pending.as_ref().map(|(_, since)| *since);
+        let mut pending = pending_after(None, failed(), true, seconds(1));
+        pending = pending_after(pending, None, true, seconds(11));
+        pending = pending_after(pending, failed(), true, seconds(12));
+        assert_eq!(since(&pending), Some(seconds(1)));
         assert_eq!(
-            since(&lasting(trouble, None, false, seconds(13))),
+            since(&pending_after(pending, None, false, seconds(13))),
             None,
             "they are there"
         );
         let missing = Some(Error::new(ErrorKind::MissingSourceTopic, "t"));
-        let trouble = lasting(None, missing, false, seconds(1));
-        assert_eq!(since(&lasting(trouble, None, true, seconds(2))), None);
+        let pending = pending_after(None, missing, false, seconds(1));
+        assert_eq!(since(&pending_after(pending, None, true, seconds(2))), None);
     }
 
     #[test]
-    fn what_a_broker_says_of_an_internal_topic_becomes_a_way_out() {
+    fn partition_mismatch_status_suggests_a_remedy() {
         let detail = "Existing topic app-counts-changelog has different number of partitions: expected 4, found 3";
         let error = grown_input(detail).unwrap();
         assert_eq!(error.kind(), ErrorKind::PartitionsAdded);

@@ -12,12 +12,12 @@ pub(crate) type Address = (String, u16);
 
 /// Written by the control thread and read by queries.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct PartitionOwners {
     endpoints: RwLock<Vec<QueryEndpoint>>,
     assignment: RwLock<Assignment>,
 }
 
-impl Places {
+impl PartitionOwners {
     /// Records the current status of every group member of this instance.
     pub(crate) fn update_members<'a>(&self, members: impl Iterator<Item = MemberStatus<'a>>) {
         let members: Vec<_> = members.collect();
@@ -52,13 +52,13 @@ impl Places {
     /// Returns the hosts of a partition of any of `topics`: that of the active task first, then, if requested, the
     /// standbys.
     #[cfg(any(feature = "http", test))]
-    pub(crate) fn of(&self, topics: &[String], partition: i32, copies: bool) -> Vec<Address> {
+    pub(crate) fn of(&self, topics: &[String], partition: i32, standbys: bool) -> Vec<Address> {
         let is_it = |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let address = |endpoint: &QueryEndpoint| (endpoint.host.clone(), endpoint.port);
         let runs = endpoints.iter().filter(|e| e.active.iter().any(is_it));
         let mut found: Vec<Address> = runs.map(address).collect();
-        if copies {
+        if standbys {
             let keeps = endpoints.iter().filter(|e| e.standby.iter().any(is_it));
             found.extend(keeps.map(address));
         }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_runs_a_task_is_asked_before_those_who_keep_copies() {
+    fn active_host_precedes_standby_hosts() {
         let partition = |partition| TopicPartition::new("in", partition);
         let endpoint = |port, active, standby| QueryEndpoint {
             host: "h".into(),
@@ -79,16 +79,16 @@ mod tests {
             active,
             standby,
         };
-        let places = Places::default();
-        places.learn(vec![
+        let owners = PartitionOwners::default();
+        owners.learn(vec![
             endpoint(1, vec![partition(1)], vec![partition(0)]),
             endpoint(2, vec![partition(0)], vec![]),
         ]);
-        let ports = |copies| -> Vec<u16> {
-            let found = places.of(&["other".into(), "in".into()], 0, copies);
+        let ports = |standbys| -> Vec<u16> {
+            let found = owners.of(&["other".into(), "in".into()], 0, standbys);
             found.into_iter().map(|(_, port)| port).collect()
         };
         assert_eq!((ports(false), ports(true)), (vec![2], vec![2, 1]));
-        assert!(places.of(&["other".into()], 0, true).is_empty());
+        assert!(owners.of(&["other".into()], 0, true).is_empty());
     }
 }

@@ -4,15 +4,15 @@ use crate::cluster::{ClusterError, ErrorClass, MemberDescription};
 
 impl Script {
     /// Responds to heartbeats until the member sends a describe request, and returns that time.
-    fn looks(&mut self) -> i64 {
-        let patience_ms = self.now_ms + 600_000;
+    fn next_audit(&mut self) -> i64 {
+        let deadline_ms = self.now_ms + 600_000;
         while !self.log.last().is_some_and(|line| line.ends_with("describe")) {
-            assert!(self.now_ms < patience_ms, "no describe request is sent");
+            assert!(self.now_ms < deadline_ms, "no describe request is sent");
             if !self.log.last().is_some_and(|line| line.contains(" beat ")) {
                 self.wake();
             } else {
                 let epoch = self.member.identity().map_or(0, |identity| identity.member_epoch);
-                self.answer(epoch, None).log.push("responded".into());
+                self.respond(epoch, None).log.push("responded".into());
             }
         }
         self.log.clear();
@@ -33,10 +33,10 @@ impl Script {
 /// The broker can assign a task in its response to a delayed heartbeat of a killed process. Its successor never
 /// receives that response, so without an audit the task would stall.
 #[test]
-fn an_assignment_that_nobody_heard_is_noticed() {
+fn audit_detects_a_missed_assignment() {
     for (epoch, believed) in [(2, &[0, 1][..]), (2, &[0, 1, 2]), (3, &[0, 1, 2])] {
         let mut a = Script::settled(&[0, 1, 3]);
-        let t = a.looks();
+        let t = a.next_audit();
         assert_eq!(
             a.member.next_wake_ms(),
             i64::MAX,
@@ -49,23 +49,23 @@ fn an_assignment_that_nobody_heard_is_noticed() {
             Some(2),
             "for the last commit"
         );
-        a.owns(&[]).answer(epoch, Some(believed));
+        a.owns(&[]).respond(epoch, Some(believed));
         let t = a.now_ms;
         a.check(&[
             &format!("{} join", t - 1),
             &format!("{t} ASSIGN {}", show_tasks(&active(believed))),
         ]);
-        a.owns(believed).answer(epoch, None);
+        a.owns(believed).respond(epoch, None);
         assert!(a.member.is_settled());
     }
 }
 
 #[test]
-fn looks_become_rare_while_the_group_believes_what_we_do() {
+fn describe_interval_doubles_while_assignments_match() {
     let mut a = Script::settled(&[0]);
     let mut before = a.now_ms;
     for pause_ms in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
-        let at = a.looks();
+        let at = a.next_audit();
         let waited = at - before;
         assert!(
             (pause_ms - 1_001..=pause_ms + 1_001).contains(&waited),
@@ -79,35 +79,35 @@ fn looks_become_rare_while_the_group_believes_what_we_do() {
 }
 
 #[test]
-fn a_heartbeat_without_an_answer_brings_the_next_look_near() {
+fn lost_response_resets_the_audit_interval() {
     let mut a = Script::settled(&[0]);
     for _ in 0..8 {
-        a.looks();
+        a.next_audit();
         a.described(2, &[0]);
     }
     a.wake()
         .fail(ErrorClass::Retry, -195)
         .wake()
-        .answer(2, Some(&[0]))
+        .respond(2, Some(&[0]))
         .owns(&[0])
-        .answer(2, None);
+        .respond(2, None);
     let before = a.now_ms;
-    assert!(a.looks() - before <= 6_000);
+    assert!(a.next_audit() - before <= 6_000);
 }
 
 #[test]
-fn whoever_joined_again_because_of_what_was_seen_does_not_look_more_often() {
+fn rejoin_after_an_audit_keeps_the_interval_growing() {
     let mut a = Script::settled(&[0]);
     let mut pauses = Vec::new();
     for _ in 0..4 {
         let before = a.now_ms;
-        pauses.push((a.looks() - before + 500) / 1_000);
+        pauses.push((a.next_audit() - before + 500) / 1_000);
         // The group's description never matches.
         a.described(2, &[0, 1])
             .owns(&[])
-            .answer(2, Some(&[0]))
+            .respond(2, Some(&[0]))
             .owns(&[0])
-            .answer(2, None);
+            .respond(2, None);
         a.log.clear();
     }
     assert!(pauses.windows(2).all(|two| two[1] >= two[0] * 2 - 2), "{pauses:?}");
@@ -116,23 +116,23 @@ fn whoever_joined_again_because_of_what_was_seen_does_not_look_more_often() {
 #[test]
 fn a_description_that_fails_changes_nothing() {
     let mut a = Script::settled(&[0]);
-    a.looks();
+    a.next_audit();
     let error = ClusterError::new(ErrorClass::Retry, 16, "moved");
     a.member.described(a.now_ms, Err(error));
     a.wake();
     a.member.described(a.now_ms, Ok(None));
     assert!(a.log.iter().all(|line| line.ends_with("beat 2")), "{:?}", a.log);
-    a.answer(2, None);
+    a.respond(2, None);
     assert!(a.member.is_settled());
 }
 
 #[test]
-fn who_leaves_while_the_group_describes_takes_leave_afterwards() {
+fn leave_waits_for_a_pending_describe() {
     let mut a = Script::settled(&[0]);
-    a.looks();
+    a.next_audit();
     a.leave().owns(&[]);
     let t = a.now_ms;
-    a.described(2, &[]).answer(-1, None);
+    a.described(2, &[]).respond(-1, None);
     a.check(&[
         &format!("{t} REVOKE [0_0]"),
         &format!("{} leave", t + 1),
