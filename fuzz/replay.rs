@@ -1,14 +1,15 @@
-//! What do the tests of decoders share? The files of a corpus, damaged in every way that is cheap, and random bytes. Included by path,
-//! because the crates have no test code in common.
+//! The fuzz harness of the decoder tests: replays a corpus with simple corruptions, and random bytes.
+//!
+//! Each crate includes this file by path, because the crates share no test code.
 
 use std::path::PathBuf;
 
 use proptest::prelude::*;
 
-/// The longest stretch of a file that is cut and damaged byte by byte.
+/// The length of the prefix of a file that is truncated and corrupted at every byte.
 const CLOSELY: usize = 2_048;
 
-/// Gives the decoder everything made of the files of `fuzz/corpus/<target>`, and random bytes. It must not panic.
+/// Runs the decoder on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. It must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     let root = package();
     let places = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
@@ -28,7 +29,7 @@ pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     });
 }
 
-/// Asked while the test runs: a build that two clones share has the directory of either in it.
+/// Reads the directory at run time, because two clones may share a build, which would embed the path of either.
 fn package() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }

@@ -75,7 +75,7 @@ pub enum ClassicResponse {
     Joined(JoinedGroup),
     /// The member must join again immediately with this ID (MEMBER_ID_REQUIRED).
     Named(String),
-    /// The assignment, as the leader wrote it. Empty: the leader did not know of this member.
+    /// The assignment, as the leader encoded it. It is empty if the leader did not know of this member.
     Synced(Vec<u8>),
     /// The heartbeat succeeded.
     Beaten,
@@ -88,9 +88,9 @@ pub enum ClassicResponse {
 pub struct JoinedGroup {
     /// The generation number.
     pub generation: i32,
-    /// The protocol that all members understand.
+    /// The protocol that all members support.
     pub protocol: String,
-    /// Member id of the leader.
+    /// The member ID of the leader.
     pub leader: String,
     /// The ID of the member that sent the request.
     pub member_id: String,

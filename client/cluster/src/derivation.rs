@@ -1,17 +1,19 @@
-//! How many partitions does a repartition topic get that declares none? As a group's coordinator decides.
+//! Derives the partition counts of repartition topics that declare none, as the group coordinator does.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 
-/// Repartition topics that exist with another number of partitions than the coordinator derives, because the input has got more:
-/// they are declared with the number they have, so that what is keyed stays where it is. Topics that are joined are left alone.
+/// Declares the current partition count of each existing repartition topic whose derived count differs.
+///
+/// This happens after partitions were added to an input topic. Keeping the count keeps every key in its partition.
+/// Co-partitioned topics are not changed.
 pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
     let sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
     let mut known: BTreeMap<String, i32> = sources.filter_map(|n| Some((n.clone(), count(n)?))).collect();
     let declared = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
     let declared = declared.filter(|t| t.partitions > 0);
     known.extend(declared.map(|t| (t.name.clone(), t.partitions)));
-    // One that is declared may be what another one is derived from.
+    // One topic at a time, because declaring its count can change the derived counts downstream.
     while let Some((name, partitions)) = first_that_differs(topology, known.clone(), &count) {
         let topics = topology
             .subtopologies
@@ -41,13 +43,13 @@ fn first_that_differs(
     })
 }
 
-/// Topics that any part of the application reads, in order.
+/// Returns the source and repartition topics of all sub-topologies, sorted by name.
 pub fn all_inputs(topology: &TopologyDescription) -> Vec<String> {
     let topics: BTreeSet<&str> = topology.subtopologies.iter().flat_map(inputs).collect();
     topics.into_iter().map(str::to_owned).collect()
 }
 
-/// Topics that it reads.
+/// Returns the source and repartition topics that a sub-topology reads.
 pub fn inputs(s: &SubtopologyDescription) -> impl Iterator<Item = &str> {
     let repartitions = s.repartition_source_topics.iter().map(|t| t.name.as_str());
     s.source_topics.iter().map(String::as_str).chain(repartitions)
@@ -64,8 +66,10 @@ pub fn members<'a>(s: &'a SubtopologyDescription, group: &CopartitionGroup) -> V
     sources.chain(repartitions).collect()
 }
 
-/// Partition counts of repartition topics without one: from the topics they are joined with, else from what the
-/// subtopologies that write them read. Repeated until nothing new is learned, as one may depend on another.
+/// Adds the missing partition counts of repartition topics to `known`.
+///
+/// A topic takes the count of its co-partition group, or else that of the inputs of the sub-topologies that write it.
+/// Counts can depend on each other, so this iterates to a fixed point.
 pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
     loop {
         let before = known.len();
@@ -88,7 +92,7 @@ pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>)
     }
 }
 
-/// One level of derivation. Topics that are joined with each other get the largest count of their writers.
+/// Derives one level of counts. Co-partitioned topics get the largest count among their writers.
 fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
     let mut learned: BTreeMap<String, i32> = BTreeMap::new();
     for s in &topology.subtopologies {
@@ -154,7 +158,7 @@ mod tests {
     fn only_what_differs_from_what_is_derived_is_declared() {
         assert_eq!(declared(&[("in", 2)]), [0, 0]);
         assert_eq!(declared(&[("in", 2), ("a", 2), ("b", 2)]), [0, 0]);
-        // The input has grown: the first one keeps its number, and the second is derived from it again.
+        // The input has grown. The first topic keeps its count, and the second derives its count from the first.
         assert_eq!(declared(&[("in", 4), ("a", 2), ("b", 2)]), [2, 0]);
         assert_eq!(declared(&[("in", 4), ("a", 4), ("b", 2)]), [0, 2]);
     }

@@ -1,9 +1,9 @@
-//! Named places of the commit protocol where a test lets the process die.
+//! Named points in the commit protocol at which a test can kill the process.
 //!
-//! Without the cargo feature `failpoints` a crossing is nothing at all. With it, `MILLSTREAM_FAILPOINT=name:n` aborts the
-//! process at the n-th crossing of `name`, as `kill -9` would: nothing is flushed, no destructor runs.
+//! Failpoints do nothing without the cargo feature `failpoints`. With it, `MILLSTREAM_FAILPOINT=name:n` aborts the
+//! process the n-th time that it reaches `name`. As with `kill -9`, nothing is flushed and no destructor runs.
 
-/// Crosses the failpoint of that name.
+/// Aborts the process if this failpoint is armed and has reached its count.
 #[inline(always)]
 pub fn fail_point(name: &str) {
     if cfg!(feature = "failpoints") {

@@ -60,7 +60,7 @@ pub trait GroupAdmin: Send {
             format!("this client cannot list the members of group {group}"),
         ))
     }
-    /// Every offset a group has committed; `Retry` while a transaction holds one.
+    /// Returns all committed offsets of a group. Fails with `Retry` while a transaction holds one of them.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
     /// Commits offsets, and creates the group if necessary. Fails with `Migrated` if it has members.
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;

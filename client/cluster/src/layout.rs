@@ -1,4 +1,4 @@
-//! Which tasks does a topology have on the topics that exist, and what stands in the way?
+//! Computes the tasks of a topology from the existing topics, or the group status that prevents an assignment.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -13,20 +13,20 @@ pub const MISSING_INTERNAL_TOPICS: i8 = 3;
 pub const SHUTDOWN_APPLICATION: i8 = 4;
 pub const ASSIGNMENT_DELAYED: i8 = 5;
 
-/// The outcome: tasks if everything is there, else the status that says what is not.
+/// The tasks of a topology, or a status that describes the missing or mismatched topics.
 #[derive(Debug, Default)]
 pub struct Layout {
     pub tasks: Vec<TaskId>,
-    /// Those of subtopologies with a changelog: only they get standbys.
+    /// The tasks of sub-topologies with a changelog. Only these get standby replicas.
     pub stateful: BTreeSet<TaskId>,
     pub status: Option<(i8, String)>,
     /// Internal topics to create, with their partition counts.
     pub missing: Vec<TopicInfo>,
-    /// Partitions of every internal topic, once all is as it must be.
+    /// The partition count of each internal topic. Empty while `status` is set.
     pub internal: BTreeMap<String, i32>,
 }
 
-/// `count` gives the partitions of a topic that exists.
+/// Computes the layout of a topology. `count` returns the partition count of a topic, if it exists.
 pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<i32>) -> Layout {
     let problem = |status: i8, text: String| Layout {
         status: Some((status, text)),

@@ -84,7 +84,8 @@ pub enum ErrorClass {
     AbortTransaction,
     /// The member was fenced or removed from the group. Close its tasks and rejoin.
     Migrated,
-    /// Local state does not fit the log (offset out of range, topic re-created): wipe and restore the task.
+    /// Local state does not match the log, because an offset is out of range or a topic was recreated. Wipe and restore
+    /// the task.
     Corrupted,
     /// The outcome of a commit is unknown. Initialize a new producer, then read the committed offsets.
     Unknown,
@@ -288,7 +289,8 @@ pub trait Consumer: Send {
         let _ = partition;
         Ok(None)
     }
-    /// Tells the consumer where to report partitions that it cannot read while it retries. `serve` keeps the reports current.
+    /// Sets where the consumer reports partitions that it cannot read while it retries. `serve` keeps the reports
+    /// current.
     #[doc(hidden)]
     fn report_failures_to(&mut self, failures: ReadFailures) {
         let _ = failures;
@@ -354,7 +356,7 @@ pub struct OffsetToCommit {
     /// Text that the broker stores with the offset.
     pub metadata: String,
 }
-/// Identity under which offsets are committed. Taken when the commit is built, never cached.
+/// The identity under which offsets are committed. It is read for each commit and must not be cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupIdentity {
     /// The group, which is the application ID.
@@ -375,7 +377,7 @@ impl GroupIdentity {
     }
 }
 
-/// State of a step that may take time.
+/// The state of a polled operation.
 pub enum Step<T> {
     /// The step has completed.
     Done(T),
@@ -396,10 +398,10 @@ pub trait Producer: Send {
     fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
         self.partition_count(topic)
     }
-    /// Queues a record. Fails with `Refused` if the client can tell that the brokers would reject it.
+    /// Queues a record. Fails with `Refused` if the client can determine that the brokers would reject it.
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent>;
-    /// Measures a record without sending it. Fails with `Refused` if `send` would reject it for its size. May return `None`
-    /// if the size is certainly not `above` so many bytes. The default estimates by key, value and headers.
+    /// Measures a record without sending it. Fails with `Refused` if `send` would reject it for its size. May return
+    /// `None` if the size is certainly at most `above` bytes. The default estimates from key, value and headers.
     fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
         let _ = above;
         Ok(Some(RecordSize::Estimated(record.payload_bytes())))
@@ -409,9 +411,9 @@ pub trait Producer: Send {
     fn take_refused(&mut self) -> Vec<RefusedRecord> {
         Vec::new()
     }
-    /// Serves delivery reports; an undeliverable record is reported here (or by `poll_flush`), once.
+    /// Processes delivery reports. An undeliverable record is reported once, either here or by `poll_flush`.
     fn serve(&mut self) -> Result<()>;
-    /// Fences older incarnations and settles their transactions. Polled until done.
+    /// Fences earlier producers with the same transactional ID and resolves their transactions. Poll it until done.
     fn poll_init_transactions(&mut self) -> Result<Step<()>>;
     /// Starts a transaction. The previous one must have ended.
     fn begin_transaction(&mut self) -> Result<()>;
@@ -424,9 +426,10 @@ pub trait Producer: Send {
     fn is_settled(&self) -> bool {
         true
     }
-    /// Aborts the open transaction. Polled until done.
+    /// Aborts the open transaction. Poll it until done.
     fn poll_abort(&mut self) -> Result<Step<()>>;
-    /// Highest acknowledged offset of each partition written since the last call, for changelog positions.
+    /// Calls `f` with the highest acknowledged offset of each partition written since the last call. Changelog
+    /// positions come from these offsets.
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64));
 }
 
@@ -459,7 +462,8 @@ impl TopologyDescription {
         names
     }
 }
-/// Lists are sorted by name; copartition groups index into `source_topics` / `repartition_source_topics`.
+/// The topics of a sub-topology. Each list is sorted by name, and co-partition groups index into `source_topics` and
+/// `repartition_source_topics`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubtopologyDescription {
     /// The number of the sub-topology, as text.
@@ -519,7 +523,7 @@ pub struct TaskLists {
     pub warmup: Vec<TaskId>,
 }
 
-/// Fields as in StreamsGroupHeartbeat; `None` = unchanged.
+/// A StreamsGroupHeartbeat request. A field that is `None` is unchanged since the previous heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatRequest {
     /// The member's ID in the group.
@@ -636,7 +640,7 @@ pub trait Admin: Send {
     fn topic_setting(&mut self, topics: &[String], _name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
         Ok(vec![None; topics.len()])
     }
-    /// Partition counts of the topics that exist.
+    /// Returns the partition counts of those topics that exist.
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
     /// Lets brokers with `auto.create.topics.enable` create missing topics. Returns those that are still missing.
     fn auto_create_topics(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
@@ -652,7 +656,7 @@ pub trait Admin: Send {
             "this client cannot list topics",
         ))
     }
-    /// All partitions of the topics that exist.
+    /// Returns all partitions of those topics that exist.
     fn partitions(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<TopicPartition>> {
         let of = |(topic, count): (String, i32)| {
             let topic: Arc<str> = topic.into();
@@ -668,7 +672,8 @@ pub trait Admin: Send {
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()>;
     /// Deletes topics with all their records.
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()>;
-    /// First offset and end (LSO under ReadCommitted, else high watermark).
+    /// Returns the start and end offset of each partition. The end is the last stable offset under `ReadCommitted`, and
+    /// the high watermark otherwise.
     fn offsets(
         &mut self,
         partitions: &[TopicPartition],
@@ -683,7 +688,7 @@ pub trait Admin: Send {
         since_ms: i64,
         timeout: Duration,
     ) -> Result<Vec<Option<i64>>>;
-    /// Deletes records below the offsets (repartition purge).
+    /// Deletes the records below the given offsets, to purge repartition topics.
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()>;
     /// Changes the given settings of a topic and keeps the others. The default implementation fails.
     fn set_topic_configs(&mut self, topic: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {

@@ -35,7 +35,7 @@ struct Failure {
     error: String,
 }
 
-/// Written by consumers; read for metrics and for `standstill()`.
+/// The current read failures. Consumers write them; metrics and stall detection read them.
 #[derive(Clone, Debug, Default)]
 pub struct ReadFailures(Arc<Mutex<BTreeMap<TopicPartition, Failure>>>);
 

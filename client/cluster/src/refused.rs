@@ -1,4 +1,4 @@
-//! Recognizes rejected records when their input is processed again.
+//! Identifies rejected records when their input is reprocessed.
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::TopicPartition;
@@ -10,11 +10,11 @@ pub struct RecordPrint(u64);
 impl RecordPrint {
     /// Computes the fingerprint of a record for [`Producer::send`](crate::Producer::send).
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Option<i64>) -> Self {
-        // The same on each machine and in each run, other than hashers with random keys.
+        // Unlike a hasher with random keys, this gives the same result on every machine and in every run.
         let mut hasher = DefaultHasher::new();
-        // librdkafka writes time 0 as 1.
+        // librdkafka writes timestamp 0 as 1.
         let timestamp = timestamp.map(|time| time.max(1));
-        // librdkafka may give an empty key or value back as null.
+        // librdkafka may return an empty key or value as null.
         (key.unwrap_or_default(), value.unwrap_or_default(), timestamp).hash(&mut hasher);
         Self(hasher.finish())
     }

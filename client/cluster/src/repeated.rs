@@ -1,5 +1,6 @@
-//! Lines of the log that would come again and again while something lasts, as with every attempt to reach a broker: each is told at
-//! once, and then once in a while with the number of times it came.
+//! Throttles log messages that repeat while a failure lasts, such as one for each attempt to reach a broker.
+//!
+//! A message is logged immediately the first time, and then periodically with the number of suppressed repetitions.
 
 use std::{
     collections::HashMap,
@@ -8,13 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The same line is told once in this time.
+/// The minimum time between two occurrences of a message in the log.
 const ONCE_IN: Duration = Duration::from_secs(10);
-/// Lines that are remembered; more than that are not the repetition of one.
+/// The maximum number of messages to track. Further messages are not throttled.
 const REMEMBERED: usize = 256;
 
-/// How often the line was left out since it was told last. `None`: it is not to be told now. Lines that differ in counts and
-/// durations only are the same.
+/// Returns `None` if the message must be suppressed, or else the number of suppressions since it was last logged.
+///
+/// Messages that differ only in counts and durations are considered equal.
 pub fn left_out(line: &str) -> Option<u64> {
     static REPETITIONS: LazyLock<Mutex<Repetitions>> = LazyLock::new(Mutex::default);
     REPETITIONS
@@ -23,8 +25,8 @@ pub fn left_out(line: &str) -> Option<u64> {
         .left_out(line, Instant::now())
 }
 
-/// Lines and when they were told last, with how often they have come since. By their hash: a line that is left out because it
-/// looks like another is one of billions.
+/// The time at which each message was last logged, and its suppressions since then. Messages are keyed by their hash;
+/// collisions are negligible.
 #[derive(Default)]
 struct Repetitions(HashMap<u64, (Instant, u64)>);
 
@@ -51,7 +53,8 @@ impl Repetitions {
     }
 }
 
-/// All but counts and durations, as in "after 12ms", "30 identical errors" or "1/3 brokers".
+/// Splits a message into words, omitting counts and durations as in "after 12ms", "30 identical errors" or "1/3
+/// brokers".
 fn words(line: &str) -> impl Iterator<Item = &str> {
     let is_number = |word: &str| {
         let word = word.trim_matches(|c: char| c.is_ascii_punctuation());

@@ -1,4 +1,5 @@
-//! Real Kafka: a client for records and transactions; groups, offsets and topics over our own `wire` client.
+//! [`Cluster`] for real brokers. The selected [`Client`] handles records and transactions; the `wire` client always
+//! handles groups, offsets and topics.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -32,11 +33,12 @@ pub enum Client {
     Rdkafka,
 }
 
-/// Both clients enforce these. They select librdkafka where it can, so that existing applications keep their client.
+/// Properties that both clients enforce. They select librdkafka where possible, so that existing applications keep
+/// their client.
 const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
 impl Client {
-    /// The one for these properties, when nobody has chosen: our own, unless only the other one understands them.
+    /// Selects the default client for these properties: the native one, unless a property needs or prefers librdkafka.
     fn of(properties: &[(String, String)]) -> Self {
         let preferred = Properties::read(properties).is_ok_and(|properties| {
             PREFERS_LIBRDKAFKA.iter().any(|name| properties.get(name).is_some())
@@ -68,7 +70,7 @@ fn uses_tls(properties: &Properties) -> bool {
     protocol.to_ascii_uppercase().contains("SSL")
 }
 
-/// The properties to hand to librdkafka, if it can enforce them.
+/// Returns the properties to pass to librdkafka, or fails if it cannot enforce them.
 #[cfg(feature = "rdkafka")]
 fn for_librdkafka(properties: &Properties) -> Result<Properties> {
     if let Some(name) = tls_policy::beyond_librdkafka(properties).filter(|_| uses_tls(properties)) {
@@ -118,7 +120,7 @@ fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> 
     })
 }
 
-/// The client that was chosen, with its settings: those of the other one need not make sense.
+/// The selected client and its settings. The settings of the other client are not validated.
 #[derive(Clone)]
 enum Records {
     Native {
@@ -131,7 +133,7 @@ enum Records {
     Rdkafka(Librdkafka),
 }
 
-/// A Kafka cluster. Cheap to clone; clients it made live on without it.
+/// A Kafka cluster. It is cheap to clone, and its clients can outlive it.
 #[derive(Clone)]
 pub struct KafkaCluster {
     records: Records,
@@ -139,38 +141,38 @@ pub struct KafkaCluster {
 }
 
 impl KafkaCluster {
-    /// Checks the properties; connects only when a client is used.
+    /// Validates the properties. No connection is opened until a client is used.
     ///
-    /// `bootstrap`: `host:port`, comma-separated. `properties`: any property of librdkafka, or Java's name for it; a name that
-    /// begins with `consumer.` or `producer.` reaches only those clients. Properties that Millstream manages are rejected
-    /// with the reason, those that are not known with what to use instead. A security setting applies to every connection or
-    /// is rejected.
+    /// `bootstrap` is a comma-separated list of `host:port`. `properties` accepts librdkafka's names and their Java
+    /// equivalents. A name with the prefix `consumer.` or `producer.` applies only to those clients. The error for a
+    /// reserved property gives the reason, and that for an unknown one gives an alternative. A security setting either
+    /// applies to every connection or is rejected.
     ///
     /// # Errors
-    /// `Fatal` for a property that is reserved, not known or has an impossible value, an address without a port, security that
-    /// is unsupported or incomplete, and a certificate that cannot be read.
+    /// `Fatal` for a reserved, unknown or invalid property, an address without a port, unsupported or incomplete
+    /// security settings, or an unreadable certificate.
     #[doc(alias = "bootstrap.servers")]
     pub fn connect(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
         Self::open(None, bootstrap, properties, None)
     }
 
-    /// As [`Self::connect`], for `sasl.mechanism=OAUTHBEARER`.
+    /// Like [`Self::connect`], with a token provider for `sasl.mechanism=OAUTHBEARER`.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Self::connect`].
     pub fn connect_with_tokens(bootstrap: &str, properties: &[(String, String)], tokens: SaslTokens) -> Result<Self> {
         Self::open(None, bootstrap, properties, Some(tokens))
     }
 
-    /// As [`Self::connect`], with a client of one's choice for records.
+    /// Like [`Self::connect`], with an explicit client for records.
     ///
     /// # Errors
-    /// The same, and `Fatal` when the client is not in this build or does not have what a property asks for.
+    /// As for [`Self::connect`]. Also `Fatal` if the client is not in this build or does not support a property.
     pub fn connect_with(client: Client, bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
         Self::open(Some(client), bootstrap, properties, None)
     }
 
-    /// `client`: None chooses.
+    /// Selects the client from the properties if `client` is `None`.
     #[doc(hidden)]
     pub fn open(
         client: Option<Client>,

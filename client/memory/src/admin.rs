@@ -1,4 +1,4 @@
-//! The administrating client: topics, offsets, deleted records.
+//! The admin client: manages topics, lists offsets and deletes records.
 use std::time::Duration;
 
 use millstream_cluster::{Admin, Isolation, Result, TopicId, TopicInfo, TopicPartition};
@@ -22,7 +22,7 @@ impl MemoryAdmin {
     }
 }
 
-/// One request that is none of a client's daily work.
+/// Runs `work` on the broker as one admin request.
 pub(crate) fn ask<T>(cluster: &MemoryCluster, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
     cluster.dispatch(AdminRequest(work))
 }
@@ -65,7 +65,7 @@ impl Admin for MemoryAdmin {
         self.ask(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
     }
 
-    /// Every topic is tried; the first failure is reported.
+    /// Tries every topic, and reports the first failure.
     fn create_topics(&mut self, topics: &[TopicInfo], _timeout: Duration) -> Result<()> {
         self.ask(|broker| {
             let default = broker.config.default_partitions;
@@ -74,7 +74,7 @@ impl Admin for MemoryAdmin {
         })
     }
 
-    /// Every topic is tried; the first failure is reported.
+    /// Tries every topic, and reports the first failure.
     fn delete_topics(&mut self, topics: &[String], _timeout: Duration) -> Result<()> {
         self.ask(|broker| {
             let outcomes: Vec<Result<()>> = topics.iter().map(|name| broker.topics.delete(name)).collect();

@@ -1,16 +1,16 @@
-//! How are records kept? As one shared block per produced batch: readers lend slices of it, nothing is copied.
+//! Record storage. Each produced batch is one shared block, from which readers borrow without copying.
 use std::{cell::Cell, sync::Arc};
 
 use millstream_cluster::{ProducerRecord, RecordBatch};
 use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
 
-/// A length or index that stands for "null".
+/// The length or index that represents null.
 const NULL: u32 = u32::MAX;
 
-/// Records of one partition, immutable once shared. Offsets are relative, so the block does not change when the
-/// log gives it a place.
+/// Records of one partition, immutable once shared. Offsets are relative, so appending the batch to a log does not
+/// modify it.
 pub(crate) struct Batch {
-    /// Keys and values, one after the other.
+    /// The concatenated keys and values.
     bytes: Vec<u8>,
     slots: Vec<Slot>,
     headers: Vec<StoredHeaders>,
@@ -59,14 +59,14 @@ impl Batch {
         }
     }
 
-    /// Relative offset and timestamp of each record.
+    /// Returns the relative offset and timestamp of each record.
     pub(crate) fn times(&self) -> impl Iterator<Item = (i64, i64)> {
         self.slots
             .iter()
             .map(|slot| (i64::from(slot.offset_delta), slot.timestamp))
     }
 
-    /// Appends a record behind the others; the caller keeps a batch far below 4 GiB.
+    /// Appends a record. The caller keeps a batch well below 4 GiB.
     pub(crate) fn push(&mut self, record: &ProducerRecord<'_>, timestamp: i64) {
         let headers = match record.headers {
             Some(headers) if !headers.is_empty() => {
@@ -112,7 +112,7 @@ impl Batch {
         self.has_null_key
     }
 
-    /// Index of the first record at or after the relative offset.
+    /// Returns the index of the first record at or after the relative offset.
     fn index_of(&self, offset_delta: i64) -> usize {
         if offset_delta <= 0 {
             return 0;
@@ -134,7 +134,7 @@ impl Batch {
         self.slots.get(index).map_or(0, |s| i64::from(s.offset_delta))
     }
 
-    /// The records that compaction keeps, with their old relative offsets.
+    /// Copies the records that `keep` selects, preserving their relative offsets.
     pub(crate) fn retain(&self, keep: impl Fn(usize) -> bool) -> Batch {
         let mut kept = Batch::with_capacity(0, 0);
         for (index, slot) in self.slots.iter().enumerate().filter(|(i, _)| keep(*i)) {
@@ -154,7 +154,7 @@ impl Batch {
         kept
     }
 
-    /// Bytes of key and value of the largest record.
+    /// Returns the size of the largest record, counting key, value and headers.
     pub(crate) fn largest_record(&self) -> usize {
         let length = |len: u32| if len == NULL { 0 } else { len as usize };
         let headers = |slot: &Slot| -> usize {
@@ -198,27 +198,27 @@ impl Batch {
     }
 }
 
-/// Part of one batch as a fetch lends it.
+/// The range of one batch that a fetch returns.
 struct Part {
     batch: Arc<Batch>,
     base_offset: i64,
-    /// Index inside the batch of the part's first record.
+    /// The index of the part's first record within its batch.
     skip: usize,
-    /// Index inside the fetched records of the part's first record.
+    /// The index of the part's first record within the fetch result.
     first: usize,
 }
 
-/// What one fetch gives: parts of shared batches, in offset order.
+/// The result of one fetch: parts of shared batches, in offset order.
 #[derive(Default)]
 pub(crate) struct FetchedBatch {
     parts: Vec<Part>,
     len: usize,
-    /// The part that was asked for last: records are read in order, so the next one is nearly always in it too.
+    /// The most recently used part. Records are read in order, so it usually holds the next one too.
     hint: Cell<usize>,
 }
 
 impl FetchedBatch {
-    /// Adds the records of `batch` from `position` on, at most `room`; returns the offset after the last one taken.
+    /// Adds up to `room` records of `batch` from `position` onwards, and returns the offset after the last one.
     pub(crate) fn take(&mut self, batch: &Arc<Batch>, base_offset: i64, position: i64, room: usize) -> Option<i64> {
         let skip = batch.index_of(position - base_offset);
         let count = room.min(batch.len().saturating_sub(skip));

@@ -1,4 +1,4 @@
-//! The cluster's state as one value: what every request works on, and what falls due with time.
+//! The state of the whole cluster, and its timers.
 use std::sync::Arc;
 
 use millstream_cluster::{Isolation, Result, TopicPartition, Waker};
@@ -9,12 +9,12 @@ use crate::{
     transactions::Transactions,
 };
 
-/// A consumer that wants to know when its partition grows.
+/// A consumer to wake when its partition grows.
 struct Watcher {
     consumer: u64,
     isolation: Isolation,
     waker: Arc<dyn Waker>,
-    /// Set when a fetch found nothing more. A consumer that is behind needs no wake-up: it will ask anyway.
+    /// Set when a fetch has reached the end. A consumer that lags fetches again without a wake-up.
     waiting: bool,
 }
 
@@ -24,11 +24,11 @@ pub(crate) struct Broker {
     pub(crate) transactions: Transactions,
     pub(crate) groups: Groups,
     watchers: FxHashMap<TopicPartition, Vec<Watcher>>,
-    /// Woken by the dispatcher once the lock is free.
+    /// Woken by the dispatcher after it has released the lock.
     pub(crate) to_wake: Vec<Arc<dyn Waker>>,
-    /// Requests seen, by kind.
+    /// The number of requests of each kind.
     pub(crate) requests: FxHashMap<RequestKind, u64>,
-    /// A thread lets time-outs happen.
+    /// Whether the timer thread is running.
     pub(crate) is_timed: bool,
     next_client: u64,
     next_cleanup_ms: i64,
@@ -55,7 +55,7 @@ impl Broker {
         self.next_client
     }
 
-    /// Does what has fallen due: transaction, session and rebalance time-outs, retention and compaction.
+    /// Runs the timers that are due: transaction, session and rebalance timeouts, retention and compaction.
     pub(crate) fn run_timers(&mut self, now_ms: i64) {
         self.abort_timed_out_transactions(now_ms);
         self.groups.expire_members(now_ms, &mut self.to_wake);
@@ -65,14 +65,14 @@ impl Broker {
         }
     }
 
-    /// When `run_timers` has something to do next; `i64::MAX` never happens, cleaning is always ahead.
+    /// Returns when the next timer is due. There always is one, because log cleaning is periodic.
     pub(crate) fn next_timer_ms(&self) -> i64 {
         self.next_cleanup_ms
             .min(self.transactions.next_timeout_ms())
             .min(self.groups.next_timeout_ms())
     }
 
-    /// Retention and compaction of every partition, now; groups of nobody are forgotten.
+    /// Applies retention and compaction to every partition, and deletes idle groups.
     pub(crate) fn clean_logs(&mut self, now_ms: i64) {
         self.groups.forget_idle();
         for (_, topic) in self.topics.iter_mut() {
@@ -107,7 +107,7 @@ impl Broker {
         }
     }
 
-    /// The consumer has read what there is; the next growth wakes it.
+    /// Marks a consumer as caught up, so that the next append wakes it.
     pub(crate) fn wait_for_growth(&mut self, consumer: u64, partition: &TopicPartition) {
         if let Some(watchers) = self.watchers.get_mut(partition) {
             for watcher in watchers.iter_mut().filter(|w| w.consumer == consumer) {
@@ -116,7 +116,7 @@ impl Broker {
         }
     }
 
-    /// Wakes who waits for the partition. `stable`: also read_committed readers may see more now.
+    /// Wakes the consumers that wait for the partition. `stable` includes the `read_committed` ones.
     pub(crate) fn grown(&mut self, partition: &TopicPartition, stable: bool) {
         let Some(watchers) = self.watchers.get_mut(partition) else {
             return;
@@ -129,7 +129,7 @@ impl Broker {
         }
     }
 
-    /// First offset and the end under an isolation level.
+    /// Returns the start offset, and the end offset under an isolation level.
     pub(crate) fn offsets(&self, partition: &TopicPartition, isolation: Isolation) -> Result<(i64, i64)> {
         let log = self.topics.log(partition)?;
         Ok((log.start_offset(), log.end_offset(isolation)))

@@ -1,4 +1,4 @@
-//! The client of a member of a classic group: one connection, which is answered in order.
+//! The client of a classic group member. It has one connection, whose requests are served in order.
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{
@@ -18,12 +18,13 @@ pub(crate) struct MemoryClassicMember {
     client_id: Arc<str>,
     group_id: Arc<str>,
     under_way: Option<PendingRequest>,
-    /// A broker does not look at the next request of a connection before it has answered the last one.
+    /// The queued requests. A broker reads the next request of a connection only after it has responded to the previous
+    /// one.
     behind: VecDeque<ClassicRequest>,
 }
 
 struct PendingRequest {
-    /// On its way. None: the cluster has it, and it waits for other members.
+    /// The message in flight, or `None` while the coordinator waits for other members.
     call: Option<Call<Option<ClassicResponse>>>,
     answer: Promise<ClassicResponse>,
 }
@@ -79,7 +80,7 @@ impl PendingRequest {
                 let answer = self.answer.take()?;
                 self.call = Some(link.call(Deliver(answer)));
             } else {
-                // Time may have been moved since the last request of anybody.
+                // The clock may have advanced since any client's last request.
                 link.cluster.run_timers();
                 return self.answer.take();
             }
@@ -106,7 +107,7 @@ impl ClassicMember for MemoryClassicMember {
     }
 }
 
-/// None: the answer comes later.
+/// A member's request. Its response is `None` if it must wait for other members.
 #[derive(Clone)]
 struct MemberRequest {
     client_id: Arc<str>,
@@ -123,7 +124,7 @@ impl Request for MemberRequest {
         let outcome = broker.classic(&self.group_id, &self.client_id, &self.request, &self.answer, now_ms)?;
         match outcome {
             Some(response) => Ok(Some(response)),
-            // Nobody had to be waited for.
+            // The request may have completed the rebalance itself.
             None => self.answer.take().transpose(),
         }
     }
@@ -146,7 +147,7 @@ impl Request for MemberRequest {
     }
 }
 
-/// An answer that has come late sets out: the network treats it as it does any other.
+/// Carries a delayed response, so that it crosses the network like any other.
 #[derive(Clone)]
 struct Deliver(Result<ClassicResponse>);
 

@@ -56,7 +56,7 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// Shows `now_ms` until the first [`advance`](Self::advance).
+    /// Creates a clock that reads `now_ms` until the first [`advance`](Self::advance).
     #[must_use]
     pub fn at(now_ms: i64) -> Self {
         ManualClock {

@@ -1,4 +1,4 @@
-//! What may a partition forget? Old records under `delete`, overwritten keys under `compact`.
+//! Log cleaning: retention for the `delete` policy, and compaction for `compact`.
 use std::{collections::HashMap, sync::Arc};
 
 use millstream_cluster::Isolation;
@@ -9,8 +9,8 @@ use crate::{
     topics::TopicConfig,
 };
 
-/// Applies a topic's clean-up policy to one partition. Never touches what an open transaction or a read_committed
-/// reader may still need: everything happens below the last stable offset.
+/// Applies a topic's cleanup policy to one partition. It only changes the log below the last stable offset, so open
+/// transactions and `read_committed` readers are unaffected.
 pub(crate) fn clean(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     if config.compact {
         compact(log, config.delete_retention_ms, now_ms);
@@ -20,7 +20,7 @@ pub(crate) fn clean(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     }
 }
 
-/// Drops whole batches from the front: too old, or too much.
+/// Deletes whole batches from the start of the log that exceed `retention.ms` or `retention.bytes`.
 fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     let stable_end = log.end_offset(Isolation::ReadCommitted);
     let mut excess = match config.retention_bytes {
@@ -29,7 +29,7 @@ fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     };
     let mut below = log.start_offset();
     for entry in log.entries.iter().take_while(|e| e.last_offset < stable_end) {
-        // A marker has no age: it goes with what comes after it.
+        // A marker has no timestamp, so it is deleted with the batch that follows it.
         if entry.kind == Kind::Marker {
             continue;
         }
@@ -43,12 +43,12 @@ fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
         below = entry.last_offset + 1;
     }
     if below > log.start_offset() {
-        // `below` is at most the end of the log, so this cannot be refused.
+        // `below` is at most the end of the log, so this cannot fail.
         let _in_range = log.delete_below(below);
     }
 }
 
-/// Keeps the last record of each key; aborted records go, tombstones and markers after the retention time.
+/// Keeps the last record of each key. Removes aborted records, and tombstones and markers after `delete.retention.ms`.
 fn compact(log: &mut PartitionLog, delete_retention_ms: i64, now_ms: i64) {
     let stable_end = log.end_offset(Isolation::ReadCommitted);
     let mut last: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();

@@ -8,9 +8,9 @@ pub struct MemoryClusterConfig {
     /// `group.streams.initial.rebalance.delay.ms`, and `group.initial.rebalance.delay.ms` for classic groups. Default 0
     /// (Kafka: 3000).
     pub initial_rebalance_delay_ms: i64,
-    /// `group.streams.assignment.interval.ms`: pause between two assignments. Default 0 (Kafka: 1000).
+    /// `group.streams.assignment.interval.ms`: the minimum time between two assignments. Default 0 (Kafka: 1000).
     pub assignment_interval_ms: i64,
-    /// `group.streams.heartbeat.interval.ms`, the advice given to members. Default 5000.
+    /// `group.streams.heartbeat.interval.ms`, which is sent to members. Default 5000.
     pub heartbeat_interval_ms: i32,
     /// `group.streams.session.timeout.ms`. Default 45 000.
     pub session_timeout_ms: i64,

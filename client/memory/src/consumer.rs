@@ -1,4 +1,4 @@
-//! The reading client: positions of assigned partitions, fetched when asked.
+//! The consumer: tracks the position of each assigned partition and fetches on demand.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -25,9 +25,9 @@ pub(crate) struct MemoryConsumer {
 
 struct Position {
     next: StartOffset,
-    /// The end that the last read came to.
+    /// The end of the log, if the last read reached it.
     met_end: Option<i64>,
-    /// The end that was reported last: it is reported once, like PARTITION_EOF.
+    /// The last end that was reported. Like PARTITION_EOF, each end is reported once.
     reported_end: Option<i64>,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
@@ -38,7 +38,7 @@ struct Position {
 #[derive(Default)]
 struct SeenLog {
     topic_id: Option<TopicId>,
-    /// The number of truncations that the log had had at the last read.
+    /// The number of truncations of the log at the last read.
     truncations: Option<usize>,
     truncated_at: Option<i64>,
 }
@@ -54,7 +54,7 @@ impl Position {
         }
     }
 
-    /// The end that the last read came to and nobody has heard of.
+    /// Returns the end that the last read reached, unless it has been reported.
     fn unreported_end(&self) -> Option<i64> {
         self.met_end.filter(|end| self.reported_end != Some(*end))
     }
@@ -167,20 +167,20 @@ impl Request for Fetch<'_> {
 
 impl Consumer for MemoryConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
-        // Who watches what is a matter of this process: it does not travel.
+        // Registering a waker is local to the process, so it bypasses the network.
         self.cluster.apply(Watch {
             consumer: self,
             partition,
         })?;
         self.assigned.insert(partition.clone(), Position::new(start));
-        // What is there already arrives now: a caller that sleeps until it is woken must not miss it.
+        // The partition may already have records, which a sleeping caller must not miss.
         self.waker.wake();
         Ok(())
     }
 
     fn unassign(&mut self, partition: &TopicPartition) {
         if self.assigned.remove(partition).is_some() {
-            // Taking a watcher off cannot fail.
+            // Removing a watcher cannot fail.
             let _never = self.cluster.apply(Unwatch {
                 number: self.number,
                 partitions: vec![partition],
@@ -215,7 +215,7 @@ impl Consumer for MemoryConsumer {
             max_records: max_records.max(1),
             seen: &mut position.seen,
         }) {
-            // A fetch that got no answer is made again.
+            // The next call retries a fetch that got no response.
             Err(e) if e.class == ErrorClass::Retry => return Ok(Fetched::Nothing),
             other => other?,
         };
@@ -226,7 +226,7 @@ impl Consumer for MemoryConsumer {
                 .is_some_and(|network| network.fetches_former_end())
         {
             position.reported_end = Some(end);
-            // The records arrive in a moment.
+            // The next fetch returns the records.
             self.waker.wake();
             return Ok(Fetched::End { position: end });
         }

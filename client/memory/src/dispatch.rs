@@ -1,4 +1,4 @@
-//! The handle to the cluster. Every request passes through [`MemoryCluster::dispatch`].
+//! [`MemoryCluster`], the handle through which every request reaches the broker state.
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use millstream_cluster::{
@@ -25,12 +25,12 @@ use crate::{
 #[derive(Clone)]
 pub struct MemoryCluster {
     shared: Arc<Shared>,
-    /// None: requests arrive, and are answered, at once.
+    /// `None` if requests and responses are delivered immediately.
     network: Option<Arc<dyn Network>>,
 }
 
 struct Shared {
-    /// Drawn when somebody asks.
+    /// Generated on first use.
     id: OnceLock<String>,
     broker: Mutex<Broker>,
     clock: Arc<dyn Clock>,
@@ -40,36 +40,36 @@ struct Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RequestKind {
-    /// Topics: create, delete, describe, offsets, records deleted.
+    /// Creates, deletes or describes topics, lists offsets or deletes records.
     Admin,
-    /// Records read; also the registration for wake-ups.
+    /// Reads records, or registers for wake-ups.
     Fetch,
-    /// Records written.
+    /// Writes records.
     Produce,
-    /// A request for a producer ID and epoch.
+    /// Requests a producer ID and epoch.
     InitProducerId,
-    /// A partition added to a transaction.
+    /// Adds a partition to a transaction.
     AddPartition,
-    /// Offsets added to a transaction.
+    /// Adds offsets to a transaction.
     AddOffsets,
-    /// A transaction committed or aborted.
+    /// Commits or aborts a transaction.
     EndTransaction,
-    /// A heartbeat; in classic groups also a join, sync or leave.
+    /// Sends a heartbeat, or joins, syncs or leaves a classic group.
     Heartbeat,
-    /// Offsets committed outside of a transaction.
+    /// Commits offsets outside a transaction.
     CommitOffsets,
-    /// Committed offsets read.
+    /// Reads committed offsets.
     FetchOffsets,
-    /// A request for the coordinator's view of a member.
+    /// Reads the coordinator's view of a member.
     DescribeMember,
 }
 
-/// One request: applied to the cluster at one moment, as a broker does.
+/// A request, which is applied to the cluster atomically.
 pub(crate) trait Request {
     type Answer;
     const KIND: RequestKind;
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Self::Answer>;
-    /// What it asks for, without payload, for traces.
+    /// Describes the request for traces, without payloads.
     fn describe(&self) -> String {
         String::new()
     }
@@ -82,7 +82,7 @@ impl MemoryCluster {
         Self::with(MemoryClusterConfig::default(), Arc::new(SystemClock::new()))
     }
 
-    /// A cluster with the given settings and source of time.
+    /// Creates a cluster with the given settings and clock.
     #[must_use]
     pub fn with(config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
         let broker = Mutex::new(Broker::new(config, clock.now_ms()));
@@ -96,7 +96,7 @@ impl MemoryCluster {
         }
     }
 
-    /// The same cluster, reached through a network.
+    /// Returns a handle to the same cluster whose requests cross `network`.
     #[doc(hidden)]
     pub fn through(&self, network: Arc<dyn Network>) -> Self {
         MemoryCluster {
@@ -105,7 +105,7 @@ impl MemoryCluster {
         }
     }
 
-    /// No other cluster has it.
+    /// Returns the unique cluster ID.
     pub(crate) fn id(&self) -> &str {
         self.shared.id.get_or_init(|| uuid::Uuid::new_v4().to_string())
     }
@@ -114,8 +114,7 @@ impl MemoryCluster {
         self.network.as_deref()
     }
 
-    /// The way of a client that waits for the answer. Requests that may be under way for a while are made with
-    /// [`Link::call`](crate::transport::Link::call).
+    /// Sends a blocking request. Requests that can stay in flight use [`Link::call`](crate::transport::Link::call).
     pub(crate) fn dispatch<R: Request>(&self, request: R) -> Result<R::Answer> {
         match self.network.as_ref().map_or(Delivery::Answered, |n| n.fate(R::KIND)) {
             Delivery::Answered => self.apply(request),
@@ -126,8 +125,8 @@ impl MemoryCluster {
         }
     }
 
-    /// A request arrives: the one way into the cluster. What is due by now happens first; wake-ups are given after the
-    /// lock is free, so that a waker may call the cluster.
+    /// Applies a request that has arrived, after running the timers that are due. Wakers are called after the lock is
+    /// released, so that they may call the cluster.
     pub(crate) fn apply<R: Request>(&self, request: R) -> Result<R::Answer> {
         let now_ms = self.shared.clock.now_ms();
         self.with_broker(|broker| {
@@ -139,7 +138,7 @@ impl MemoryCluster {
 
     pub(crate) fn with_broker<T>(&self, work: impl FnOnce(&mut Broker) -> T) -> T {
         let (answer, to_wake) = {
-            // A panic under the lock can only come from a violated invariant of ours; the state stays readable.
+            // Only a violated internal invariant panics under the lock, and the state stays readable.
             let lock: std::result::Result<_, PoisonError<_>> = self.shared.broker.lock();
             let mut broker: MutexGuard<'_, Broker> = lock.unwrap_or_else(PoisonError::into_inner);
             let answer = work(&mut broker);
@@ -155,12 +154,12 @@ impl MemoryCluster {
         self.shared.clock.now_ms()
     }
 
-    /// Whether time passes by itself.
+    /// Returns whether the clock advances automatically.
     pub(crate) fn is_in_real_time(&self) -> bool {
         self.shared.clock.is_real()
     }
 
-    /// A way back to the cluster for somebody who does not keep it alive.
+    /// Returns a weak handle, which does not keep the cluster alive.
     pub(crate) fn weak(&self) -> impl Fn() -> Option<MemoryCluster> + Send + 'static {
         let shared = Arc::downgrade(&self.shared);
         move || {
@@ -171,7 +170,7 @@ impl MemoryCluster {
         }
     }
 
-    /// A number no other client of this cluster has.
+    /// Returns a client number that is unique in this cluster.
     pub(crate) fn client_number(&self) -> u64 {
         self.with_broker(Broker::next_client_id)
     }
@@ -208,7 +207,7 @@ impl MemoryCluster {
         self.with_broker(|broker| broker.clean_logs(now_ms));
     }
 
-    /// Creates one topic; what `Admin::create_topics` does, without a client.
+    /// Creates a topic, like `Admin::create_topics` but without a client.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
         let info = TopicInfo {
             name: name.to_owned(),
@@ -243,7 +242,7 @@ impl MemoryCluster {
         self.with_broker(|broker| broker.groups.expire_offsets(group, partitions));
     }
 
-    /// Settings a topic was created with, by name; `None` if there is no such topic.
+    /// Returns the settings of a topic sorted by name, or `None` if it does not exist.
     #[must_use]
     pub fn topic_configs(&self, topic: &str) -> Option<Vec<(String, String)>> {
         self.with_broker(|broker| {
@@ -252,25 +251,25 @@ impl MemoryCluster {
         })
     }
 
-    /// Names of all topics, in order.
+    /// Returns the sorted names of all topics.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
         self.with_broker(|broker| broker.topics.iter_mut().map(|(name, _)| name.to_string()).collect())
     }
 
-    /// Transactional ids with an open transaction, in order.
+    /// Returns the sorted transactional IDs that have an open transaction.
     #[must_use]
     pub fn open_transactions(&self) -> Vec<String> {
         self.with_broker(|broker| broker.transactions.open_ids())
     }
 
-    /// Transactional ids that have ever been used, in order.
+    /// Returns all transactional IDs that have been used, sorted.
     #[doc(hidden)]
     pub fn transactional_ids(&self) -> Vec<String> {
         self.with_broker(|broker| broker.transactions.ids())
     }
 
-    /// Last offset, producer id and epoch of each batch of a partition, in order.
+    /// Returns the last offset, producer ID and epoch of each batch of a partition, in offset order.
     #[doc(hidden)]
     pub fn writers(&self, partition: &TopicPartition) -> Result<Vec<(i64, i64, i16)>> {
         self.with_broker(|broker| {
@@ -279,7 +278,7 @@ impl MemoryCluster {
         })
     }
 
-    /// Sessions of group members, and transactions, that have timed out so far.
+    /// Returns the numbers of member sessions and of transactions that have timed out.
     #[must_use]
     pub fn timed_out(&self) -> (u64, u64) {
         self.with_broker(|broker| (broker.groups.sessions_expired(), broker.transactions.timed_out))
@@ -336,7 +335,6 @@ impl Cluster for MemoryCluster {
     }
 }
 
-/// Partition lists are asked for by name; this is the shape most requests take.
 pub(crate) fn partition(topic: &Arc<str>, partition: i32) -> TopicPartition {
     TopicPartition::new(Arc::clone(topic), partition)
 }

@@ -16,12 +16,13 @@ impl ToError for ErrorCode {
     fn error(self, message: impl Into<String>) -> ClusterError {
         let class = match self {
             OFFSET_OUT_OF_RANGE | INCONSISTENT_TOPIC_ID | LOG_TRUNCATED => ErrorClass::Corrupted,
-            // Members of another kind may leave.
+            // The members with another protocol may leave.
             UNSTABLE_OFFSET_COMMIT | REBALANCE_IN_PROGRESS | INCONSISTENT_GROUP_PROTOCOL => ErrorClass::Retry,
-            // A sequence that does not fit leaves the partition usable, but not this transaction.
+            // A sequence error leaves the partition usable, but not this transaction.
             OUT_OF_ORDER_SEQUENCE_NUMBER => ErrorClass::AbortTransaction,
-            // Somebody newer owns the transactional id or the tasks. A producer whose transaction timed out gets
-            // INVALID_PRODUCER_EPOCH too: it cannot tell the two apart, and must give up its work either way.
+            // A newer producer or member owns the transactional ID or the tasks. A producer whose transaction has timed
+            // out also gets INVALID_PRODUCER_EPOCH; it cannot distinguish the two, and must abandon its work either
+            // way.
             INVALID_PRODUCER_EPOCH
             | PRODUCER_FENCED
             | INVALID_PRODUCER_ID_MAPPING
@@ -57,7 +58,7 @@ fn suffix(code: ErrorCode) -> &'static str {
     }
 }
 
-/// Returns the message without the name of the error, as a broker words it.
+/// Returns the message without the error name, as a broker would send it.
 pub(crate) fn detail(error: &ClusterError) -> String {
     let message = error.message.as_str();
     message.strip_suffix(suffix(error.code)).unwrap_or(message).to_owned()

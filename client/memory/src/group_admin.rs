@@ -1,4 +1,4 @@
-//! Groups looked at and changed from outside.
+//! The group admin client.
 use std::time::Duration;
 
 use millstream_cluster::{

@@ -1,4 +1,4 @@
-//! The client of a group's coordinator: requests in, answers out, in order.
+//! The group client: sends requests to the coordinator and returns the responses in order.
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{
@@ -62,7 +62,7 @@ impl MemoryGroupClient {
     }
 }
 
-/// A lost answer is an answer, too: the caller decides what it means.
+/// Polls a call. A lost response completes it with `Retry`, which the caller handles.
 fn answer<A>(
     link: &mut Link,
     call: &mut Call<A>,
@@ -114,7 +114,7 @@ impl GroupClient for MemoryGroupClient {
     }
 }
 
-/// A heartbeat's answer, with who answers queries if the member does not know that yet.
+/// A heartbeat response, with the query endpoints if they have changed for this member.
 type HeartbeatResult = (HeartbeatResponse, Option<Vec<QueryEndpoint>>);
 
 #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! What is in one partition? Batches and control records in offset order, and how far each isolation level may see.
+//! The log of one partition: record batches and transaction markers, and their visibility under each isolation level.
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -12,16 +12,17 @@ use crate::{
     sequence::{ProducerState, Stamp, Verdict},
 };
 
-/// What an entry of the log is, and whether a read_committed reader gets it.
+/// The kind of a log entry, which determines whether `read_committed` consumers see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Plain or committed records.
+    /// Non-transactional or committed records.
     Stable,
-    /// Of an open transaction; the last stable offset keeps read_committed readers below it.
+    /// Records of an open transaction. The last stable offset keeps `read_committed` consumers below them.
     Open,
-    /// Of an aborted transaction. Kafka lists these beside a fetch; here each entry carries the verdict.
+    /// Records of an aborted transaction. Kafka lists such transactions in the fetch response; here each entry is
+    /// marked.
     Aborted,
-    /// A commit or abort marker: takes an offset, is never delivered.
+    /// A commit or abort marker, which takes an offset but is never delivered.
     Marker,
 }
 
@@ -32,7 +33,7 @@ pub(crate) struct Entry {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
     pub(crate) batch: Arc<Batch>,
-    /// When compaction first saw it: tombstones and markers go `delete.retention.ms` later.
+    /// When compaction first saw the entry. Tombstones and markers are removed `delete.retention.ms` later.
     pub(crate) cleaned_at_ms: Option<i64>,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct PartitionLog {
     pub(crate) entries: VecDeque<Entry>,
     start_offset: i64,
     end_offset: i64,
-    /// First offset of each open transaction, by producer id.
+    /// The first offset of each open transaction, by producer ID.
     open: BTreeMap<i64, i64>,
     producers: BTreeMap<i64, ProducerState>,
     size_bytes: usize,
@@ -50,11 +51,11 @@ pub(crate) struct PartitionLog {
     truncations: Vec<i64>,
 }
 
-/// Answer to a fetch: records (maybe none) and the position after them.
+/// The result of a fetch: zero or more records, and the position after them.
 pub(crate) struct Read {
     pub(crate) records: FetchedBatch,
     pub(crate) position: i64,
-    /// `position` is the end this reader may see.
+    /// Whether `position` is the end of the log for this isolation level.
     pub(crate) at_end: bool,
     pub(crate) end: i64,
 }
@@ -64,7 +65,7 @@ impl PartitionLog {
         self.start_offset
     }
 
-    /// The end a reader may see: high watermark, or last stable offset.
+    /// Returns the high watermark or the last stable offset.
     pub(crate) fn end_offset(&self, isolation: Isolation) -> i64 {
         match isolation {
             Isolation::ReadUncommitted => self.end_offset,
@@ -72,7 +73,8 @@ impl PartitionLog {
         }
     }
 
-    /// Offset of the first record that is not older. As in Kafka, records of open and aborted transactions count.
+    /// Returns the offset of the first record with a timestamp at or after `since_ms`. As in Kafka, this includes open
+    /// and aborted transactions.
     pub(crate) fn first_since(&self, since_ms: i64) -> Option<i64> {
         let records = self.entries.iter().filter(|entry| entry.kind != Kind::Marker);
         let offsets = records.flat_map(|entry| {
@@ -87,7 +89,7 @@ impl PartitionLog {
         self.size_bytes
     }
 
-    /// Appends a batch and gives its first offset; a repeated batch is not appended again but answered alike.
+    /// Appends a batch and returns its base offset. A duplicate is not appended, and returns the original offset.
     pub(crate) fn append(&mut self, stamp: Option<Stamp>, transactional: bool, batch: Arc<Batch>) -> Result<i64> {
         let count = batch.len() as i64;
         let base_offset = self.end_offset;
@@ -127,8 +129,8 @@ impl PartitionLog {
         Ok(base_offset)
     }
 
-    /// Ends a producer's transaction here. The marker is written even when the producer wrote nothing to the
-    /// partition: Kafka marks every partition that was added to the transaction.
+    /// Ends a producer's transaction in this partition. As in Kafka, every partition that was added to the transaction
+    /// gets a marker, even if it has no records.
     pub(crate) fn write_marker(&mut self, producer_id: i64, epoch: i16, commit: bool) {
         if let Some(first) = self.open.remove(&producer_id) {
             let verdict = if commit { Kind::Stable } else { Kind::Aborted };
@@ -157,7 +159,7 @@ impl PartitionLog {
         self.entries.push_back(entry);
     }
 
-    /// Up to `max_records` from `position` on that the isolation level may see.
+    /// Reads up to `max_records` visible records from `position` onwards.
     pub(crate) fn read(&self, position: i64, max_records: usize, isolation: Isolation) -> Result<Read> {
         if position < self.start_offset || position > self.end_offset {
             return Err(OFFSET_OUT_OF_RANGE.error(format!(
@@ -184,13 +186,13 @@ impl PartitionLog {
                 room = max_records - records.len();
                 next = after;
             }
-            // A batch taken to its end is left behind whole: compaction may have removed its last records.
+            // Move past the whole batch, because compaction may have removed its last records.
             if room > 0 {
                 next = entry.last_offset + 1;
             }
         }
         if room > 0 {
-            // Nothing more is to be seen below the end, even where compaction left a gap before it.
+            // No visible records are left, so skip any gap that compaction left before the end.
             next = next.max(end);
         }
         Ok(Read {
@@ -201,7 +203,7 @@ impl PartitionLog {
         })
     }
 
-    /// Moves the start; what lies below is gone. Only whole batches are freed, the rest is hidden by the start offset.
+    /// Advances the start offset. Only whole batches are freed; the start offset hides the rest.
     pub(crate) fn delete_below(&mut self, offset: i64) -> Result<()> {
         let offset = if offset == -1 { self.end_offset } else { offset };
         if offset < 0 || offset > self.end_offset {
@@ -249,7 +251,7 @@ impl PartitionLog {
         &self.truncations
     }
 
-    /// After entries were exchanged by compaction.
+    /// Recomputes the size after entries were replaced or removed.
     pub(crate) fn recount(&mut self) {
         self.size_bytes = self.entries.iter().map(|e| e.batch.size_bytes()).sum();
     }

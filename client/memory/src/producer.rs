@@ -1,4 +1,4 @@
-//! The writing client: records gathered per partition, sent as one shared batch; transactions around them.
+//! The producer: collects records into one shared batch per partition, and manages transactions.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -16,9 +16,9 @@ use crate::{
     transport::{Call, Link, NetworkError, Reply},
 };
 
-/// A partition's records go out when they reach this size, or at the next `serve` or flush.
+/// A batch is sent when it reaches this size, or at the next `serve` or flush.
 const BATCH_BYTES: usize = 256 << 10;
-/// Largest record, as `max.request.size` of Kafka's producers.
+/// The maximum record size, like Kafka's `max.request.size`.
 const MAX_RECORD_BYTES: usize = 1 << 20;
 
 pub(crate) struct MemoryProducer {
@@ -26,17 +26,17 @@ pub(crate) struct MemoryProducer {
     transactional_id: Option<Arc<str>>,
     timeout_ms: i64,
     identity: Option<ProducerIdentity>,
-    /// The id and epoch are asked for.
+    /// The InitProducerId request in flight.
     initialising: Option<Call<ProducerIdentity>>,
     topics: Vec<Topic>,
     in_transaction: bool,
-    /// The coordinator may know of the transaction: something was added to it.
+    /// Whether anything was added to the transaction, so that the coordinator may know of it.
     known: bool,
-    /// The transaction is being ended.
+    /// The current step of a commit or abort.
     ending: Option<Ending>,
-    /// A request that ends a transaction got no answer and was repeated: an older copy of it may still arrive.
+    /// Whether a transaction request was retried after a lost response, so that the original may still arrive.
     asked_again: bool,
-    /// The error that finished this producer.
+    /// The error that made this producer unusable.
     failed: Option<ClusterError>,
     refused: Vec<RefusedRecord>,
 }
@@ -48,9 +48,9 @@ struct Topic {
 
 #[derive(Default)]
 struct Partition {
-    /// Gathers what is sent next.
+    /// The batch that accepts records.
     batch: Batch,
-    /// On its way. One batch at a time: those of one partition must not overtake each other.
+    /// The batch in flight. There is at most one per partition, so that batches cannot be reordered.
     sending: Option<(Arc<Batch>, Call<i64>)>,
     added: Added,
     sequence: i32,
@@ -66,7 +66,7 @@ enum Added {
     Yes,
 }
 
-/// The steps of a commit (and the last one of an abort).
+/// The steps of a commit. An abort uses only the last.
 enum Ending {
     Flush(Arc<[OffsetToCommit]>, GroupIdentity),
     Offsets(Arc<[OffsetToCommit]>, GroupIdentity, Call<()>),
@@ -91,7 +91,7 @@ impl MemoryProducer {
         }
     }
 
-    /// Asks for id and epoch until there is an answer.
+    /// Requests a producer ID and epoch, retrying until there is a response.
     fn initialise(&mut self) -> Result<Step<()>> {
         while self.identity.is_none() {
             let Some(call) = &mut self.initialising else {
@@ -112,7 +112,7 @@ impl MemoryProducer {
         Ok(Step::Done(()))
     }
 
-    /// The id and epoch to write under, or why this producer may not.
+    /// Returns the producer ID and epoch, or the reason why the producer cannot write.
     fn usable(&self) -> Result<ProducerIdentity> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -130,7 +130,7 @@ impl MemoryProducer {
         }
     }
 
-    /// Everything but `Retry` finishes the producer.
+    /// Stores any error other than `Retry`, which makes the producer unusable.
     fn remember<T>(&mut self, outcome: Result<T>) -> Result<T> {
         if let Err(error) = &outcome
             && error.class != ErrorClass::Retry
@@ -140,7 +140,7 @@ impl MemoryProducer {
         outcome
     }
 
-    /// Producers without transactions ask for their id by themselves. Pending: nothing can be sent yet.
+    /// Initializes a non-transactional producer on demand. Nothing can be sent while this is pending.
     fn get_ready(&mut self) -> Result<Step<()>> {
         if self.transactional_id.is_none() && self.identity.is_none() && self.failed.is_none() {
             let initialised = self.initialise();
@@ -149,7 +149,7 @@ impl MemoryProducer {
         self.usable().map(|_| Step::Done(()))
     }
 
-    /// Sends everything gathered, as far as possible without waiting. Done: everything is acknowledged.
+    /// Sends all buffered records without blocking. Completes when all are acknowledged.
     fn flush_all(&mut self) -> Result<Step<()>> {
         if let Step::Pending = self.get_ready()? {
             return Ok(Step::Pending);
@@ -166,8 +166,10 @@ impl MemoryProducer {
         Ok(if all { Step::Done(()) } else { Step::Pending })
     }
 
-    /// Sends what one partition has gathered; true: it is acknowledged. In a transaction the partition is added to it first.
-    /// What gets no answer is sent again under the same sequence number, as Kafka's clients do: the cluster knows it again.
+    /// Sends the buffered records of one partition, and returns whether all are acknowledged.
+    ///
+    /// In a transaction, the partition is added first. As in Kafka's clients, a batch without a response is resent with
+    /// the same sequence number, so that the cluster can deduplicate it.
     fn flush(&mut self, topic_at: usize, partition_at: usize) -> Result<bool> {
         let identity = self.usable()?;
         let topic = &mut self.topics[topic_at];
@@ -223,7 +225,7 @@ impl MemoryProducer {
         Ok(true)
     }
 
-    /// Moves the end of the transaction on as far as possible without waiting.
+    /// Advances the commit or abort as far as possible without blocking.
     fn step_ending(&mut self, commit: bool) -> Result<Step<()>> {
         let (transactional_id, producer) = self.open_transaction()?;
         loop {
@@ -258,7 +260,7 @@ impl MemoryProducer {
                         self.asked_again = true;
                         Some(Ending::Flush(offsets, group))
                     }
-                    // Asked again, an older copy could put these offsets into a later transaction.
+                    // After a retry, the original request could add these offsets to a later transaction.
                     Answered::Lost(Some(trouble)) => return Err(trouble.error(ErrorClass::AbortTransaction)),
                 },
                 Some(Ending::End(mut call)) => match answered(&mut self.link, &mut call)? {
@@ -267,8 +269,8 @@ impl MemoryProducer {
                         return Ok(Step::Pending);
                     }
                     Answered::Yes(()) => None,
-                    // Only a refusal is asked again. Whether a request that got no answer has been, or still will be, carried
-                    // out, nobody knows: asked again, an older copy of it could end a later transaction.
+                    // Retry only after an error response. A request without a response may still take effect, so after
+                    // a retry the original could end a later transaction.
                     Answered::Lost(None) => self.end(transactional_id.clone(), producer, commit),
                     Answered::Lost(Some(_)) if self.asks_again(RequestKind::EndTransaction) => {
                         self.asked_again = true;
@@ -284,7 +286,8 @@ impl MemoryProducer {
         }
     }
 
-    /// What is still on its way could be written behind the end of the transaction, and would belong to the next one.
+    /// Discards the buffered records and waits for the batches in flight. One that arrived after the marker would
+    /// become part of the next transaction.
     fn give_records_up(&mut self) -> Result<Step<()>> {
         let mut step = Step::Done(());
         for slot in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
@@ -292,7 +295,7 @@ impl MemoryProducer {
             let Some((_, call)) = &mut slot.sending else { continue };
             match answered(&mut self.link, call) {
                 Ok(Answered::NotYet) => step = Step::Pending,
-                // The next producer's first request ends it under a new epoch, which the late records do not have.
+                // The next producer ends the transaction under a new epoch, which fences the late records.
                 Ok(Answered::Lost(Some(trouble))) => return Err(trouble.error(ErrorClass::Unknown)),
                 Ok(Answered::Yes(_) | Answered::Lost(None)) | Err(_) => slot.sending = None,
             }
@@ -300,7 +303,7 @@ impl MemoryProducer {
         Ok(step)
     }
 
-    /// Ends the transaction at the coordinator, unless nothing was ever added to it: then he knows of none.
+    /// Sends EndTxn, unless nothing was added to the transaction and the coordinator does not know of it.
     fn end(&mut self, transactional_id: Arc<str>, producer: ProducerIdentity, commit: bool) -> Option<Ending> {
         let request = EndTransaction {
             transactional_id,
@@ -359,7 +362,8 @@ impl Producer for MemoryProducer {
     fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
         if let Some(topic) = self.topics.get_mut(topic.0 as usize) {
             let count = self.link.cluster.dispatch(PartitionCount { topic: &topic.name })?;
-            // Fewer: another topic has taken the name; what is gathered for partitions it does not have will be refused.
+            // A lower count means that the topic was recreated. Records buffered for the missing partitions will be
+            // rejected.
             let count = count.max(topic.partitions.len());
             topic.partitions.resize_with(count, Partition::default);
         }
@@ -443,7 +447,7 @@ impl Producer for MemoryProducer {
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
-        // An abort is how a failed transaction is ended: an earlier error that asks for it does not stand in the way.
+        // A failed transaction must still be aborted, so clear the error that demands it.
         if let Some(error) = &self.failed
             && error.class == ErrorClass::AbortTransaction
         {
@@ -476,7 +480,7 @@ impl Producer for MemoryProducer {
 }
 
 impl Partition {
-    /// Nothing is gathered and nothing is on its way.
+    /// Returns whether no records are buffered or in flight.
     fn is_quiet(&self) -> bool {
         self.batch.len() == 0 && self.sending.is_none()
     }
@@ -489,7 +493,7 @@ impl Partition {
     }
 }
 
-/// The records of a batch that was refused for what is in it. The brokers do not say which of them is the reason.
+/// Returns the records of a batch that was rejected for its content. The cluster does not report which one caused it.
 fn refused(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> Vec<RefusedRecord> {
     if ![MESSAGE_TOO_LARGE, INVALID_RECORD].contains(&error.code) {
         return Vec::new();
@@ -510,11 +514,11 @@ fn refused(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> V
 enum Answered<A> {
     Yes(A),
     NotYet,
-    /// To be asked again: `None` after a refusal, or why there is no answer.
+    /// The request must be retried. Holds the network error, or `None` after a retriable error response.
     Lost(Option<NetworkError>),
 }
 
-/// What has become of a call; refusals that pass by themselves are among the lost ones.
+/// Polls a call. Retriable errors are reported as `Lost`.
 fn answered<A>(link: &mut Link, call: &mut Call<A>) -> Result<Answered<A>> {
     match call.poll() {
         None => Ok(Answered::NotYet),

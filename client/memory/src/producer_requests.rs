@@ -1,4 +1,4 @@
-//! The requests a producer sends, each as it is applied to the cluster.
+//! The producer's requests, and how each is applied to the cluster.
 use std::sync::Arc;
 
 use millstream_cluster::{

@@ -1,9 +1,9 @@
-//! An answer that comes later: what the cluster keeps of a request that waits for others.
+//! A delayed response, for a request that waits for other group members.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream_cluster::{Result, Waker};
 
-/// Held by the cluster and by whoever waits. Kept once.
+/// A one-shot response slot, shared by the cluster and the waiting client.
 pub(crate) struct Promise<A> {
     answer: Arc<Mutex<Option<Result<A>>>>,
     waker: Arc<dyn Waker>,
@@ -26,13 +26,14 @@ impl<A> Promise<A> {
         }
     }
 
-    /// Gives whom to wake. Not before the cluster is unlocked: a waker may call it.
+    /// Stores the response and returns the waker. Call that only after releasing the lock, because it may call the
+    /// cluster.
     pub(crate) fn keep(self, answer: Result<A>) -> Arc<dyn Waker> {
         *self.answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
         self.waker
     }
 
-    /// The answer, once.
+    /// Takes the response, if it has arrived.
     pub(crate) fn take(&self) -> Option<Result<A>> {
         self.answer.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

@@ -1,4 +1,4 @@
-//! Is this batch the next one of its producer? What a partition remembers to refuse duplicates, gaps and zombies.
+//! The per-partition producer state that detects duplicate batches, sequence gaps and fenced epochs.
 use std::collections::VecDeque;
 
 #[cfg(feature = "mutants")]
@@ -10,18 +10,18 @@ thread_local! {
 /// Kafka remembers this many batches per producer and partition; clients keep at most as many in flight.
 const REMEMBERED_BATCHES: usize = 5;
 
-/// Who wrote a batch, and as which of its records.
+/// The producer ID, epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
-    /// Sequence number of the batch's first record in this partition.
+    /// The sequence number of the batch's first record in this partition.
     pub(crate) sequence: i32,
 }
 
 pub(crate) enum Verdict {
     Next,
-    /// Already there, with this base offset.
+    /// The batch is already in the log, at this base offset.
     Duplicate(i64),
     OldEpoch,
     OutOfOrder,
@@ -57,7 +57,7 @@ impl ProducerState {
         };
         match expected {
             Some(expected) if expected == stamp.sequence => Verdict::Next,
-            // A producer nobody knows here may begin anywhere, unless it is in a transaction.
+            // An unknown producer may start at any sequence number, unless it is transactional.
             None if !transactional || stamp.sequence == 0 => Verdict::Next,
             _ => self
                 .recent

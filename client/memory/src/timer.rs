@@ -1,15 +1,16 @@
-//! In real time: who lets time-outs happen while all clients sleep until they are woken?
+//! A thread that fires timeouts under a real-time clock while all clients sleep.
 //!
-//! Every request does what has fallen due. But when the members of a classic group wait for one that has died, nobody makes any.
+//! Normally each request runs the timers that are due. When the members of a classic group wait for a dead member,
+//! however, no client sends requests.
 use std::time::Duration;
 
 use crate::dispatch::MemoryCluster;
 
-/// A request may bring a time-out that is nearer than the one that is waited for.
+/// Bounds the sleep, because a new request may add an earlier timeout.
 const LONGEST_SLEEP_MS: i64 = 20;
 
 impl MemoryCluster {
-    /// Called after a request that waits. The thread ends when nobody waits any more.
+    /// Starts the timer thread if a request is waiting. The thread stops when no request is waiting.
     pub(crate) fn keep_time(&self) {
         if !self.is_in_real_time() {
             return;
@@ -31,12 +32,12 @@ impl MemoryCluster {
                 }
             });
         if started.is_err() {
-            // Requests and polls go on doing it.
+            // Requests and polls still run the timers.
             self.with_broker(|broker| broker.is_timed = false);
         }
     }
 
-    /// Gives when to come again; None: nobody waits.
+    /// Runs the timers and returns how long to sleep, or `None` if no request is waiting.
     fn tick(&self) -> Option<Duration> {
         self.run_timers();
         let next_ms = self.with_broker(|broker| {

@@ -1,4 +1,4 @@
-//! Which topics exist, and with which settings?
+//! The topics of the cluster and their settings.
 use std::{
     collections::{BTreeMap, btree_map::Entry as MapEntry},
     sync::Arc,
@@ -11,7 +11,7 @@ use crate::{
     log::PartitionLog,
 };
 
-/// Kafka's topic settings; any other name is refused, as a broker does.
+/// Kafka's topic settings. As on a broker, any other name is rejected.
 const KNOWN_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.gzip.level",
@@ -44,19 +44,19 @@ const KNOWN_CONFIGS: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// What the cluster obeys of a topic's settings; the others are kept and shown.
+/// The settings of a topic. Only the parsed ones take effect; the rest are stored and reported.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicConfig {
     pub(crate) raw: BTreeMap<String, String>,
     pub(crate) compact: bool,
     pub(crate) delete: bool,
-    /// -1: for ever.
+    /// -1 means unlimited.
     pub(crate) retention_ms: i64,
-    /// Per partition; -1: no limit.
+    /// Per partition; -1 means unlimited.
     pub(crate) retention_bytes: i64,
     /// How long tombstones stay after the first compaction.
     pub(crate) delete_retention_ms: i64,
-    /// Bytes of the largest record that is taken; `i64::MAX` where nothing is said.
+    /// The maximum record size, or `i64::MAX` if it is not set.
     pub(crate) max_message_bytes: i64,
 }
 
@@ -99,7 +99,7 @@ fn number(raw: &BTreeMap<String, String>, name: &str, default: i64) -> Result<i6
 }
 
 pub(crate) struct Topic {
-    /// Tells a topic from a later one of the same name.
+    /// Distinguishes a topic from a recreated one with the same name.
     pub(crate) id: u64,
     pub(crate) config: TopicConfig,
     pub(crate) partitions: Vec<PartitionLog>,
@@ -176,7 +176,7 @@ impl Topics {
         }
     }
 
-    /// Changes some settings of a topic; the others stay.
+    /// Changes the given settings of a topic and keeps the others.
     pub(crate) fn configure(&mut self, name: &str, configs: &[(String, String)]) -> Result<()> {
         let Some(topic) = self.by_name.get_mut(name) else {
             return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
@@ -186,7 +186,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Adds partitions to a topic; fewer than there are is refused.
+    /// Adds partitions to a topic. Fails if `count` is below the current count.
     pub(crate) fn grow(&mut self, name: &str, count: i32) -> Result<()> {
         let Some(topic) = self.by_name.get_mut(name) else {
             return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));

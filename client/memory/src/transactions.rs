@@ -1,11 +1,11 @@
-//! Which transactional ids exist, who owns them, and what is in their open transactions?
+//! The transaction coordinator: transactional IDs, their current producers and their open transactions.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition, codes::*};
 
 use crate::{broker::Broker, errors::ToError, groups::check_metadata};
 
-/// A producer's id and epoch, as the coordinator gave them.
+/// A producer ID and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerIdentity {
     pub(crate) id: i64,
@@ -16,7 +16,7 @@ struct Transaction {
     producer: ProducerIdentity,
     timeout_ms: i64,
     open: Option<OpenTransaction>,
-    /// How the owner ended the last one, until the next begins: the same end asked for again is answered again.
+    /// Whether the last transaction was committed, kept until the next begins so that a retried EndTxn succeeds.
     ended: Option<bool>,
 }
 
@@ -30,7 +30,7 @@ struct OpenTransaction {
 pub(crate) struct Transactions {
     by_id: BTreeMap<String, Transaction>,
     next_producer_id: i64,
-    /// How many were aborted because they took too long.
+    /// The number of transactions that were aborted after a timeout.
     pub(crate) timed_out: u64,
 }
 
@@ -57,7 +57,7 @@ impl Transactions {
         deadlines.min().unwrap_or(i64::MAX)
     }
 
-    /// The entry of a transactional id, if the caller is its current owner.
+    /// Returns the state of a transactional ID, if the caller is its current producer.
     fn owned(&mut self, id: &str, producer: ProducerIdentity) -> Result<&mut Transaction> {
         let Some(transaction) = self.by_id.get_mut(id) else {
             return Err(INVALID_PRODUCER_ID_MAPPING.error(format!("transactional id {id} is unknown")));
@@ -71,7 +71,7 @@ impl Transactions {
         Ok(transaction)
     }
 
-    /// The open transaction of the owner; begun by the first thing that is added to it.
+    /// Returns the producer's open transaction, beginning one if necessary.
     fn opened(&mut self, id: &str, producer: ProducerIdentity, now_ms: i64) -> Result<&mut OpenTransaction> {
         let transaction = self.owned(id, producer)?;
         let deadline_ms = now_ms.saturating_add(transaction.timeout_ms);
@@ -85,8 +85,8 @@ impl Transactions {
 }
 
 impl Broker {
-    /// InitProducerId: an id for an idempotent producer; for a transactional one the next epoch, after the
-    /// transaction of the last owner was aborted under that epoch, which fences him on every partition he wrote.
+    /// InitProducerId. An idempotent producer gets a new ID, and a transactional one the next epoch. Any open
+    /// transaction is aborted under that epoch, which fences the previous producer in each of its partitions.
     pub(crate) fn init_producer(
         &mut self,
         transactional_id: Option<&str>,
@@ -120,7 +120,8 @@ impl Broker {
         Ok(transaction.producer)
     }
 
-    /// Takes the id away from its owner: next epoch (or a new producer id when epochs are used up), open transaction aborted.
+    /// Fences the current producer and aborts its open transaction. Assigns the next epoch, or a new producer ID if the
+    /// epochs are exhausted.
     fn bump_epoch(&mut self, id: &str) {
         let fresh = self.transactions.new_producer();
         let Some(transaction) = self.transactions.by_id.get_mut(id) else {
@@ -128,7 +129,7 @@ impl Broker {
         };
         let old = transaction.producer;
         transaction.ended = None;
-        // The last epoch is kept for the marker that fences, as Kafka does.
+        // As in Kafka, the highest epoch is reserved for the fencing marker.
         let fencing_epoch = old.epoch.saturating_add(1);
         transaction.producer = if fencing_epoch == i16::MAX {
             fresh
@@ -170,7 +171,7 @@ impl Broker {
         self.groups.check_transactional_commit(group, offsets)?;
         check_metadata(offsets).map_err(|e| e.of_class(ErrorClass::AbortTransaction))?;
         for offset in offsets {
-            // The client of a real broker asks again until the transaction is in danger; here that is now.
+            // A real client retries until the transaction is about to time out; this one fails immediately.
             let log = self.topics.log(&offset.partition);
             log.map_err(|e| e.of_class(ErrorClass::AbortTransaction))?;
         }
@@ -209,10 +210,10 @@ impl Broker {
         }
     }
 
-    /// Writes the outcome everywhere: markers into partitions, offsets into groups.
+    /// Completes a transaction: writes its markers, and commits or drops its offsets.
     fn settle(&mut self, open: OpenTransaction, producer_id: i64, epoch: i16, commit: bool) {
         for partition in &open.partitions {
-            // A topic may have been deleted meanwhile: then there is nothing to mark.
+            // The topic may have been deleted meanwhile.
             if let Ok((log, _)) = self.topics.log_mut(partition) {
                 log.write_marker(producer_id, epoch, commit);
                 self.grown(partition, true);

@@ -1,51 +1,54 @@
-//! How does a request travel from a client to the cluster? At once, unless a [`Network`] lies in between: then it is a
-//! [`Message`] that arrives when the network lets it, and its answer is looked for with `Call::poll`.
+//! Carries requests from clients to the cluster.
+//!
+//! Without a [`Network`], a request is applied immediately. With one, it becomes a [`Message`] that the network
+//! delivers later, and `Call::poll` returns its response.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream_cluster::{ClusterError, ErrorClass, Result, Waker};
 
 use crate::dispatch::{MemoryCluster, Request, RequestKind};
 
-/// What lies between the clients of one process and the cluster.
+/// A simulated network between the clients of one process and the cluster.
 pub trait Network: Send + Sync {
-    /// A request leaves. Messages of one connection arrive in the order in which they were sent.
+    /// Sends a request. The messages of one connection arrive in order.
     fn send(&self, connection: Connection, message: Box<dyn Message>);
-    /// The fate of a request whose caller waits for the answer.
+    /// Decides the outcome of a blocking request.
     fn fate(&self, kind: RequestKind) -> Delivery;
-    /// Whether producers repeat by themselves what ends a transaction when there is no answer, as librdkafka does.
+    /// Returns whether producers automatically retry this transaction request after a lost response, as librdkafka
+    /// does.
     fn clients_ask_again(&self, kind: RequestKind) -> bool;
-    /// How many of at most `max_records` records one fetch brings.
+    /// Returns how many records one fetch may return, up to `max_records`.
     fn fetch_limit(&self, max_records: usize) -> usize;
-    /// Whether a fetch comes too early for the records that have just been added behind a former end, as the answers that
-    /// librdkafka has asked for in advance do.
+    /// Returns whether a fetch reports an earlier end of the log instead of the records appended since, as librdkafka's
+    /// prefetched responses do.
     fn fetches_former_end(&self) -> bool;
 }
 
-/// A client's connection; a client that lost one goes on with the next number.
+/// A client's connection. `number` increases each time the client reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
     pub client: u64,
     pub number: u32,
 }
 
-/// What becomes of a request that is made at once.
+/// The outcome of a blocking request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
     Answered,
-    /// It never arrived.
+    /// The request never arrived.
     RequestLost,
-    /// It took effect, but nobody heard of it.
+    /// The request took effect, but its response was lost.
     AnswerLost,
 }
 
-/// Why there is no answer.
+/// The reason why a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkError {
     /// No connection could be made: the request was never sent. librdkafka: `_ALL_BROKERS_DOWN`.
     NotSent,
-    /// The connection broke: the request may have been carried out. librdkafka: `_TRANSPORT`.
+    /// The connection broke, and the request may have taken effect. librdkafka: `_TRANSPORT`.
     Broken,
-    /// No answer in time: the request may have been carried out, or may still be. librdkafka: `_TIMED_OUT`.
+    /// The request timed out. It may have taken effect, or may still do so. librdkafka: `_TIMED_OUT`.
     TimedOut,
 }
 
@@ -60,28 +63,28 @@ impl NetworkError {
     }
 }
 
-/// A request on its way, and its answer on the way back.
+/// A request in transit, and later its response.
 pub trait Message: Send {
     fn kind(&self) -> RequestKind;
-    /// What it asks for, without payload.
+    /// Describes the request without payloads.
     fn describe(&self) -> String;
-    /// Reaches the cluster and takes effect; `Err` is what the cluster answers.
+    /// Applies the request to the cluster. `Err` is the cluster's error response.
     fn arrive(&mut self) -> std::result::Result<(), ClusterError>;
-    /// The cluster refuses it without a look at its content, for instance because it is not the coordinator.
+    /// Rejects the request without applying it, for example with NOT_COORDINATOR.
     fn refuse(&mut self, error: ClusterError);
-    /// The answer reaches the client, if he still waits.
+    /// Delivers the response to the client, if it is still waiting.
     fn answer(&mut self);
-    /// The client stops waiting; the request may arrive nevertheless.
+    /// Fails the call at the client. The request may still arrive.
     fn lose(&mut self, trouble: NetworkError);
 }
 
-/// What a client hears of a request.
+/// The result of a request, as the client sees it.
 pub(crate) enum Reply<A> {
     Answer(Result<A>),
     Lost(NetworkError),
 }
 
-/// A request under way.
+/// A request in flight.
 pub(crate) enum Call<A> {
     Ready(Option<Reply<A>>),
     InFlight { slot: Slot<A>, connection: u32 },
@@ -90,7 +93,7 @@ pub(crate) enum Call<A> {
 type Slot<A> = Arc<Mutex<Option<Reply<A>>>>;
 
 impl<A> Call<A> {
-    /// The reply, once.
+    /// Takes the reply, if it has arrived.
     pub(crate) fn poll(&mut self) -> Option<Reply<A>> {
         match self {
             Self::Ready(reply) => reply.take(),
@@ -152,7 +155,7 @@ where
     }
 }
 
-/// A client's way to the cluster.
+/// A client's connection to the cluster.
 pub(crate) struct Link {
     pub(crate) cluster: MemoryCluster,
     pub(crate) waker: Arc<dyn Waker>,
@@ -192,13 +195,13 @@ impl Link {
         }
     }
 
-    /// The next call goes over a new connection, and is not held up by what is under way.
+    /// Switches to a new connection, so that requests in flight do not block the next call.
     pub(crate) fn reconnect(&mut self) {
         self.connection.number += 1;
     }
 
-    /// A call got no answer: the next one goes over a new connection, as real clients do. What is still under way on the
-    /// old one may arrive later than what follows.
+    /// Reconnects after a call got no response, as real clients do. Requests in flight on the old connection may then
+    /// arrive after later ones.
     pub(crate) fn lost<A>(&mut self, call: &Call<A>) {
         if let Call::InFlight { connection, .. } = call
             && *connection == self.connection.number

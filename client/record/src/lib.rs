@@ -18,7 +18,7 @@ pub struct Headers {
     inner: RefCell<Vec<Header>>,
 }
 impl Clone for Headers {
-    // Most records have none, and each is copied a few times.
+    // Fast path: most records have no headers, and each record is cloned several times.
     #[inline]
     fn clone(&self) -> Self {
         if self.is_empty() {

@@ -6,7 +6,7 @@ use millstream_cluster::Result;
 use crate::connection::metadata::{self, topic_name};
 use crate::pool::Pool;
 
-/// The response does not say whether creation has begun, so only a later one can tell.
+/// The response does not show whether creation has begun, so the request is repeated.
 const ATTEMPTS: u32 = 5;
 const BACKOFF: Duration = Duration::from_millis(100);
 

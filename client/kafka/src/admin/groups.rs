@@ -1,4 +1,4 @@
-//! Groups from outside: described, their offsets read, written and deleted. Blocking, before anything runs.
+//! Blocking group administration: describes and deletes groups, and reads and writes their offsets.
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -26,7 +26,7 @@ use crate::{
 const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
 
-/// What a group is; None: there is no streams group of this name.
+/// Describes a streams group. Returns `None` if there is no streams group with this ID.
 pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
     if connection.api_versions.version(describe::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not support StreamsGroupDescribe"));
@@ -88,7 +88,7 @@ async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option
             }));
         }
         Ok(None) => {}
-        // A broker without streams groups has classic ones.
+        // A broker without streams groups still has classic groups.
         Err(error) if error.code == UNSUPPORTED_VERSION => {}
         Err(error) => return Err(error),
     }
@@ -98,7 +98,7 @@ async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option
     let group = answer.groups.into_iter().next();
     let group = group.ok_or_else(|| malformed("DescribeGroups"))?;
     match i32::from(group.error_code) {
-        // Older brokers call a group that does not exist a dead one.
+        // Older brokers report a missing group as `Dead`.
         GROUP_ID_NOT_FOUND => Ok(None),
         0 if &*group.group_state == "Dead" => Ok(None),
         0 => Ok(Some(GroupMembers {
@@ -120,7 +120,7 @@ async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option
     }
 }
 
-/// Offsets of a group; `partitions`: None asks for all.
+/// Fetches the committed offsets of `partitions`, or all offsets of the group if it is `None`.
 pub(crate) async fn committed(
     connection: &mut Connection,
     group_id: &str,

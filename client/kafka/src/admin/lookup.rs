@@ -1,4 +1,5 @@
-//! Non-blocking lookups of what librdkafka does not tell its caller: topic IDs, and where logs and leader epochs end.
+//! Non-blocking lookups of values that librdkafka does not expose: topic IDs, and end offsets of logs and leader
+//! epochs.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -61,7 +62,7 @@ impl<K: Send + 'static, V: Send + 'static> Lookup<K, V> {
         self.pending.is_none()
     }
 
-    /// Returns the results once; none while the lookup is in flight.
+    /// Takes the results, which are empty while the lookup is in flight.
     pub(crate) fn take(&mut self) -> Results<K, V> {
         match self.pending.as_mut().map(oneshot::Receiver::try_recv) {
             None | Some(Err(oneshot::error::TryRecvError::Empty)) => Vec::new(),
@@ -136,7 +137,8 @@ async fn metadata(pool: &mut Pool, topics: &BTreeSet<String>) -> Result<Metadata
     pool.metadata(topics.iter().map(String::as_str)).await
 }
 
-/// `unreachable` holds the brokers that have failed, so that each costs one timeout and not one for each partition.
+/// Looks up one end offset. `unreachable` holds the brokers that have failed, so that each costs one timeout instead of
+/// one per partition.
 async fn end(
     pool: &mut Pool,
     metadata: &MetadataResponse,

@@ -1,4 +1,6 @@
-//! Topics: partition counts, creation, deletion, offsets, purging. Blocking, for the control plane only.
+//! The admin client: creates, describes and deletes topics, lists offsets and purges records.
+//!
+//! Calls block, so they must stay off the record path.
 mod auto_create;
 pub(crate) mod groups;
 #[cfg(feature = "rdkafka")]
@@ -39,10 +41,10 @@ use crate::{
     },
 };
 
-// Versions, all by topic name.
+// The supported API versions. All of them identify topics by name.
 const CREATE_TOPICS: (i16, i16) = (2, 7);
 const DELETE_TOPICS: (i16, i16) = (1, 6);
-/// From 6 on topics to delete are given as states, before as names.
+/// The first DeleteTopics version that takes `DeleteTopicState` entries instead of names.
 const WITH_STATES: i16 = 6;
 const LIST_OFFSETS: (i16, i16) = (2, 7);
 const DELETE_RECORDS: (i16, i16) = (1, 2);
@@ -64,7 +66,7 @@ impl WireAdmin {
         }
     }
 
-    /// Runs `operation` on the wire thread, again and again while it fails for a passing reason, until `limit`.
+    /// Runs `operation` on the I/O thread, and retries transient errors until `limit` has elapsed.
     pub(crate) fn run<A: Send + Sync + 'static, T: Send + 'static>(
         &self,
         limit: Duration,
@@ -87,10 +89,10 @@ impl WireAdmin {
                     answer => break answer,
                 }
             };
-            // Nobody may be listening any more.
+            // The caller may have timed out.
             let _ = sender.send(answer);
         });
-        // The grace is for the answer that explains why there is none.
+        // The grace period lets the operation report its own error, which is more specific than a timeout.
         match receiver.recv_timeout(limit + Duration::from_millis(200)) {
             Ok(answer) => answer,
             Err(_) => Err(retry(
@@ -101,7 +103,7 @@ impl WireAdmin {
     }
 }
 
-/// A request any broker can answer.
+/// Sends a request that any broker can serve.
 pub(crate) async fn ask_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
     let address = pool.any().await?;
     ask(pool, &address, request, versions).await
@@ -135,7 +137,7 @@ async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(Str
     Ok(counts)
 }
 
-/// Topics with a partition that only one broker has, where there are several brokers.
+/// Returns the topics that have a partition with a single replica, if the cluster has several brokers.
 async fn single_replicas(pool: &mut Pool, topics: &[String]) -> Result<Vec<String>> {
     let metadata = pool.metadata(topics.iter().map(String::as_str)).await?;
     if metadata.brokers.len() < 2 {
@@ -159,7 +161,7 @@ fn creation(topics: &[TopicInfo], limit: Duration) -> CreateTopicsRequest {
         });
         CreatableTopic::default()
             .with_name(topic_name(&topic.name))
-            // -1: the broker's default.
+            // -1 selects the broker's default.
             .with_num_partitions(if topic.partitions > 0 { topic.partitions } else { -1 })
             .with_replication_factor(if topic.replication_factor > 0 { topic.replication_factor } else { -1 })
             .with_configs(configs.collect())
@@ -186,7 +188,7 @@ fn millis(limit: Duration) -> i32 {
 /// Partition numbers by topic.
 type Partitions = BTreeMap<Arc<str>, Vec<i32>>;
 
-/// Partitions by the broker that leads them.
+/// Groups partitions by their leader.
 pub(crate) fn by_leader(
     metadata: &MetadataResponse,
     partitions: &[TopicPartition],
@@ -232,7 +234,7 @@ pub(crate) fn by_leader(
     Ok(leaders)
 }
 
-/// One end of every partition, or where a time begins.
+/// Lists the offset of each partition at a timestamp, or at `EARLIEST` or `LATEST`.
 async fn list_offsets(
     pool: &mut Pool,
     partitions: &[TopicPartition],
@@ -303,7 +305,7 @@ async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, 
     Ok(())
 }
 
-/// The topics of these partitions, each once.
+/// Returns the distinct topics of the partitions.
 fn names(partitions: &[TopicPartition]) -> Vec<&str> {
     let mut names: Vec<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
     names.sort_unstable();
@@ -360,7 +362,7 @@ impl Admin for WireAdmin {
         })
     }
 
-    /// Topics that exist already are left as they are. Returns when every topic can be seen.
+    /// Leaves existing topics unchanged. Returns once every topic appears in the metadata.
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = (creation(topics, timeout), names);
@@ -381,7 +383,7 @@ impl Admin for WireAdmin {
                         topic.error_message.as_deref(),
                     ));
                 }
-                // Brokers learn of a new topic a moment after the controller has made it.
+                // Brokers learn of a new topic shortly after the controller has created it.
                 let seen = partition_counts(pool, &request.1).await?;
                 match request
                     .1
@@ -410,7 +412,7 @@ impl Admin for WireAdmin {
         })
     }
 
-    /// Topics that do not exist are no error.
+    /// Ignores topics that do not exist.
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
             async move {
@@ -465,7 +467,7 @@ impl Admin for WireAdmin {
         timeout: Duration,
     ) -> Result<Vec<Option<i64>>> {
         let partitions = partitions.to_vec();
-        // Negative times have a meaning of their own in the request.
+        // ListOffsets reserves negative timestamps for special values.
         let since_ms = since_ms.max(0);
         self.run(timeout, partitions, move |pool, partitions| {
             async move {

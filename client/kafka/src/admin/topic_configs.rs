@@ -1,4 +1,4 @@
-//! Settings of topics that exist already, and of groups.
+//! Reads and alters the configuration of existing topics and groups.
 use kafka_protocol::{
     messages::{
         DescribeConfigsRequest, IncrementalAlterConfigsRequest,
@@ -17,19 +17,19 @@ use crate::pool::{
 
 const DESCRIBE_CONFIGS: (i16, i16) = (1, 4);
 const ALTER_CONFIGS: (i16, i16) = (0, 1);
-/// The kind of a resource.
+/// Resource types.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 32;
-/// The topic may have been deleted, or the user may not ask: then nothing is known.
+/// Error codes that leave a setting unknown: the topic was deleted, or the principal is not authorized.
 const UNKNOWN: [i16; 3] = [3, 29, 31];
 const SET: i8 = 0;
 
-/// Sets these of a topic; the others stay as they are.
+/// Changes the given settings of a topic and keeps the others.
 pub(crate) async fn set(pool: &mut Pool, topic: &str, configs: &[(String, String)]) -> Result<()> {
     alter(pool, (TOPIC, "topic", topic), configs).await
 }
 
-/// The same of a group.
+/// Changes the given settings of a group and keeps the others.
 pub(crate) async fn set_of_group(pool: &mut Pool, group: &str, configs: &[(String, String)]) -> Result<()> {
     alter(pool, (GROUP, "group", group), configs).await
 }
@@ -63,7 +63,7 @@ async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String
     }
 }
 
-/// One setting of each topic; None where nothing is known.
+/// Returns one setting of each topic, or `None` where it is unknown.
 pub(crate) async fn one(pool: &mut Pool, topics: &[String], name: &str) -> Result<Vec<Option<String>>> {
     let resources = topics.iter().map(|topic| {
         DescribeConfigsResource::default()

@@ -1,38 +1,38 @@
-//! One record after the other: where its parts lie in the buffer. Nothing is copied.
+//! Zero-copy record decoding: locates the fields of each record in the batch buffer.
 use bytes::Bytes;
 use millstream_record::{HeaderSource, Headers};
 
-/// The length of something that is null, and the place of headers that are not there.
+/// The length of a null key or value, and the header index of a record without headers.
 pub(crate) const NULL: u32 = u32::MAX;
-/// A record is not shorter: seven numbers and its attributes.
+/// The minimum size of an encoded record in bytes.
 pub(super) const SHORTEST_RECORD: usize = 7;
 
-/// Where the parts of a record lie.
+/// The location of a record's fields in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) timestamp: i64,
-    /// From the first record of the piece that is lent.
+    /// Relative to the base offset of the enclosing `Records`.
     pub(super) offset_delta: u32,
     pub(super) key_at: u32,
     pub(super) key_len: u32,
     pub(super) value_at: u32,
     pub(super) value_len: u32,
-    /// Index into the headers of the piece.
+    /// An index into the headers of the enclosing `Records`.
     pub(super) headers: u32,
 }
 
-/// A record as it stands in its batch.
+/// A parsed record, with its timestamp and offset relative to its batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) timestamp_delta: i64,
     pub(super) offset_delta: i64,
     pub(crate) key: (u32, u32),
     pub(crate) value: (u32, u32),
-    /// Where they are and how many; most records have none.
+    /// The byte range and count of the headers. Most records have none.
     pub(super) headers: Option<(std::ops::Range<usize>, usize)>,
 }
 
-/// A signed number in up to ten bytes.
+/// Reads a zigzag varint of up to ten bytes.
 #[inline(always)]
 pub(super) fn varint(from: &mut &[u8]) -> Option<i64> {
     let (&first, rest) = from.split_first()?;
@@ -40,7 +40,7 @@ pub(super) fn varint(from: &mut &[u8]) -> Option<i64> {
         *from = rest;
         u64::from(first)
     } else if let Some((&second, rest)) = rest.split_first().filter(|(second, _)| **second < 0x80) {
-        // Lengths from 64 to 8,191.
+        // Fast path for lengths from 64 to 8,191.
         *from = rest;
         u64::from(first & 0x7f) | u64::from(second) << 7
     } else {
@@ -62,7 +62,7 @@ fn long_varint(from: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A key or value: place and length. `behind`: how much of the buffer lies behind `from`.
+/// Reads a key or value, and returns its position and length. `end` is the buffer position at which `from` ends.
 #[inline(always)]
 fn part(from: &mut &[u8], end: usize) -> Option<(u32, u32)> {
     let length = varint(from)?;
@@ -74,14 +74,14 @@ fn part(from: &mut &[u8], end: usize) -> Option<(u32, u32)> {
     Some((at, length as u32))
 }
 
-/// The record at `at`, and where the next one begins. None: the bytes have no such form.
+/// Parses the record at `at`, and returns it with the position of the next one. Returns `None` if it is malformed.
 #[inline(always)]
 pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
     let mut rest = buffer.get(at..)?;
     let length = usize::try_from(varint(&mut rest)?).ok()?;
     let end = buffer.len() - rest.len() + length;
     let mut body = rest.get(..length)?;
-    // Attributes: there are none yet.
+    // Skip the record attributes, which are unused.
     body = body.get(1..)?;
     let timestamp_delta = varint(&mut body)?;
     let offset_delta = varint(&mut body)?;
@@ -92,7 +92,7 @@ pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
         count => {
             let begin = end - body.len();
             let count = usize::try_from(count).ok()?;
-            // Looked at once, so that nobody who reads them later meets an error.
+            // Validate the headers now, so that decoding them later cannot fail.
             for _ in 0..count {
                 header(&mut body)?;
             }
@@ -109,7 +109,7 @@ pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
     body.is_empty().then_some((place, end))
 }
 
-/// Name and value of one header.
+/// Reads the name and value of one header.
 fn header<'a>(from: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>)> {
     let mut bytes = || {
         let length = varint(from)?;
@@ -124,7 +124,7 @@ fn header<'a>(from: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>)> {
     Some((name, bytes()?))
 }
 
-/// The headers of one record, not decoded yet.
+/// The encoded headers of one record.
 pub(super) struct RecordHeaders {
     pub(super) bytes: Bytes,
     pub(super) count: usize,

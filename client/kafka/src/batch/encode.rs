@@ -1,7 +1,6 @@
-//! Record batches (format 2) built from serialised bytes: each record is copied once, into the buffer that is sent.
+//! Builds record batches in format 2. Each record is copied once, into the buffer that is sent.
 //!
-//! Who writes a batch, under which sequence number, and its checksum are put in when it is sent ([`stamp`]): only then are
-//! they known.
+//! The producer ID, the sequence number and the checksum are not known until the batch is sent, so [`stamp`] adds them.
 use millstream_cluster::Headers;
 
 use super::{
@@ -9,9 +8,9 @@ use super::{
     header::{CHECKED_FROM, HEADER_BYTES},
 };
 
-/// What a record takes at most beside its key, value and headers.
+/// The maximum size of a record, excluding its key, value and headers.
 pub(crate) const RECORD_OVERHEAD: usize = 36;
-/// Where the fields of the header are.
+/// Byte positions of the batch header fields.
 const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
 const MAGIC: usize = 16;
@@ -26,14 +25,14 @@ const SEQUENCE: usize = 53;
 const COUNT: usize = 57;
 const TRANSACTIONAL: u8 = 0x10;
 
-/// Under what name a producer writes.
+/// A producer ID and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerIdentity {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
 }
 
-/// A batch that can still grow.
+/// A batch that still accepts records.
 #[derive(Debug)]
 pub(crate) struct Builder {
     bytes: Vec<u8>,
@@ -42,7 +41,7 @@ pub(crate) struct Builder {
     max_timestamp: i64,
 }
 
-/// A batch without its stamp.
+/// A complete batch that has not been stamped.
 #[derive(Debug)]
 pub(crate) struct Sealed {
     pub(crate) bytes: Vec<u8>,
@@ -50,7 +49,7 @@ pub(crate) struct Sealed {
 }
 
 impl Builder {
-    /// `buffer` is used again, whatever is in it.
+    /// Reuses the allocation of `buffer` and discards its contents.
     pub(crate) fn new(mut buffer: Vec<u8>) -> Self {
         buffer.clear();
         buffer.resize(HEADER_BYTES, 0);
@@ -62,7 +61,7 @@ impl Builder {
         }
     }
 
-    /// Bytes so far, with the header.
+    /// Returns the current size in bytes, including the header.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
@@ -72,7 +71,7 @@ impl Builder {
         self.count
     }
 
-    /// Keys and values are shorter than 2 GiB: whoever calls has a limit far below it.
+    /// Appends a record. The caller limits keys and values to well below 2 GiB.
     #[inline]
     pub(crate) fn push(&mut self, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>, headers: Option<&Headers>) {
         let (time, place) = self.begin(timestamp);
@@ -96,7 +95,7 @@ impl Builder {
         }
     }
 
-    /// A record of another batch. `rest`: from its key on.
+    /// Appends a record from another batch. `rest` is its encoding from the key onwards.
     pub(super) fn push_encoded(&mut self, timestamp: i64, rest: &[u8]) {
         let (time, place) = self.begin(timestamp);
         let length = 1 + length_of(time) + length_of(place) + rest.len();
@@ -108,7 +107,7 @@ impl Builder {
         out.extend_from_slice(rest);
     }
 
-    /// Time and place of the next record, as they are written.
+    /// Counts the next record, and returns its zigzag-encoded timestamp delta and offset delta.
     #[inline]
     fn begin(&mut self, timestamp: i64) -> (u64, u64) {
         if self.count == 0 {
@@ -121,7 +120,7 @@ impl Builder {
         (zigzag(timestamp.wrapping_sub(self.first_timestamp)), place)
     }
 
-    /// Compresses the records where that pays, and fills in the header. `spare` is a buffer to work in.
+    /// Compresses the records if that makes them smaller, and fills in the header. `spare` is a scratch buffer.
     pub(crate) fn seal(self, compressor: &mut Compressor, spare: &mut Vec<u8>) -> Sealed {
         let mut bytes = self.bytes;
         spare.clear();
@@ -130,7 +129,7 @@ impl Builder {
         if codec != Codec::None {
             std::mem::swap(&mut bytes, spare);
         }
-        // Offsets begin at 0 and the leader is unknown: a broker fills both in.
+        // The broker fills in the base offset and the leader epoch.
         let length = bytes.len() as i32 - LEADER_EPOCH as i32;
         set(&mut bytes, LENGTH, &length.to_be_bytes());
         set(&mut bytes, LEADER_EPOCH, &(-1_i32).to_be_bytes());
@@ -147,7 +146,7 @@ impl Builder {
     }
 }
 
-/// Who writes a sealed batch, and its place among all that he has written to the partition. The last thing done to it.
+/// Writes the producer identity, the base sequence and the checksum into a sealed batch. This must be the last change.
 pub(crate) fn stamp(batch: &mut [u8], producer: ProducerIdentity, sequence: i32, transactional: bool) {
     if let Some(attributes) = batch.get_mut(ATTRIBUTES + 1) {
         *attributes = *attributes & !TRANSACTIONAL | if transactional { TRANSACTIONAL } else { 0 };
@@ -170,7 +169,7 @@ fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-/// Bytes that a number takes: seven bits in each.
+/// Returns the size of a varint, which holds seven bits per byte.
 #[inline]
 fn length_of(value: u64) -> usize {
     (70 - (value | 1).leading_zeros() as usize) / 7
@@ -193,7 +192,7 @@ fn nullable_length(bytes: Option<&[u8]>) -> usize {
 #[inline]
 fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
-        // -1
+        // -1 in zigzag encoding.
         None => out.push(1),
         Some(bytes) => {
             put(out, zigzag(bytes.len() as i64));
@@ -202,7 +201,7 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     }
 }
 
-/// Bytes of the headers of a record, with their number.
+/// Returns the encoded size of a record's headers, including their count.
 pub(crate) fn headers_length(headers: &Headers) -> usize {
     let mut length = length_of(zigzag(headers.len() as i64));
     headers.for_each(|name, value| length += nullable_length(Some(name.as_bytes())) + nullable_length(value));

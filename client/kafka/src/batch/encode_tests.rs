@@ -1,4 +1,4 @@
-//! What is encoded here, decoded by the crate `kafka-protocol`.
+//! Tests the batch encoder against the decoder of the `kafka-protocol` crate.
 use bytes::Bytes;
 use kafka_protocol::records::{Record, RecordBatchDecoder, RecordSet};
 use millstream_cluster::Headers;
@@ -39,7 +39,7 @@ fn another_decoder_reads_what_was_written() {
     let long = vec![b'x'; 70_000];
     let records = [
         (1_700_000_000_000, Some(&b"key"[..]), Some(&b"value"[..])),
-        // Earlier than the first one.
+        // A timestamp before that of the first record.
         (5, None, Some(&b""[..])),
         (-1, Some(&b""[..]), None),
         (1_700_000_000_500, None, None),
@@ -54,7 +54,7 @@ fn another_decoder_reads_what_was_written() {
         let mut batch = sealed(builder, codec);
         assert_eq!(batch.count, 6);
         let producer = ProducerIdentity { id: 4_711, epoch: 3 };
-        // The last stamp counts.
+        // A later stamp overwrites this one.
         stamp(&mut batch.bytes, ProducerIdentity { id: 1, epoch: 1 }, 9, true);
         for transactional in [true, false] {
             stamp(&mut batch.bytes, producer, 20, transactional);

@@ -1,4 +1,4 @@
-//! What one answer has of a partition: several batches, opened one by one as records are taken.
+//! The batches that one fetch response holds for a partition, decoded lazily as records are taken.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -13,22 +13,22 @@ use super::{
 };
 use crate::leader_epochs::LeaderEpochs;
 
-/// What a batch may hold when it is decompressed. Kafka limits only the compressed size, usually to 1 MiB.
+/// The maximum decompressed size of a batch. Kafka limits only the compressed size, usually to 1 MiB.
 const MAX_BATCH_BYTES: usize = 256 << 20;
 
-/// A transaction that was aborted: the producer, and its first offset in the partition.
+/// An aborted transaction: its producer ID and its first offset in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Aborted {
     pub(crate) producer_id: i64,
     pub(crate) first_offset: i64,
 }
 
-/// Which records belong to aborted transactions. The list of an answer holds for that answer alone.
+/// Tracks which batches belong to aborted transactions. Each response has its own list, which applies only to it.
 #[derive(Default)]
 struct Transactions {
-    /// By first offset.
+    /// Sorted by first offset.
     aborted: VecDeque<Aborted>,
-    /// Producers whose records do not count until their marker.
+    /// The producers whose records are skipped until their next transaction marker.
     ignored: Vec<i64>,
 }
 
@@ -44,9 +44,9 @@ impl Transactions {
         }
     }
 
-    /// A transaction of this producer ends here, whether the next one counts or not.
+    /// Handles a transaction marker, which ends the producer's current transaction whatever the outcome of its next.
     fn ended(&mut self, producer_id: i64) {
-        // Every entry: a response may list the same transaction twice.
+        // Remove every entry, because a response may list the same transaction twice.
         self.ignored.retain(|ignored| *ignored != producer_id);
     }
 
@@ -55,39 +55,39 @@ impl Transactions {
     }
 }
 
-/// A batch some records of which are still to be taken.
+/// A batch with records left to take.
 struct Open {
     header: Header,
     buffer: Bytes,
-    /// Where the next record begins in `buffer`, and where the last one ends.
+    /// The start of the next record in `buffer`; `end` is the end of the last one.
     at: usize,
     end: usize,
     left: usize,
 }
 
-/// Batches of one partition, as they came.
+/// The raw batches of one partition from one fetch response.
 pub(crate) struct Chunk {
     batches: Bytes,
-    /// Where the first batch begins that has not been opened.
+    /// The start of the first unopened batch.
     at: usize,
     open: Option<Open>,
-    /// Records below are of no interest: a batch is sent whole.
+    /// The fetch offset. Brokers send whole batches, so earlier records must be skipped.
     from: i64,
     transactions: Transactions,
     is_compact: bool,
 }
 
-/// What the headers of a chunk tell.
+/// A summary of the batch headers of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// The offset behind the last whole batch; None: there is none.
+    /// The offset after the last complete batch, if there is one.
     pub(crate) next: Option<i64>,
     pub(crate) leader_epoch: i32,
-    /// Something behind them cannot be read.
+    /// Whether a corrupt header follows the complete batches.
     pub(crate) is_damaged: bool,
 }
 
-/// How far these batches reach: enough to ask for the next ones before anything is decoded.
+/// Scans the batch headers, so that the next fetch can be sent before any record is decoded.
 pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
     let mut extent = Extent {
         next: None,
@@ -110,7 +110,7 @@ pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
     }
 }
 
-/// Adds the leader epoch of each whole batch.
+/// Records the leader epoch of each complete batch.
 pub(crate) fn record_epochs(mut bytes: &[u8], epochs: &mut LeaderEpochs) {
     while let Ok(Some(header)) = Header::read(bytes) {
         epochs.record(header.base_offset..header.next_offset(), header.leader_epoch);
@@ -134,17 +134,18 @@ impl Chunk {
         }
     }
 
-    /// Bytes that have not been opened.
+    /// Returns the size of the unopened batches.
     pub(crate) fn bytes(&self) -> usize {
         self.batches.len() - self.at
     }
 
-    /// Copies what is left into a buffer of its own, once: the rest of the answer can go.
+    /// Copies the remaining bytes into a separate buffer, so that the rest of the response can be freed. Later calls do
+    /// nothing.
     pub(crate) fn compact(&mut self) {
         if std::mem::replace(&mut self.is_compact, true) {
             return;
         }
-        // A batch that was compressed is in a buffer of its own already.
+        // A decompressed batch already has its own buffer.
         let open = self
             .open
             .as_mut()
@@ -159,10 +160,10 @@ impl Chunk {
         }
     }
 
-    /// At most `max` of the next records, but at least one; None: there are no more.
+    /// Takes between one and `max` records, or returns `None` if the chunk is exhausted.
     ///
     /// # Errors
-    /// Each further call meets the same damage: what lies behind it cannot be reached.
+    /// Fails on a corrupt batch. Every later call fails too, because the records after it are unreachable.
     pub(crate) fn take(&mut self, max: usize, decompressor: &mut Decompressor) -> Result<Option<Records>, Corruption> {
         let max = max.max(1);
         let mut records: Option<Records> = None;
@@ -176,7 +177,7 @@ impl Chunk {
             let mut open = match opened {
                 Ok(Some(open)) => open,
                 Ok(None) => return Ok(records),
-                // What lies in front of the damage comes first.
+                // Deliver the records before the corruption first.
                 Err(_) if taken > 0 => return Ok(records),
                 Err(damage) => return Err(damage),
             };
@@ -201,7 +202,7 @@ impl Chunk {
         }
     }
 
-    /// Opens the next batch that has something for the reader.
+    /// Opens the next batch that has visible records.
     fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<Open>, Corruption> {
         while let Some(header) = Header::read(self.batches.get(self.at..).unwrap_or_default())? {
             self.transactions.reached(&header);
@@ -261,7 +262,7 @@ impl Chunk {
     }
 }
 
-/// Records of one partition, lent from the frame they came in.
+/// Records of one partition that share the buffer of their response or decompressed batch.
 pub(crate) struct Records {
     buffer: Bytes,
     base_offset: i64,
@@ -279,13 +280,14 @@ impl Records {
         }
     }
 
-    /// Whether the records of a batch can be lent together with these: a batch that was compressed has a buffer of its own.
+    /// Returns whether the records of a batch can be added to these. A decompressed batch cannot, because it has its
+    /// own buffer.
     fn holds(&self, open: &Open) -> bool {
         let reach = open.header.next_offset().checked_sub(self.base_offset);
         std::ptr::eq(&*self.buffer, &*open.buffer) && reach.is_some_and(|reach| (0..i64::from(NULL)).contains(&reach))
     }
 
-    /// Takes records until there are `max`. After an error the batch stands in front of what cannot be read.
+    /// Adds records until there are `max`. After an error, the batch is positioned at the malformed record.
     fn fill(&mut self, open: &mut Open, from: i64, max: usize) -> Result<(), Corruption> {
         let header = open.header;
         let damage = |reason| Corruption {
@@ -327,7 +329,7 @@ impl Records {
         Ok(())
     }
 
-    /// The offset behind the last of them.
+    /// Returns the offset after the last record.
     pub(crate) fn next_offset(&self) -> i64 {
         self.slots.last().map_or(self.base_offset, |last| {
             self.base_offset + i64::from(last.offset_delta) + 1

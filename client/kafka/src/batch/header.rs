@@ -1,11 +1,10 @@
-//! What stands in front of the records of a batch.
+//! The record batch header.
 use super::{Corruption, compression::Codec};
 
-/// Bytes of a header.
 pub(crate) const HEADER_BYTES: usize = 61;
-/// Where the part begins that the checksum covers.
+/// The position of the first byte that the checksum covers.
 pub(crate) const CHECKED_FROM: usize = 21;
-/// The length counts what is behind it.
+/// The size of the base offset and length fields, which the length excludes.
 const BEHIND_LENGTH: usize = 12;
 
 const APPEND_TIME: i16 = 8;
@@ -16,7 +15,7 @@ const CONTROL: i16 = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) base_offset: i64,
-    /// Of the whole batch, header included.
+    /// The size of the whole batch, including the header.
     pub(crate) bytes: usize,
     pub(crate) leader_epoch: i32,
     pub(crate) checksum: u32,
@@ -33,7 +32,8 @@ fn take<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
 }
 
 impl Header {
-    /// The header at the beginning of `bytes`. None: the batch is not whole, as brokers cut the last one at a limit.
+    /// Parses the header at the start of `bytes`. Returns `None` for an incomplete batch: brokers truncate the last one
+    /// at the fetch size limit.
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Corruption> {
         let (Some(offset), Some(length)) = (take(bytes, 0), take(bytes, 8)) else {
             return Ok(None);
@@ -44,7 +44,7 @@ impl Header {
             reason,
             is_final,
         };
-        // Formats 0 and 1 have their magic byte at the same place.
+        // The magic byte is at the same position in formats 0 and 1.
         match bytes.get(16) {
             Some(2) => {}
             Some(0 | 1) => {
@@ -85,24 +85,24 @@ impl Header {
         })
     }
 
-    /// The offset behind the batch. Compaction may have taken its last records, but not their offsets.
+    /// Returns the offset after the batch. It is unaffected if compaction has removed the last records.
     pub(crate) fn next_offset(&self) -> i64 {
         self.base_offset
             .wrapping_add(i64::from(self.last_offset_delta))
             .wrapping_add(1)
     }
 
-    /// The highest offset a record of it may have, from its first.
+    /// Returns the highest offset delta that a record of this batch may have.
     pub(crate) fn last_offset_delta(&self) -> i64 {
         i64::from(self.last_offset_delta)
     }
 
-    /// None: one that is not known.
+    /// Returns `None` if the codec is unknown.
     pub(crate) fn codec(&self) -> Option<Codec> {
         Codec::of_attributes(self.attributes)
     }
 
-    /// The time of all its records, where the broker has set one.
+    /// Returns the timestamp of all records, if the broker set it (`LogAppendTime`).
     pub(crate) fn append_time(&self) -> Option<i64> {
         (self.attributes & APPEND_TIME != 0).then_some(self.max_timestamp)
     }
@@ -111,7 +111,7 @@ impl Header {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// It holds the end of a transaction, or something else that is not for readers.
+    /// Returns whether this is a control batch, such as a transaction marker, which applications never see.
     pub(crate) fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }

@@ -1,4 +1,4 @@
-//! Record batches in format 2, as Kafka keeps them and sends them.
+//! Record batches in format 2, as Kafka stores and transmits them.
 pub(crate) mod compression;
 pub(crate) mod decode;
 pub(crate) mod encode;
@@ -16,7 +16,7 @@ use self::{
     header::{HEADER_BYTES, Header},
 };
 
-/// The header of a batch of our own, and its records as they were before they were compressed. None: these bytes are not one.
+/// Returns the header and the decompressed records of a batch that this client built, or `None` if it is malformed.
 pub(crate) fn opened(batch: &[u8], limit: usize) -> Option<(Header, Vec<u8>)> {
     let header = Header::read(batch).ok()??;
     let mut records = Vec::new();
@@ -26,13 +26,13 @@ pub(crate) fn opened(batch: &[u8], limit: usize) -> Option<(Header, Vec<u8>)> {
     Some((header, records))
 }
 
-/// A batch that cannot be read.
+/// A corrupt batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the batch at offset {offset} cannot be read: {reason}")]
 pub(crate) struct Corruption {
-    /// Its first offset, as far as that can be told.
+    /// The base offset of the batch, which may itself be corrupt.
     pub(crate) offset: i64,
     pub(crate) reason: &'static str,
-    /// Asking for it again cannot help: the bytes are what was written.
+    /// Whether the batch was written this way, so that fetching it again cannot help.
     pub(crate) is_final: bool,
 }

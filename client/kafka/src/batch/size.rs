@@ -26,7 +26,7 @@ impl RecordSizer {
         }
     }
 
-    /// librdkafka has other compressors than the native client, so compressed sizes are estimates.
+    /// librdkafka's compressors differ from those of the native client, so compressed sizes are estimates.
     #[cfg(feature = "rdkafka")]
     pub(crate) fn librdkafka(settings: &[(String, String)]) -> Self {
         let last = |names: &[&str]| {

@@ -1,4 +1,4 @@
-//! A batch that is too large for its topic becomes several smaller ones with the same records.
+//! Splits a batch that exceeds the size limit of its topic.
 use super::{
     compression::Compressor,
     decode::varint,
@@ -7,8 +7,8 @@ use super::{
     opened,
 };
 
-/// Batches of at most half the records' size, or as large as their only record; None: there is one record, or these bytes
-/// are not a batch.
+/// Splits a batch into batches that each hold at most half of its record bytes, or a single record. Returns `None` if
+/// it has only one record or is malformed.
 pub(crate) fn split(batch: &[u8], limit: usize, compressor: &mut Compressor) -> Option<Vec<Sealed>> {
     let (header, records) = opened(batch, limit)?;
     let half = HEADER_BYTES + records.len() / 2;

@@ -1,4 +1,4 @@
-//! Batches as Java's client writes them, damaged ones, and what readers get of them.
+//! Tests batch decoding, with batches from the Java client and with corrupt ones.
 use bytes::{BufMut, Bytes};
 use millstream_cluster::RecordBatch;
 use millstream_record::{Headers, RawRecord};
@@ -10,10 +10,10 @@ use super::{
 };
 use crate::replay::decode_everything;
 
-/// Offset from the first, key, value and header value.
+/// Offset delta, key, value and header value.
 type Line = (i64, Option<&'static str>, Option<String>, Option<&'static str>);
 
-/// What a test says about a batch.
+/// The description of a test batch.
 #[derive(Clone)]
 pub(crate) struct Batch {
     base: i64,
@@ -21,7 +21,7 @@ pub(crate) struct Batch {
     producer: i64,
     codec: Codec,
     records: Vec<Line>,
-    /// Offsets that the batch covers.
+    /// The number of offsets that the batch spans.
     covers: i32,
 }
 
@@ -121,7 +121,7 @@ fn line(record: &RawRecord<'_>) -> String {
     )
 }
 
-/// Everything in pieces of `max`, and how many pieces there were.
+/// Reads the whole chunk, `max` records at a time. Returns the records and the number of reads.
 fn read(mut chunk: Chunk, max: usize) -> (Vec<String>, usize) {
     let mut lines = Vec::new();
     let mut pieces = 0;
@@ -291,7 +291,7 @@ fn damage_is_told_with_its_offset_after_what_is_in_front_of_it() {
             (2, "its checksum is wrong", false)
         );
     }
-    // The checksum is right, a record is not.
+    // The checksum is valid, but a record is malformed.
     let mut bytes = batch(0, &["a", "b"]).bytes();
     let second = bytes.len() - 8;
     bytes[second] = 0x7e;
@@ -328,7 +328,8 @@ fn the_decoder_of_batches_survives_everything() {
     });
 }
 
-/// Six records with headers, one without a value and one without anything, in batches of Java's producer.
+/// Each file holds batches from the Java producer: six records with headers, a tombstone, and a record without key or
+/// value.
 #[test]
 fn what_java_wrote_is_the_same_in_every_compression() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {

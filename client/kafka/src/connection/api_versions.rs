@@ -1,4 +1,4 @@
-//! What a broker said it can do.
+//! The API versions and finalized features that a broker reports.
 use std::collections::HashMap;
 
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
@@ -9,7 +9,7 @@ use super::errors::fatal;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApiVersions {
     versions: HashMap<i16, (i16, i16)>,
-    /// None: the broker does not know yet.
+    /// `None` if the broker does not know them yet.
     finalized_features: Option<HashMap<String, i16>>,
 }
 
@@ -31,14 +31,14 @@ impl ApiVersions {
         }
     }
 
-    /// Highest version both sides speak.
+    /// Returns the highest version that both sides support.
     pub(crate) fn version(&self, key: i16, ours: (i16, i16)) -> Option<i16> {
         let theirs = self.versions.get(&key)?;
         let version = ours.1.min(theirs.1);
         (version >= ours.0 && version >= theirs.0).then_some(version)
     }
 
-    /// As [`Self::version`], with an error that names the API and both ranges.
+    /// Like [`Self::version`], with an error that names the API and both ranges.
     pub(crate) fn require(&self, key: i16, ours: (i16, i16), address: &str) -> Result<i16> {
         self.version(key, ours).ok_or_else(|| {
             let api = ApiKey::try_from(key).map_or_else(|_| key.to_string(), |api| format!("{api:?}"));
@@ -53,14 +53,14 @@ impl ApiVersions {
         })
     }
 
-    /// Whether the feature is finalized at this level; brokers that cannot tell are given the benefit of the doubt.
+    /// Returns whether the feature is finalized at `level` or above. Assumes so if the broker reported no features.
     pub(crate) fn has_feature(&self, name: &str, level: i16) -> bool {
         self.finalized_features
             .as_ref()
             .is_none_or(|features| features.get(name).is_some_and(|&l| l >= level))
     }
 
-    /// The level at which the cluster has finalized the feature; None: it has not, or the broker cannot tell.
+    /// Returns the finalized level of a feature, or `None` if it is not finalized or the broker does not know.
     pub(crate) fn finalized(&self, name: &str) -> Option<i16> {
         self.finalized_features.as_ref()?.get(name).copied()
     }

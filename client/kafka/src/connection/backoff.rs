@@ -9,7 +9,7 @@ pub(crate) fn exponential(first: Duration, limit: Duration, failures: u32) -> Du
     first.saturating_mul(1 << failures.min(16)).min(limit)
 }
 
-/// How long to wait after failures in a row: twice as long each time, and not as long as others wait.
+/// Exponential backoff with optional jitter.
 pub(crate) struct Backoff {
     first: Duration,
     limit: Duration,
@@ -38,10 +38,10 @@ impl Backoff {
         exponential(self.first, self.limit, self.failures - 1)
     }
 
-    /// The same with jitter: between half of the delay and all of it.
+    /// Counts a failure and returns a random delay between half and all of the full delay.
     pub(crate) fn failed(&mut self) -> Duration {
         let pause = self.next_delay();
-        // Each `RandomState` has keys of its own.
+        // Each `RandomState` has different keys, which makes the hash a random number.
         let chance = RandomState::new().hash_one(self.failures) as u32;
         pause / 2 + (pause / 2).mul_f64(f64::from(chance) / f64::from(u32::MAX))
     }

@@ -8,7 +8,7 @@ use millstream_cluster::{
     repeated,
 };
 
-/// For how long an unexpected error is retried.
+/// How long an unexpected error is retried.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 
 /// Returns the name that Kafka's documentation and logs use, such as `NOT_COORDINATOR`.

@@ -1,14 +1,14 @@
-//! How many connections to brokers does this process have open?
+//! Counts the open broker connections of the process.
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 static OPEN: AtomicUsize = AtomicUsize::new(0);
 
-/// Those of all clusters of the process together.
+/// Returns the number of open broker connections, across all clusters of the process.
 pub fn open_connections() -> usize {
     OPEN.load(Relaxed)
 }
 
-/// Counts as one open connection while it is there.
+/// A guard that counts as one open connection until it is dropped.
 pub(crate) struct Counted(());
 
 impl Counted {

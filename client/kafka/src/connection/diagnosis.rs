@@ -1,10 +1,12 @@
-//! Brokers hang up on clients that speak otherwise than they expect. What they expect is found out by asking in that way, without
-//! any secret, on a connection of its own.
+//! Diagnoses a mismatched `security.protocol`.
+//!
+//! A broker closes the connection of a client that uses the wrong protocol. These probes find the expected one on a
+//! separate connection, without sending credentials.
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{Connection, Settings, Transport, counted::Counted, sasl, transport::dial};
 
-/// Whether a broker answers there without TLS.
+/// Returns whether the listener responds without TLS.
 pub(super) async fn speaks_plain_text(settings: &Settings, host: &str, port: u16) -> bool {
     let Ok(stream) = dial(settings, host, port).await else {
         return false;
@@ -13,7 +15,7 @@ pub(super) async fn speaks_plain_text(settings: &Settings, host: &str, port: u16
     connection.negotiate().await.is_ok()
 }
 
-/// The SASL mechanisms a broker wants there; None: it wants none, or does not say.
+/// Returns the SASL mechanisms of the listener, or `None` if it requires none or the probe fails.
 pub(super) fn wants_sasl<'a>(settings: &'a Settings, host: &'a str, port: u16) -> BoxFuture<'a, Option<String>> {
     async move {
         let transport = Transport::connect(settings, host, port).await.ok()?;

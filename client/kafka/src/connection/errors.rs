@@ -1,4 +1,4 @@
-//! Errors of a connection. Their codes tell whether the request can have been carried out.
+//! Connection errors. The error code shows whether the request may have taken effect.
 use millstream_cluster::{ClusterError, ErrorClass, codes::MALFORMED};
 
 pub(crate) fn retry(code: i32, message: String) -> ClusterError {

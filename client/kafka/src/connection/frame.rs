@@ -1,4 +1,4 @@
-//! A request as bytes: length, header, body.
+//! Request framing: length, header and body.
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::{
     messages::RequestHeader,
@@ -8,7 +8,7 @@ use millstream_cluster::Result;
 
 use super::{Request, errors::fatal};
 
-/// How a request is framed.
+/// The API key and the versions that determine how a request and its response are framed.
 #[derive(Clone, Copy)]
 pub(crate) struct Frame {
     pub(crate) key: i16,
@@ -28,7 +28,7 @@ impl Frame {
     }
 }
 
-/// A request with its length and header.
+/// Encodes a request with its length prefix and header.
 pub(crate) fn framed(
     frame: Frame,
     correlation: i32,

@@ -1,4 +1,4 @@
-//! What the cluster looks like: where its brokers are, and who leads which partition since when.
+//! Cached cluster metadata: broker addresses, and the leader and leader epoch of each partition.
 use std::{sync::Arc, time::Instant};
 
 use kafka_protocol::{
@@ -14,36 +14,36 @@ use uuid::Uuid;
 
 use super::Address;
 
-/// Who leads a partition.
+/// The leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
-    /// None while there is no leader.
+    /// `None` while the partition has no leader.
     pub(crate) node: Option<i32>,
-    /// Grows with each new leader.
+    /// Increases with each leader change.
     pub(crate) epoch: i32,
 }
 
-/// A topic as a broker described it last.
+/// The latest metadata of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
-    /// Another one after the topic was deleted and made anew.
+    /// Changes when the topic is deleted and recreated.
     pub(crate) id: Uuid,
-    /// By partition number.
+    /// Indexed by partition number.
     pub(crate) leaders: Vec<Leader>,
-    /// Kafka's error code, 0 if there is none.
+    /// Kafka's error code, or 0.
     pub(crate) error: i16,
-    /// Since when every broker asked says that there is no such topic. New topics are not known everywhere at once.
+    /// Since when every response has reported the topic as unknown. A new topic takes time to propagate to all brokers.
     pub(crate) unknown_since: Option<Instant>,
 }
 
 impl Topic {
-    /// Whether asking again may tell more.
+    /// Returns whether the topic has no error and every partition has a leader.
     fn is_complete(&self) -> bool {
         self.error == 0 && self.leaders.iter().all(|leader| leader.node.is_some())
     }
 }
 
-/// All that brokers have told.
+/// The merged result of all Metadata responses.
 #[derive(Default)]
 pub(crate) struct Metadata {
     nodes: FxHashMap<i32, Address>,
@@ -67,7 +67,7 @@ impl Metadata {
         self.topics.remove(name);
     }
 
-    /// A broker that was named outside of metadata.
+    /// Adds a broker that another response, such as a leader hint, has named.
     pub(crate) fn learn_node(&mut self, node: i32, host: &str, port: i32) {
         if let Ok(port) = u16::try_from(port) {
             self.nodes.insert(node, (host.into(), port));
@@ -83,7 +83,7 @@ impl Metadata {
         }
     }
 
-    /// Takes an answer over. False: it is to be asked again soon.
+    /// Applies a Metadata response. Returns `false` if it is incomplete and must be refreshed soon.
     pub(crate) fn learn(&mut self, answer: &MetadataResponse, now: Instant) -> bool {
         self.learn_nodes(answer);
         let mut complete = !answer.brokers.is_empty();
@@ -118,7 +118,7 @@ fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant
             node: Some(partition.leader_id.0).filter(|node| *node >= 0),
             epoch: partition.leader_epoch,
         };
-        // The broker that was asked may not have heard yet of what another one told before.
+        // This broker's metadata may be older than that of the broker that responded before.
         if let Some(newer) = former.and_then(|former| former.leaders.get(at))
             && newer.epoch > leader.epoch
         {
@@ -133,7 +133,7 @@ fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant
     }
 }
 
-/// A request for these topics that never creates them.
+/// Builds a request for these topics that never creates them.
 pub(crate) fn request<'a>(topics: impl IntoIterator<Item = &'a str>) -> MetadataRequest {
     let topic = |name| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
     MetadataRequest::default()

@@ -1,7 +1,7 @@
-//! Connections to Kafka's brokers, for whoever speaks over them: `wire` (groups, offsets, topics) and the data plane.
+//! Broker connections, used by the `wire` client (groups, offsets, topics) and by the consumer and the producer.
 //!
-//! They are opened by tasks on one tokio worker thread of the cluster, which [`Shared`] keeps; callers need no runtime of
-//! their own. An open connection may be taken apart ([`Connection::into_parts`]) and polled by any thread.
+//! Each cluster opens its connections on one tokio worker thread, owned by [`Shared`], so callers need no runtime.
+//! [`Connection::into_parts`] lets any other thread poll an open connection.
 mod api_versions;
 pub(crate) mod backoff;
 pub(crate) mod codes;
@@ -46,17 +46,17 @@ pub use tls::crypto_provider;
 pub(crate) use tls::{files::binary_store, policy as tls_policy};
 pub(crate) use transport::Transport;
 
-/// The thread behind the connections of one cluster, and how they are made; it ends with its last owner.
+/// The I/O thread and connection settings of a cluster. The thread stops when its last owner is dropped.
 pub(crate) struct Shared {
     runtime: Arc<Runtime>,
     pub(crate) settings: Settings,
 }
 
 impl Shared {
-    /// Starts the thread.
+    /// Starts the I/O thread.
     ///
     /// # Errors
-    /// `Fatal` when the operating system gives none.
+    /// `Fatal` if the thread cannot be spawned.
     pub(crate) fn start(settings: Settings) -> Result<Arc<Self>> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -70,7 +70,7 @@ impl Shared {
         }))
     }
 
-    /// The same thread and brokers, with another request timeout.
+    /// Returns a handle to the same thread and brokers with a different request timeout.
     pub(crate) fn with_request_timeout(&self, request_timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
             runtime: self.runtime.clone(),
@@ -92,7 +92,7 @@ struct Runtime(Option<tokio::runtime::Runtime>);
 
 impl Drop for Runtime {
     fn drop(&mut self) {
-        // In the background: the last owner may be dropped on a thread that runs async tasks, where waiting panics.
+        // Do not wait: the last owner may be dropped inside an async task, where blocking panics.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

@@ -1,4 +1,4 @@
-//! One connection to one broker: version negotiation, authentication, requests. One request at a time.
+//! A broker connection: version negotiation, authentication, and one request at a time.
 use std::{
     sync::PoisonError,
     time::{Duration, Instant},
@@ -26,18 +26,20 @@ use super::{
     tls::explained,
 };
 
-/// Larger answers are taken for a broken stream, or something that is not Kafka.
+/// A larger response indicates a corrupt stream or a server that is not Kafka.
 const MAX_FRAME_BYTES: usize = 64 << 20;
-/// How TLS begins to say what it does not like, where the length of an answer should be.
+/// The first bytes of a TLS alert, which a TLS listener sends in place of a response length.
 const TLS_ALERT: [u8; 2] = [21, 3];
-/// ApiVersions, SaslHandshake and SaslAuthenticate: the answers that do not begin with the time a quota asks for.
+/// The APIs whose responses do not start with a throttle time: ApiVersions, SaslHandshake and SaslAuthenticate.
 const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
-/// How long before the end of its session a connection is left alone; a quarter of short sessions.
+/// How long before its SASL session expires a connection is retired, up to a quarter of the session.
 const BEFORE_THE_END: Duration = Duration::from_secs(30);
 
-/// A connection that is ready for requests. After any error but a broker's error code it is to be dropped: what comes
-/// next on it would be the answer to something else.
+/// A connection that is ready for requests.
+///
+/// Drop it after any error other than a broker error code, because the next response could belong to an earlier
+/// request.
 pub(crate) struct Connection {
     transport: Transport,
     host: String,
@@ -48,30 +50,30 @@ pub(crate) struct Connection {
     settings: Settings,
     /// The generation of the directory in which it was opened.
     generation: u64,
-    /// It has answered a request that a broker answers only to those it has let in.
+    /// Whether the broker has served a request that requires authentication.
     is_proven: bool,
     last_used: Instant,
-    /// A quota of the broker asks for silence until then.
+    /// The end of the broker's quota throttling.
     silent_until: Option<Instant>,
     fresh_until: Option<Instant>,
     session_end: Option<Instant>,
     pub(crate) api_versions: ApiVersions,
 }
 
-/// What is left of a connection for who frames its requests itself.
+/// The parts of an open connection, for a caller that frames its own requests.
 pub(crate) struct Parts {
     pub(crate) transport: Transport,
     pub(crate) api_versions: ApiVersions,
-    /// As `host:port`, for errors.
+    /// `host:port`, for error messages.
     pub(crate) address: String,
     pub(crate) client_id: StrBytes,
     pub(crate) request_timeout: Duration,
-    /// When the broker ends the authenticated session; a fresh connection must have taken over before.
+    /// When the SASL session expires. The connection must be replaced before then.
     pub(crate) session_end: Option<Instant>,
 }
 
 impl Connection {
-    /// Connects, negotiates versions, authenticates.
+    /// Connects, negotiates API versions and authenticates.
     pub(crate) async fn open(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
         let opened = Self::establish(settings, client_id, host, port).await;
         let broker: Address = (host.into(), port);
@@ -90,11 +92,11 @@ impl Connection {
     }
 
     async fn establish(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
-        // Never closed: an error cannot happen.
+        // The semaphore is never closed, so this cannot fail.
         let _turn = settings.turns.acquire().await;
         let transport = Transport::connect(settings, host, port).await?;
         let mut connection = Self::over(transport, settings, client_id, host, port);
-        // Whatever breaks before the caller's own request is on its way leaves that request unsent.
+        // A failure during the handshake means that the caller's request was never sent.
         let prepared = connection.prepare().await;
         prepared.map_err(|mut error| {
             if matches!(error.code, LOST | TIMED_OUT) {
@@ -105,7 +107,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Nothing has been said yet.
+    /// Wraps a transport on which no request has been sent.
     pub(super) fn over(transport: Transport, settings: &Settings, client_id: &str, host: &str, port: u16) -> Self {
         Self {
             transport,
@@ -143,14 +145,14 @@ impl Connection {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("millstream"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        // Part of the connection setup: a peer that accepts and stays silent is as unavailable as one that does not accept.
+        // The connect timeout applies, because a peer that accepts but never responds is just as unavailable.
         let limit = self.settings.connect_timeout;
         let mut answer = self
             .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {
                 encode(&request, body, 3)
             })
             .await?;
-        // A broker that does not know our version answers in the oldest format, which begins with the code.
+        // A broker that does not support this version responds in version 0, which starts with the error code.
         let too_new = answer.len() >= 2 && i32::from((&answer[..2]).get_i16()) == UNSUPPORTED_VERSION;
         let response = if too_new {
             let request = ApiVersionsRequest::default();
@@ -194,7 +196,8 @@ impl Connection {
         &self.address
     }
 
-    /// Whether another request may be sent: it was not idle for long, its session goes on, and the broker has not hung up.
+    /// Returns whether the connection is reusable: it has not been idle too long, its SASL session is valid, and the
+    /// broker has not closed it.
     pub(crate) fn is_fresh(&mut self) -> bool {
         self.last_used.elapsed() < self.settings.longest_idle
             && self.fresh_until.is_none_or(|until| Instant::now() < until)
@@ -202,7 +205,7 @@ impl Connection {
             && self.transport.is_quiet()
     }
 
-    /// For who polls the socket itself. Nothing may be in flight.
+    /// Hands the socket to a caller that polls it directly. No request may be in flight.
     pub(crate) fn into_parts(self) -> Parts {
         Parts {
             transport: self.transport,
@@ -214,17 +217,17 @@ impl Connection {
         }
     }
 
-    /// The highest version of `ours` that the broker speaks, for requests that look different in different versions.
+    /// Returns the highest version in `ours` that the broker supports, for requests whose shape depends on the version.
     pub(crate) fn version<R: Request>(&self, ours: (i16, i16)) -> Result<i16> {
         self.api_versions.require(R::KEY, ours, &self.address)
     }
 
-    /// A request of the `kafka-protocol` crate in the highest version of `ours` that the broker speaks.
+    /// Sends a `kafka-protocol` request in the highest version in `ours` that the broker supports.
     pub(crate) async fn request<R: Request>(&mut self, request: &R, ours: (i16, i16)) -> Result<R::Response> {
         self.request_within(self.settings.request_timeout, request, ours).await
     }
 
-    /// As [`Self::request`], for what a broker answers only when others have done something.
+    /// Like [`Self::request`], with a custom timeout for responses that wait for other group members.
     pub(crate) async fn request_within<R: Request>(
         &mut self,
         limit: Duration,
@@ -239,7 +242,7 @@ impl Connection {
         R::Response::decode(&mut answer, version).map_err(|_| malformed(&format!("API {}", R::KEY)))
     }
 
-    /// Sends one request and waits for its answer: the bytes after the header.
+    /// Sends one request and returns the response body.
     pub(crate) async fn exchange(
         &mut self,
         frame: Frame,
@@ -278,11 +281,11 @@ impl Connection {
         Ok(answer)
     }
 
-    /// `limit` bounds the time to the start of the response, and then each pause within it.
+    /// `limit` bounds the time to the start of the response, and then each gap within it.
     async fn round_trip(&mut self, out: &[u8], limit: Duration) -> Result<Bytes> {
         let address = &self.address;
         let lost = |error: std::io::Error| match explained(&error) {
-            // A broker may refuse our certificate after its side of the handshake is over.
+            // A broker may reject the client certificate after the client has completed the handshake.
             Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
             None => retry(LOST, format!("connection to {address} lost: {error}")),
         };
@@ -305,7 +308,7 @@ impl Connection {
             let message = format!("{address} sent a response of impossible length: is this Kafka?");
             retry(LOST, message)
         })?;
-        // Grows with what arrives, whatever was announced.
+        // Allocate as bytes arrive, instead of trusting the declared length.
         let mut answer = Vec::with_capacity(length.min(64 << 10));
         let mut rest = (&mut self.transport).take(length as u64);
         while answer.len() < length {
@@ -317,7 +320,7 @@ impl Connection {
         Ok(answer.into())
     }
 
-    /// A broker that wants SASL hangs up on the first real request of those who did not authenticate.
+    /// Detects missing SASL settings: the broker closes an unauthenticated connection at its first real request.
     async fn explained(&self, error: ClusterError) -> ClusterError {
         if self.is_proven || error.code != LOST {
             return error;
@@ -339,7 +342,7 @@ impl Connection {
     }
 }
 
-/// How long a quota of the broker asks for silence.
+/// Returns the throttle time at the start of a response.
 fn throttle(answer: &[u8]) -> Option<Duration> {
     let millis = i32::from_be_bytes(*answer.first_chunk()?);
     let millis = u64::try_from(millis).ok().filter(|&millis| millis > 0)?;

@@ -1,4 +1,4 @@
-//! What a user has set, under one name for each thing: librdkafka's. Java's names are translated.
+//! User-supplied client properties, normalized to librdkafka's names. Java's names are translated.
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, PoisonError},
@@ -13,17 +13,17 @@ use super::{
     table::{Effect, effect, find},
 };
 
-/// What becomes of a property that is handed to the clients.
+/// How the clients treat a property.
 pub enum Verdict {
     /// The clients apply it.
     Taken,
-    /// Nothing, and why that is well.
+    /// The property is unnecessary. Holds the explanation.
     Needless(String),
-    /// What to do about it.
+    /// The property is rejected. Holds the remedy.
     Refused(String),
 }
 
-/// `name` is without `consumer.` and `producer.`; the answer never has the value in it.
+/// Classifies a property, named without its `consumer.` or `producer.` prefix. The result never contains the value.
 pub fn judge(name: &str, value: &str) -> Verdict {
     match translated(name, value) {
         Ok(pairs) if pairs.is_empty() => Verdict::Needless("nothing: the clients handle this automatically".into()),
@@ -35,7 +35,7 @@ pub fn judge(name: &str, value: &str) -> Verdict {
     }
 }
 
-/// A property as people may have written it: its name here, and Java's if that is another.
+/// Formats a property name for messages, with its Java aliases.
 pub(crate) fn names_of(name: &str) -> String {
     match find(name).map_or("", |row| row.aliases) {
         "" => name.to_owned(),
@@ -43,7 +43,7 @@ pub(crate) fn names_of(name: &str) -> String {
     }
 }
 
-/// Pairs of name and value; the last one counts. Names may begin with `consumer.` or `producer.`.
+/// Name-value pairs, of which the last for each name wins. Names may have the prefix `consumer.` or `producer.`.
 #[derive(Clone, Default)]
 pub(crate) struct Properties {
     pairs: Arc<[(String, String)]>,
@@ -52,8 +52,10 @@ pub(crate) struct Properties {
 }
 
 impl Properties {
+    /// Validates and translates the properties.
+    ///
     /// # Errors
-    /// `Fatal` with all names that mean nothing here, each with what to use instead; never with a value.
+    /// `Fatal`, listing each unusable name with its alternative. The message contains no values.
     pub(crate) fn read(properties: &[(String, String)]) -> Result<Self> {
         let mut read = Vec::with_capacity(properties.len());
         let mut wrong = Vec::new();
@@ -82,7 +84,7 @@ impl Properties {
         Err(fatal(0, message))
     }
 
-    /// What all clients have in common.
+    /// Returns the unprefixed value, which applies to all clients.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.used
             .lock()
@@ -120,7 +122,7 @@ impl Properties {
         unused.map(|(name, _)| name.as_str()).collect()
     }
 
-    /// As one kind of client sees it: `prefix` is `consumer.` or `producer.`, what was set under it goes first.
+    /// Returns the value for one kind of client. A value under `prefix` (`consumer.` or `producer.`) takes precedence.
     pub(crate) fn of(&self, prefix: &str, name: &str) -> Option<&str> {
         let own = self
             .pairs
@@ -142,7 +144,7 @@ impl Properties {
     }
 }
 
-/// Values may be secrets.
+/// Omits the values, which may be secrets.
 impl std::fmt::Debug for Properties {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.pairs.iter().map(|(name, _)| name)).finish()
@@ -158,7 +160,7 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
         None => "is not known; see librdkafka's list of properties".into(),
     })?;
     match name {
-        // A keystore holds both.
+        // A keystore holds both the certificate and the key.
         "ssl.keystore.location" => Ok(["ssl.certificate.location", "ssl.key.location"]
             .map(|own| (own.to_owned(), value.to_owned()))
             .into()),
@@ -166,14 +168,14 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
             Ok(bytes) => as_it_is("queue.buffering.max.kbytes", &bytes.div_ceil(1024).to_string()),
             Err(_) => Err("is not a number of bytes".into()),
         },
-        // How Java is told not to look at names.
+        // In Java, an empty value disables hostname verification.
         "ssl.endpoint.identification.algorithm" if value.trim().is_empty() => as_it_is(name, "none"),
         "sasl.jaas.config" => java::login(value),
         "sasl.mechanism" | "sasl.mechanisms" => Ok(java::mechanism(value)),
         "sasl.login.callback.handler.class"
         | "sasl.client.callback.handler.class"
         | "sasl.oauthbearer.jwt.retriever.class" => java::handler(value),
-        // Unlike other providers of Java, these restrict the algorithms.
+        // Unlike other Java providers, FIPS providers restrict the algorithms.
         "ssl.provider" | "security.providers" if value.to_ascii_lowercase().contains("fips") => as_it_is(name, value),
         _ if !row.aliases.is_empty() => as_it_is(row.names, value),
         _ => match row.effect {

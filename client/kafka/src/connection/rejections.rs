@@ -18,7 +18,8 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct Rejections {
     has_worked: bool,
-    /// The first and the latest rejection. Per broker, so that healthy brokers do not hide one that rejects for ever.
+    /// The first and the latest rejection. Tracked per broker, so that healthy brokers do not hide one that always
+    /// rejects.
     series: FxHashMap<Address, (Instant, Instant)>,
 }
 

@@ -1,6 +1,6 @@
 //! The API key and response type of each request that the client sends.
 //!
-//! `kafka-protocol` has such a trait only with its `broker` feature, which makes that crate take half as long again to compile.
+//! `kafka-protocol` has such a trait only with its `broker` feature, which increases its compile time by half.
 use kafka_protocol::{
     messages::{self, ApiKey},
     protocol::{Decodable, Encodable, HeaderVersion, Message},

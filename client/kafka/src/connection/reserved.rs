@@ -1,9 +1,9 @@
-//! Properties that nobody but the library may set, whatever client is used.
+//! Properties that Millstream sets itself and that users may not set, with either client.
 use millstream_cluster::{ClusterError, ErrorClass, Result};
 
 use super::table::{Effect, effect};
 
-/// Refuses reserved names, all of them in one message.
+/// Rejects reserved properties, listing all of them in one error.
 pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
     let mut refused = Vec::new();
     for (name, _) in properties {
@@ -22,7 +22,7 @@ pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
     Err(ClusterError::new(ErrorClass::Fatal, 0, message))
 }
 
-/// Without what says for which clients it is.
+/// Strips the `consumer.` or `producer.` prefix.
 pub(crate) fn bare_name(name: &str) -> &str {
     name.strip_prefix("consumer.")
         .or_else(|| name.strip_prefix("producer."))

@@ -5,7 +5,7 @@ use millstream_cluster::Result;
 
 use super::{Properties, errors::fatal, names_of, reserved::bare_name, tls::policy};
 
-/// Beginnings of names that show the intent to use TLS.
+/// Name prefixes that show the intent to use TLS.
 const OF_TLS: [&str; 9] = [
     "ssl.ca.",
     "ssl.certificate.",
@@ -17,7 +17,7 @@ const OF_TLS: [&str; 9] = [
     "ssl.sigalgs.",
     "ssl.enabled.",
 ];
-/// The same for SASL.
+/// Names that show the intent to use SASL.
 const OF_SASL: [&str; 5] = [
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.username",

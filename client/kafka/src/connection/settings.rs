@@ -1,4 +1,4 @@
-//! How to reach the brokers: addresses, security and time-outs, from the properties a user has set.
+//! Connection settings from the user's properties: addresses, security and timeouts.
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -20,10 +20,10 @@ use super::{
     token::SaslTokens,
 };
 
-/// Connections of one cluster that are being made at the same time; others wait for their turn. After an outage all clients come
-/// back at once, and handshakes are what costs brokers most.
+/// The maximum number of concurrent connection attempts per cluster. After an outage all clients reconnect together,
+/// and handshakes are expensive for brokers.
 const OPENED_AT_ONCE: usize = 16;
-/// Brokers end connections that were idle for 10 minutes.
+/// Brokers close connections that have been idle for 10 minutes.
 const LONGEST_IDLE: Duration = Duration::from_secs(540);
 /// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,12 +57,12 @@ impl std::fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Understands the names of librdkafka and of Java: `security.protocol`, `sasl.*`, `ssl.*`, `socket.connection.setup.timeout.ms`,
-    /// `request.timeout.ms` and `connections.max.idle.ms`. Reads the certificates they name.
+    /// Reads `security.protocol`, `sasl.*`, `ssl.*`, `socket.connection.setup.timeout.ms`, `request.timeout.ms` and
+    /// `connections.max.idle.ms`, under librdkafka's or Java's names, and loads the certificates that they refer to.
     ///
     /// # Errors
-    /// `Fatal` for an address without a port, a property that is not known, security that is unsupported or incomplete, and a
-    /// file that cannot be read.
+    /// `Fatal` for an address without a port, an unknown property, unsupported or incomplete security settings, or an
+    /// unreadable file.
     pub fn from_properties(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
         Self::new(bootstrap, &Properties::read(properties)?, None)
     }
@@ -128,7 +128,7 @@ fn request_timeout(properties: &Properties, prefix: &str) -> Result<Option<Durat
     }
 }
 
-/// Whether it encrypts, and whether it authenticates by SASL.
+/// Parses `security.protocol` into whether it uses TLS and whether it uses SASL.
 fn protocol(name: &str) -> Result<(bool, bool)> {
     match name.trim().to_ascii_uppercase().as_str() {
         "PLAINTEXT" => Ok((false, false)),

@@ -1,13 +1,13 @@
-//! Compares property names, and finds the one that a misspelt name was meant to be.
+//! Compares property names, and suggests corrections for misspelt ones.
 
 use super::table::names;
 
-/// The known name that looks most like this one.
+/// Returns the most similar known property name, if one is close enough.
 pub(super) fn closest(name: &str) -> Option<&'static str> {
     closest_of(name, names())
 }
 
-/// Which of these names looks most like this one.
+/// Returns the most similar of `names`, if one is close enough.
 pub fn closest_of<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     if name.len() > LONGEST {
         return None;
@@ -17,10 +17,10 @@ pub fn closest_of<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Optio
     (distance <= 1 + name.len() / 8).then_some(known)
 }
 
-/// Nobody means a known name by a longer one.
+/// A longer name cannot be a misspelling of a known one.
 const LONGEST: usize = 100;
 
-/// Whether the names are the same but for upper case and what separates their words: environment variables have `_`.
+/// Compares names, ignoring case and the kind of separator, because environment variables use `_`.
 pub fn same(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).all(|(x, y)| plain(x) == plain(y))
 }
@@ -32,7 +32,7 @@ fn plain(letter: u8) -> u8 {
     }
 }
 
-/// How many letters are to be added, left out or changed.
+/// Returns the Levenshtein distance between the normalized names.
 fn distance(a: &str, b: &str) -> usize {
     let [a, b] = [a, b].map(|name| name.bytes().map(plain).collect::<Vec<_>>());
     strsim::generic_levenshtein(&a, &b)

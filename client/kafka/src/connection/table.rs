@@ -217,7 +217,7 @@ mod tests {
                         assert_eq!(applied(name, default.trim_matches('`')).ok(), unset, "{name}");
                     }
                 }
-                // It would not hold on every connection.
+                // A prefixed security setting would not apply to every connection.
                 Security => assert!(applied(&format!("consumer.{name}"), "x").is_err(), "{name}"),
                 Librdkafka | JavaOnly => assert!(!is_read(""), "{name}"),
                 _ => {}

@@ -1,4 +1,4 @@
-//! Tokens for SASL OAUTHBEARER, and where they come from.
+//! SASL OAUTHBEARER tokens and their providers.
 use std::{error::Error, fmt, sync::Arc, time::SystemTime};
 
 use futures::future::BoxFuture;
@@ -28,7 +28,7 @@ impl SaslToken {
     }
 }
 
-/// Never shows the token.
+/// Omits the token, which is a secret.
 impl fmt::Debug for SaslToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SaslToken")

@@ -1,4 +1,4 @@
-//! What bytes travel over: a socket, or TLS on one.
+//! The byte stream to a broker: plain TCP or TLS.
 use std::{
     io::{Error, ErrorKind, IoSlice, Result},
     pin::Pin,
@@ -25,20 +25,20 @@ use super::{
     tls::{Tls, explained},
 };
 
-/// A peer that has vanished without a word is noticed after this time and three more questions.
+/// TCP keepalive detects a dead peer after this idle time and three probes.
 const QUIET: Duration = Duration::from_secs(30);
 const QUESTIONS: Duration = Duration::from_secs(10);
 /// How long an attempt to connect runs alone before the next address of the host is tried too (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// A connected stream of bytes. Any thread may poll it, with any waker. Written bytes may wait inside until `poll_flush`.
+/// A connected byte stream. Any thread may poll it, with any waker. Writes may be buffered until `poll_flush`.
 pub(crate) enum Transport {
     Plain(TcpStream, Counted),
     Tls(Box<TlsStream<TcpStream>>, Counted),
 }
 
 impl Transport {
-    /// Connects, and secures the connection if the settings say so.
+    /// Connects, and performs the TLS handshake if TLS is configured.
     pub(super) async fn connect(settings: &Settings, host: &str, port: u16) -> cluster::Result<Self> {
         let stream = dial(settings, host, port).await?;
         match &settings.tls {
@@ -60,7 +60,7 @@ impl Transport {
         if let Some(why) = explained(&broken) {
             return Err(fatal(TLS, format!("the broker at {host}:{port} {why}")));
         }
-        // A broker that expects plain text hangs up; so does one that is just going down.
+        // A plaintext listener closes the connection, but so does a broker that is shutting down.
         if diagnosis::speaks_plain_text(settings, host, port).await {
             let message = format!(
                 "the broker at {host}:{port} speaks plain text there, not TLS: set security.protocol to PLAINTEXT or \
@@ -72,7 +72,7 @@ impl Transport {
         Err(retry(NOT_SENT, message))
     }
 
-    /// Nothing is to be read, and the peer has not hung up.
+    /// Returns whether the connection is open and has no unread bytes.
     pub(super) fn is_quiet(&mut self) -> bool {
         let mut byte = [0];
         let mut context = Context::from_waker(Waker::noop());
@@ -114,7 +114,8 @@ async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) 
     timeout(limit, operation).await.map_err(late)?
 }
 
-/// Starts the attempts in order, each with its own timeout, so that an address that drops packets hides no other.
+/// Starts the attempts in order, each with its own timeout, so that an address that drops packets does not block the
+/// others.
 async fn first_success<T>(attempts: Vec<impl Future<Output = Result<T>>>, limit: Duration) -> Result<T> {
     let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
     let mut last = Error::new(ErrorKind::NotFound, "the host has no address");

@@ -1,5 +1,6 @@
-//! The answer to a Fetch request, versions 4 to 17. Read by hand: records are lent, and no length is believed that the bytes do not
-//! bear out.
+//! Decodes Fetch responses, versions 4 to 17.
+//!
+//! The decoder is hand-written so that it can borrow records and check every length against the remaining bytes.
 use bytes::{Buf, Bytes};
 use uuid::Uuid;
 
@@ -13,14 +14,14 @@ use crate::{
 const WITH_LOG_START: i16 = 5;
 const WITH_SESSIONS: i16 = 7;
 const WITH_READ_REPLICA: i16 = 11;
-/// From this version on lengths are compact, and there are tagged fields.
+/// The first version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 12;
-/// From this version on topics are named by their ids.
+/// The first version that identifies topics by ID.
 pub(super) const WITH_IDS: i16 = 13;
-/// The tag of the place where the log of a new leader differs from what was read before.
+/// The tagged field that reports where the leader's log diverges from the fetched records.
 const DIVERGING_EPOCH: u32 = 0;
 
-/// An answer as a whole.
+/// A Fetch response.
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) throttle_ms: i32,
@@ -43,10 +44,10 @@ pub(super) struct Partition {
     pub(super) last_stable_offset: i64,
     pub(super) log_start: i64,
     pub(super) aborted: Vec<Aborted>,
-    /// A replica nearer to the client that it should read from.
+    /// The preferred read replica (KIP-392).
     pub(super) replica: Option<i32>,
     pub(super) records: Bytes,
-    /// The log ends here in the epoch that was read last: what was read behind it does not exist any more.
+    /// The end offset of the last fetched epoch. Records that were read beyond it have been truncated.
     pub(super) diverges_at: Option<i64>,
 }
 
@@ -128,7 +129,7 @@ fn name(from: &mut Bytes, version: i16) -> Decoded<String> {
 fn bytes(from: &mut Bytes, version: i16) -> Decoded<Bytes> {
     let length = match version >= FLEXIBLE {
         true => get_varint(from)?.saturating_sub(1) as usize,
-        // -1: null.
+        // A length of -1 means null.
         false => usize::try_from(get_i32(from)?).unwrap_or_default(),
     };
     split(from, length)
@@ -141,12 +142,12 @@ fn split(from: &mut Bytes, length: usize) -> Decoded<Bytes> {
     Ok(from.split_to(length))
 }
 
-/// Of a struct.
+/// Skips the tagged fields at the end of a struct.
 fn end(from: &mut Bytes, version: i16) -> Decoded<()> {
     if version < FLEXIBLE { Ok(()) } else { skip_tags(from) }
 }
 
-/// The tagged fields of a partition.
+/// Reads the tagged fields of a partition, and returns the end offset of the diverging epoch.
 fn diverges_at(from: &mut Bytes) -> Decoded<Option<i64>> {
     let mut diverges = None;
     for _ in 0..get_varint(from)? {

@@ -1,4 +1,4 @@
-//! What answers bring to the partitions they are about.
+//! Routes Fetch and ListOffsets responses to their partitions.
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::ListOffsetsResponse, protocol::Decodable};
@@ -37,7 +37,7 @@ impl NativeConsumer {
             }),
         };
         let (RequestTag::Records(asked) | RequestTag::Ends(asked)) = answer.tag;
-        // What the answer did not speak of is asked for again.
+        // Retry the partitions that the response did not cover.
         for asked in &asked {
             if let Some(assigned) = current(&mut self.partitions, asked).filter(|assigned| assigned.is_asked) {
                 let reason = outcome
@@ -68,7 +68,7 @@ impl NativeConsumer {
                     };
                     is_topic && partition.index == asked.partition.partition
                 };
-                // Mostly in the order of the request, in which there may be thousands.
+                // A request may have thousands of partitions, and the response usually keeps their order.
                 let at = Some(next).filter(|at| asked.get(*at).is_some_and(is_of));
                 let Some(at) = at.or_else(|| asked.iter().position(is_of)) else {
                     continue;
@@ -111,7 +111,7 @@ impl NativeConsumer {
     }
 }
 
-/// The partition a question was about, unless it has been given up or moved since.
+/// Returns the partition of a request, unless it has since been unassigned or repositioned.
 fn current<'a>(
     partitions: &'a mut FxHashMap<TopicPartition, Assigned>,
     asked: &FetchPosition,

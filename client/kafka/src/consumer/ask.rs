@@ -1,4 +1,4 @@
-//! What is asked of which broker, and when.
+//! Plans Fetch and ListOffsets requests: which partitions, to which broker, and when.
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
@@ -15,19 +15,21 @@ use crate::{
     polled::brokers::{Brokers, Purpose},
 };
 
-/// Connections to one broker. Partitions at their end make a request wait; others must not wait with them.
+/// The number of fetch connections (lanes) per broker. A fetch of caught-up partitions waits on the broker, and must
+/// not delay the others.
 const LANES: u8 = 3;
 const LAST_LANE: u8 = LANES - 1;
-/// Of a partition, however many there are. The first batch comes whole, whatever its size.
+/// The minimum fetch size per partition, however many there are. Brokers return the first batch whole, whatever its
+/// size.
 const LEAST_BYTES: usize = 64 << 10;
-/// How long a request is given before the next lane is used.
+/// How long a request may be in flight before the next lane is used.
 const SOON: Duration = Duration::from_millis(10);
 /// Planning requests visits every partition. Doing that whenever one of many runs low would be quadratic.
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(5);
 const MANY_PARTITIONS: u32 = 64;
 
 impl NativeConsumer {
-    /// Asks every broker for what is wanted of it. True: something is to be sent.
+    /// Queues the requests that are due. Returns whether there are any to send.
     pub(super) fn ask(&mut self, now: Instant) -> bool {
         if now < self.ask_at {
             self.brokers.wake_at(self.ask_at, now);
@@ -38,7 +40,7 @@ impl NativeConsumer {
             self.ask_at = now + PAUSE_PER_PARTITION * partitions;
         }
         let mut wanted = self.wanted(now);
-        // One after the other by broker, and within one those first that have had least.
+        // Group by broker, with the least served partitions first.
         wanted.sort_by_key(|(node, finds_ends, served, _)| (*node, *finds_ends, *served));
         let mut any = false;
         for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
@@ -55,25 +57,26 @@ impl NativeConsumer {
         any
     }
 
-    /// How much is asked for of each: the more there are, the less, as twice as much may wait to be taken.
+    /// Returns the fetch size per partition. It is half of a partition's share of the budget, because as much again may
+    /// be buffered.
     pub(super) fn partition_bytes(&self) -> usize {
         let share = self.settings.budget / (2 * self.partitions.len().max(1));
         share.max(LEAST_BYTES).min(self.settings.partition_bytes)
     }
 
-    /// How much of a partition may wait to be taken while more is asked for.
+    /// Returns how many bytes a partition may have buffered and still be fetched.
     fn room(&mut self) -> usize {
         if self.brokers.answer_bytes() <= self.settings.budget {
             return self.partition_bytes();
         }
-        // A partition that is not taken keeps the whole answer it came in.
+        // The records of a paused partition keep their whole response in memory.
         for assigned in self.partitions.values_mut() {
             assigned.compact();
         }
         0
     }
 
-    /// Broker, whether an end is to be found first, how much it has had, and the partition.
+    /// Returns the partitions to request, as (broker, needs ListOffsets, responses with records so far, position).
     fn wanted(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
         let mut wanted = Vec::new();
         let room = self.room();
@@ -110,7 +113,7 @@ impl NativeConsumer {
         }
         if look_again {
             self.brokers.refresh(now);
-            // The request for metadata leaves with the next poll.
+            // The metadata request is sent by the next poll.
             self.brokers.wake_at(now + SOON, now);
         }
         wanted
@@ -152,12 +155,12 @@ impl NativeConsumer {
         true
     }
 
-    /// A connection over which nothing is asked. None: later.
+    /// Returns a lane without a request in flight, or `None` if the fetch must wait.
     fn free_lane(&mut self, node: i32, all_at_end: bool, now: Instant) -> Option<u8> {
         for lane in 0..LANES {
             let is_busy = self.brokers.channel(node, Purpose::Fetch(lane), now)?.in_flight() > 0;
-            // A busy one may be answered in a moment, with all of these in the next request. On the last one partitions at their
-            // ends leave time for that.
+            // A busy lane may complete shortly and take these partitions in its next request. On the last lane,
+            // caught-up partitions wait to allow for that.
             let pause = match is_busy {
                 true => Some(SOON),
                 false if lane == LAST_LANE && all_at_end => Some(SOON * 2),
@@ -175,8 +178,10 @@ impl NativeConsumer {
         None
     }
 
-    /// How long a broker may wait for records. All lanes end with the first one, so that their partitions come together in its
-    /// next request. The last one is soon free again for those that have more to read.
+    /// Returns how long the broker may wait for records.
+    ///
+    /// Later lanes expire together with the first, so that their partitions merge into its next request. The last lane
+    /// waits only briefly, to stay available for partitions with a backlog.
     fn patience(&self, node: i32, lane: u8, now: Instant) -> Duration {
         let longest = Duration::from_millis(self.settings.wait_ms.unsigned_abs().into());
         let first = self.lanes.get(&(node, 0)).copied().unwrap_or(now);
@@ -193,7 +198,7 @@ impl NativeConsumer {
             return false;
         };
         let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
-        // All in one request ask for the same kind of end, or each for its own: the timestamp is that of the partition.
+        // Each partition has its own timestamp, so one request can mix earliest and latest.
         let request = requests::list_offsets(&asked, self.isolation);
         if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::Ends(asked), now) {
             self.brokers.report_error(error);
@@ -213,12 +218,12 @@ impl NativeConsumer {
     }
 }
 
-/// Who is to be asked for a partition.
+/// The result of looking up a partition's leader.
 enum Found {
     Leader(i32, FetchPosition),
-    /// Metadata is on its way.
+    /// The metadata is not available yet.
     Soon,
-    /// It does not speak of the partition.
+    /// The metadata does not list the partition.
     LookAgain,
     Never(ClusterError),
 }

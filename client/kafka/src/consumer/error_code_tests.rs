@@ -28,7 +28,7 @@ enum Action {
     Fail,
 }
 
-/// Errors (none: all others), Java's action, and ours with the reason where it differs.
+/// The errors (empty for all others), Java's action, and ours with the reason where it differs.
 type Row = (&'static [ResponseError], Action, Option<(Action, &'static str)>);
 
 const PERMANENT: Option<(Action, &str)> = Some((Fail, "the same request would fail forever"));
@@ -81,7 +81,7 @@ const LIST_OFFSETS: &[Row] = &[
     (&[], Refresh, None),
 ];
 
-/// `Metadata.handleMetadataResponse`, for an error that lasts. Here a retry is a refresh.
+/// `Metadata.handleMetadataResponse`, for an error that persists. Here a retry is a refresh.
 const METADATA: &[Row] = &[
     (&[TopicAuthorizationFailed, InvalidTopicException], Fail, None),
     (

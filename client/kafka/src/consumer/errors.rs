@@ -1,16 +1,16 @@
-//! What goes wrong with a partition, and what follows: one table.
+//! Classifies partition errors and builds the consumer's error messages.
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::{batch::Corruption, connection::codes::name};
 
-/// What an error code of a partition asks for.
+/// The consumer's reaction to a partition's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ErrorAction {
-    /// Somebody else leads the partition: look who, and ask there.
+    /// The leader has changed: refresh the metadata and retry.
     LookAgain,
-    /// There is no such offset: the caller decides.
+    /// The offset is out of range: report it to the caller.
     NoSuchOffset,
-    /// A person has to act.
+    /// An operator must intervene.
     GiveUp,
     /// Retry; refresh the metadata as well if the partition fails again.
     Wait,
@@ -20,8 +20,9 @@ pub(super) fn remedy(code: impl Into<ErrorCode>) -> ErrorAction {
     let code = code.into();
     match code {
         OFFSET_OUT_OF_RANGE => ErrorAction::NoSuchOffset,
-        // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
-        // UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A topic is unknown to a broker that has just lost or not yet got it.
+        // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH,
+        // UNKNOWN_LEADER_EPOCH, UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A broker also reports an unknown topic if it
+        // has just lost the partition or does not host it yet.
         UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => ErrorAction::LookAgain,
         // A broker with a failed disk keeps its connections, but not its partitions.
         KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::LookAgain,

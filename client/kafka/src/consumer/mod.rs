@@ -1,7 +1,7 @@
-//! Reads partitions: from several leaders at once, and no more than is taken.
+//! The native consumer. It fetches from several leaders concurrently, at the rate at which records are taken.
 //!
-//! Records that have arrived stay in the frame they came in, and are decoded when they are asked for. The next request leaves
-//! before that. A partition with enough to take is left out of requests, which is all there is of flow control.
+//! Records stay in their response frame and are decoded on demand; the next fetch is sent before that. The only flow
+//! control is that requests omit partitions with enough buffered data.
 mod answer;
 mod answered;
 mod ask;
@@ -34,7 +34,7 @@ use crate::{batch::compression::Decompressor, connection::Shared, polled::broker
 
 const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// What was asked, to know the answer by.
+/// Identifies the request that a response belongs to.
 enum RequestTag {
     Records(Vec<FetchPosition>),
     Ends(Vec<FetchPosition>),
@@ -48,18 +48,18 @@ pub(crate) struct NativeConsumer {
     partitions: FxHashMap<TopicPartition, Assigned>,
     decompressor: Decompressor,
     last_number: u64,
-    /// Some partition may be worth a request.
+    /// Whether some partition may need a request.
     is_hungry: bool,
     /// No requests are planned before this time.
     ask_at: Instant,
     waker: Arc<dyn Waker>,
-    /// The partition whose records are being asked for by the caller.
+    /// The assignment number of the partition that the caller is fetching.
     fetching: Option<u64>,
-    /// Something has arrived for others: the caller must not fall asleep before he has looked there.
+    /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
     has_others: bool,
-    /// When each lane was used last.
+    /// When each lane was last used.
     lanes: FxHashMap<(i32, u8), Instant>,
-    /// For `bounds`, which blocks. It connects when it is first used.
+    /// Used by `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,
     failures: ReadFailures,
     report_at: Instant,
@@ -86,7 +86,7 @@ impl NativeConsumer {
         }
     }
 
-    /// Takes answers over and asks for more. Costs next to nothing when nothing has happened.
+    /// Handles responses and sends new requests. Returns immediately if nothing has changed.
     fn turn(&mut self, fetching: Option<u64>) {
         if !std::mem::take(&mut self.is_hungry) && !self.brokers.has_news() {
             return;
@@ -160,7 +160,7 @@ impl Consumer for NativeConsumer {
         let was_wanted = assigned.is_wanted(room);
         let taken = assigned.take(partition, max_records, &mut self.decompressor);
         if !was_wanted && assigned.is_wanted(room) {
-            // The next request leaves before these records are looked at.
+            // Send the next request before the caller processes these records.
             self.is_hungry = true;
             self.turn(Some(number));
         }
@@ -195,7 +195,7 @@ impl Consumer for NativeConsumer {
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        // Offsets above the last stable one exist too.
+        // Offsets above the last stable offset are also in range.
         let partitions = std::slice::from_ref(partition);
         Ok(self
             .admin

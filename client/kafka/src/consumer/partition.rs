@@ -1,4 +1,4 @@
-//! One partition that is read: what to ask for next, and what has arrived. It does no I/O.
+//! The sans-I/O state of one assigned partition: its fetch position and its buffered records.
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -26,24 +26,25 @@ use crate::{
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// How often a batch that cannot be read is asked for: bytes may have been damaged on their way.
+/// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const ATTEMPTS: u32 = 3;
-/// For how long a nearer replica is read from before the leader is asked again for the best one.
+/// How long a preferred read replica is used before the leader is consulted again.
 const REPLICA_FOR: Duration = Duration::from_secs(300);
-/// For how long the leader is read after a follower has failed. It recommends that follower for as long as it is in sync.
+/// How long to read from the leader after a follower has failed. The leader keeps recommending that follower while it
+/// is in sync.
 const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
-/// For how long a new topic may be unknown to brokers that have not heard of it.
+/// How long a new topic may take to propagate to all brokers.
 const PROPAGATION: Duration = Duration::from_secs(3);
 /// How long a partition waits for a connection before its broker counts as unreachable.
 pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// Longer than any `fetch.wait.max.ms`.
 const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
 
-/// Where the next request begins.
+/// The position of the next fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     At(i64),
-    /// At an end of the log that has to be looked up: the timestamp that stands for it in ListOffsets.
+    /// The start or end of the log, which must be looked up. Holds the ListOffsets timestamp that selects it.
     Find(i64),
 }
 
@@ -57,43 +58,42 @@ impl From<StartOffset> for Next {
     }
 }
 
-/// A partition that somebody reads.
+/// An assigned partition.
 pub(super) struct Assigned {
-    /// Answers to requests from before the last assignment or seek carry another number.
+    /// Changes with each assignment or seek, so that responses to earlier requests are ignored.
     pub(super) number: u64,
-    /// Of the topic it was first found in.
+    /// The ID of the topic in which the partition was first found.
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
     pub(super) epochs: LeaderEpochs,
     pub(super) next: Next,
-    /// Of the last batch that was asked for; -1: none.
+    /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
-    /// A request is under way.
     pub(super) is_asked: bool,
-    /// How many answers had records of it: who had fewer is asked for first.
+    /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
     pub(super) served: u64,
     pub(super) not_before: Option<Instant>,
-    /// Since when the brokers know no such partition.
+    /// Since when the metadata has lacked the partition.
     missing_since: Option<Instant>,
-    /// Since when it is wanted and has had no good response.
+    /// Since when the partition has needed a fetch without a successful response.
     pub(super) waiting_since: Option<Instant>,
-    /// Since when its request waits for a connection.
+    /// Since when its request has been waiting for a connection.
     pub(super) unsent_since: Option<Instant>,
-    /// Since the last good response.
+    /// The last error since the last successful response.
     pub(super) last_error: Option<String>,
     leader_only_until: Option<Instant>,
     replica: Option<(i32, Instant)>,
     backoff: Backoff,
-    /// Behind the last record that was taken.
+    /// The offset after the last record that was taken.
     position: i64,
     chunks: VecDeque<Chunk>,
-    /// Everything that has arrived ends here, and so did the log.
+    /// The end of the buffered records, if it was also the end of the log.
     end: Option<i64>,
     told_end: Option<i64>,
-    /// Where the log ended for this reader when the last answer came.
+    /// The end of the log under this isolation level, as of the last response.
     pub(super) log_end: Option<i64>,
     attempts: u32,
-    /// Something behind what has arrived cannot be read.
+    /// Whether the buffered batches are followed by a corrupt one.
     is_damaged: bool,
     failure: Option<ClusterError>,
 }
@@ -131,7 +131,8 @@ impl Assigned {
         }
     }
 
-    /// Whether the next request should have it: not while more than `room` bytes of it wait to be taken.
+    /// Returns whether the next request should include the partition. It is omitted while more than `room` bytes are
+    /// buffered.
     pub(super) fn is_wanted(&self, room: usize) -> bool {
         !self.is_asked
             && !self.is_damaged
@@ -139,32 +140,32 @@ impl Assigned {
             && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= room
     }
 
-    /// Nothing is known yet of where the log ends, so the first answer is not to wait for records.
+    /// Returns whether the end of the log is still unknown, in which case the fetch must not wait for records.
     pub(super) fn is_new(&self) -> bool {
         self.log_end.is_none()
     }
 
-    /// Nothing is left to be asked for, unless it was written after the last answer.
+    /// Returns whether the fetch position has reached the end of the log, as of the last response.
     pub(super) fn is_at_end(&self) -> bool {
         matches!((self.next, self.log_end), (Next::At(next), Some(end)) if next >= end)
     }
 
-    /// Whether the next `fetch` may have something to tell.
+    /// Returns whether the next `fetch` may return records, an end or an error.
     pub(super) fn has_something(&self) -> bool {
         !self.chunks.is_empty() || self.failure.is_some() || self.end.is_some_and(|end| self.told_end != Some(end))
     }
 
-    /// Takes what waits out of the answers it came in.
+    /// Copies the buffered records out of their responses, so that those can be freed.
     pub(super) fn compact(&mut self) {
         self.chunks.iter_mut().for_each(Chunk::compact);
     }
 
-    /// Where to read from instead of the leader.
+    /// Returns the follower to fetch from instead of the leader.
     pub(super) fn replica(&self, now: Instant) -> Option<i32> {
         self.replica.filter(|(_, until)| now < *until).map(|(node, _)| node)
     }
 
-    /// Told by the next `fetch`, once; nothing is asked for until then.
+    /// Stores an error for the next `fetch` to return. No requests are sent until then.
     pub(super) fn fail(&mut self, error: ClusterError) {
         self.failure = Some(error);
     }
@@ -188,8 +189,8 @@ impl Assigned {
         self.leader_only_until.is_some_and(|until| now < until)
     }
 
-    /// Returns true, and gives up a follower, if no request could be sent for a while. Without a connection no request fails,
-    /// so nothing else would notice.
+    /// Returns `true`, and abandons the follower, if no request could be sent for a while. Without a connection no
+    /// request fails, so nothing else would detect this.
     pub(super) fn check_unreachable(&mut self, leader: i32, now: Instant) -> bool {
         if now < *self.unsent_since.get_or_insert(now) + UNREACHABLE_AFTER {
             return false;
@@ -207,7 +208,7 @@ impl Assigned {
         }
         let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
         if topic.unknown_since.is_some() || !is_listed {
-            // Other errors do not say whether the partition exists.
+            // Other errors do not show whether the partition exists.
             let is_missing = matches!(topic.error.into(), 0 | UNKNOWN_TOPIC_OR_PARTITION);
             if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
                 return Err(refused(key, UNKNOWN_TOPIC_OR_PARTITION));
@@ -231,7 +232,7 @@ impl Assigned {
         Ok(true)
     }
 
-    /// Applies a ListOffsets response. Returns true if the metadata should be refreshed.
+    /// Applies a ListOffsets response. Returns whether the metadata must be refreshed.
     pub(super) fn listed(&mut self, key: &TopicPartition, answer: &ListOffsetsPartitionResponse, now: Instant) -> bool {
         self.is_asked = false;
         match answer.error_code {
@@ -253,7 +254,7 @@ impl Assigned {
         true
     }
 
-    /// Starts over under a new number, so that every response that counts has been checked against this epoch.
+    /// Restarts under a new assignment number, so that every accepted response has been validated against this epoch.
     pub(super) fn validate(&mut self, number: u64, leader_epoch: i32) {
         if let (Next::At(_), position @ 1..) = (self.next, self.position) {
             *self = Self::new(number, Next::At(position));
@@ -273,7 +274,7 @@ impl Assigned {
         }
     }
 
-    /// Takes an answer over. True: somebody else should be asked.
+    /// Applies a fetch response. Returns whether the metadata must be refreshed.
     pub(super) fn answered(
         &mut self,
         key: &TopicPartition,
@@ -324,10 +325,10 @@ impl Assigned {
         false
     }
 
-    /// The broker's log does not have the last fetched epoch at `offset`; the two agree up to `end`.
+    /// Handles a log that does not have the last fetched epoch at `offset`. It matches the fetched records up to `end`.
     fn diverged(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
         if self.replica.is_some() {
-            // A follower that is merely behind responds in the same way.
+            // A follower that is only lagging responds in the same way.
             self.retry(format!("the log of the follower diverges at offset {end}"), now);
         } else if (0..offset).contains(&end) {
             self.truncated_at = Some(end);
@@ -344,7 +345,7 @@ impl Assigned {
         let error = describe("Fetch", answer.error);
         self.retry(error.clone(), now);
         match remedy(answer.error) {
-            // A follower may be behind, or know less of the beginning.
+            // A follower may lag, or have a later log start offset.
             ErrorAction::NoSuchOffset if from_replica => false,
             // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
             ErrorAction::NoSuchOffset if self.last_epoch >= 0 => {
@@ -372,7 +373,7 @@ impl Assigned {
         }
     }
 
-    /// What has arrived, in its order.
+    /// Returns the next buffered records, then any error, then the end of the log.
     pub(super) fn take(
         &mut self,
         key: &TopicPartition,
@@ -407,7 +408,7 @@ impl Assigned {
         Fetched::Records(Box::new(records))
     }
 
-    /// Goes back to where the caller stands. The damage is told when it stays.
+    /// Rewinds to the caller's position to fetch the batch again. Returns an error if the corruption persists.
     fn damaged(&mut self, key: &TopicPartition, damage: &Corruption) -> Result<Fetched> {
         self.chunks.clear();
         self.end = None;

@@ -1,7 +1,7 @@
-//! Requests of a consumer: records from where each partition stands, and where logs begin and end.
+//! Builds Fetch and ListOffsets requests.
 //!
-//! Each Fetch request is whole by itself. Sessions would leave out what has not changed, but a partition whose records wait to be
-//! taken is not asked for, so nearly every request would change the session, and brokers keep only so many of them.
+//! Fetch sessions (KIP-227) are not used. Partitions with buffered records are omitted from requests, so nearly every
+//! request would change the session, and brokers cache only a limited number of sessions.
 use std::time::Duration;
 
 use kafka_protocol::messages::{
@@ -15,25 +15,25 @@ use uuid::Uuid;
 use super::{Settings, answer::WITH_IDS};
 use crate::connection::metadata::topic_name;
 
-/// From 13 on topics have ids.
+/// Version 13 and later identify topics by ID.
 const FETCH: (i16, i16) = (4, 17);
-/// From this version on a broker notices by itself that its log differs from what was read.
+/// The first version in which the broker detects log divergence.
 pub(super) const COMPARES_LOGS: i16 = 12;
 pub(super) const LIST_OFFSETS: (i16, i16) = (2, 9);
 
-/// A partition of a request, to be found again when the answer comes.
+/// A partition in a request, kept to match it with the response.
 #[derive(Clone, Debug)]
 pub(super) struct FetchPosition {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: Uuid,
     pub(super) number: u64,
-    /// Or the timestamp that stands for an end of the log.
+    /// The fetch offset, or the timestamp for ListOffsets.
     pub(super) offset: i64,
     pub(super) last_epoch: i32,
     pub(super) leader_epoch: i32,
 }
 
-/// Partitions in their order, those of one topic next to each other put together.
+/// Groups adjacent partitions of the same topic, keeping their order.
 fn by_topic(asked: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition]> {
     asked.chunk_by(|a, b| a.partition.topic == b.partition.topic)
 }
@@ -78,13 +78,13 @@ pub(super) fn fetch(
         .with_min_bytes(settings.min_bytes)
         .with_max_bytes(bytes(settings.answer_bytes))
         .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
-        // No session is wanted.
+        // Do not create a fetch session.
         .with_session_epoch(-1)
         .with_topics(topics.collect())
         .with_rack_id(settings.rack.clone())
 }
 
-/// For brokers that cannot compare them.
+/// Clears the last fetched epochs, for brokers that cannot check them.
 pub(super) fn leave_out_epochs(request: &mut FetchRequest) {
     let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     partitions.for_each(|partition| partition.last_fetched_epoch = -1);

@@ -1,30 +1,29 @@
-//! How much a consumer asks for at once, and from where.
+//! The fetch settings of the native consumer.
 use kafka_protocol::protocol::StrBytes;
 use millstream_cluster::Result;
 
 use crate::connection::{Properties, errors::fatal};
 
-/// What a number of the protocol can hold.
+/// The largest value that the protocol can encode.
 const MOST: usize = i32::MAX as usize;
 
-/// Well below the time after which a broker that does not answer is given up.
+/// Well below the request timeout.
 const LONGEST_WAIT_MS: usize = 5_000;
 
-/// The defaults are those that cost least on records of a hundred bytes, and bound the memory of many partitions.
+/// The defaults minimize the cost for 100-byte records, and bound the memory for many partitions.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// How long a broker waits for records.
+    /// How long a broker waits for `min_bytes`.
     pub(super) wait_ms: i32,
-    /// And for how many bytes.
     pub(super) min_bytes: i32,
-    /// Of one partition. As much again may wait to be taken.
+    /// The fetch size per partition. As much again may be buffered.
     pub(super) partition_bytes: usize,
-    /// Of one answer.
+    /// The maximum size of a response.
     pub(super) answer_bytes: usize,
-    /// Of all answers from which records are still to be taken. When it is reached, only partitions with nothing to take are asked
-    /// for.
+    /// The memory limit for responses with unconsumed records. Above it, only partitions with an empty buffer are
+    /// fetched.
     pub(super) budget: usize,
-    /// Where this client is, as brokers call it; empty: nowhere.
+    /// The `client.rack`, or empty.
     pub(super) rack: StrBytes,
 }
 
@@ -47,11 +46,12 @@ impl Settings {
         std::time::Duration::from_millis(self.wait_ms.unsigned_abs().into())
     }
 
-    /// Reads `fetch.wait.max.ms`, `fetch.min.bytes`, `max.partition.fetch.bytes`, `fetch.max.bytes`, `queued.max.messages.kbytes` and
-    /// `client.rack`, by their names in librdkafka and Java; what is set for consumers goes first.
+    /// Reads `fetch.wait.max.ms`, `fetch.min.bytes`, `max.partition.fetch.bytes`, `fetch.max.bytes`,
+    /// `queued.max.messages.kbytes` and `client.rack`, under librdkafka's or Java's names. Values with the `consumer.`
+    /// prefix take precedence.
     ///
     /// # Errors
-    /// `Fatal` for a value that is no number in its bounds.
+    /// `Fatal` for a value that is not a number or is out of range.
     pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
         let number = |name: &str, least: usize, default: usize| {
             let Some(value) = properties.of("consumer.", name) else {
@@ -62,7 +62,7 @@ impl Settings {
             number.ok_or_else(|| fatal(0, format!("{name} is not a number from {least} to {MOST}")))
         };
         let default = Self::default();
-        // Two names of librdkafka for one thing.
+        // librdkafka also calls this `fetch.message.max.bytes`.
         let partition_bytes = number("max.partition.fetch.bytes", 1024, default.partition_bytes)?;
         let wait_ms = number("fetch.wait.max.ms", 0, default.wait_ms as usize)?;
         if wait_ms > LONGEST_WAIT_MS {

@@ -1,4 +1,4 @@
-//! A partition between the answers of brokers and the caller who takes records.
+//! Tests the state of an assigned partition, and the decoding of Fetch responses.
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -29,7 +29,7 @@ pub(super) fn key() -> TopicPartition {
     TopicPartition::new("orders", 3)
 }
 
-/// The log ends at `end`.
+/// Builds a response for a log that ends at `end`.
 fn answer(batches: &[Batch], end: i64) -> Partition {
     Partition {
         index: 3,
@@ -70,7 +70,7 @@ impl Reader {
             .answered(&key(), Isolation::ReadCommitted, answer, self.now)
     }
 
-    /// A number of records, the end as a negative number, or nothing.
+    /// Returns the number of records, the negated end offset, or `None`.
     fn take(&mut self, max: usize) -> Result<Option<i64>, ClusterError> {
         let taken = self.assigned.take(&key(), max, &mut Decompressor::default())?;
         Ok(match taken {

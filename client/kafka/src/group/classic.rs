@@ -1,7 +1,7 @@
-//! One member of a classic group, over a connection of its own.
+//! The client of one classic group member, on its own connection.
 //!
-//! A task on the wire thread serves the member. What is asked next replaces what is under way: the broker keeps the answer to a join
-//! back until everybody has joined, and answers nothing behind it on the same connection.
+//! A task on the I/O thread serves the member. A new request cancels the one in flight, because the broker delays a
+//! JoinGroup response until all members have joined, and serves nothing else on that connection meanwhile.
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
@@ -20,21 +20,21 @@ use crate::{
     protocol::classic as codec,
 };
 
-/// How much longer than the others may take we wait for a join or a sync.
+/// The time allowed for a join or sync beyond the rebalance timeout.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a member that leaves waits to hear its own name: a broker tells it at once.
+/// How long a cancelled first join waits for its member ID, which the broker returns immediately.
 const NAMING: Duration = Duration::from_secs(1);
 
-/// Answers, each with the number of its request.
+/// Responses with the numbers of their requests.
 type Responses = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
 
-/// The caller's end.
+/// The caller's handle to the member task.
 pub(crate) struct WireMember {
     requests: mpsc::UnboundedSender<(u64, ClassicRequest)>,
     answers: Responses,
-    /// Of the request that was sent last. Answers to others are not wanted any more.
+    /// The number of the latest request. Responses to earlier ones are discarded.
     number: u64,
-    // Keeps the thread that serves the task.
+    // Keeps the I/O thread alive.
     _shared: Arc<Shared>,
 }
 
@@ -90,7 +90,7 @@ async fn serve(
 ) {
     let mut next = inbox.recv().await;
     while let Some((number, request)) = next {
-        // Nothing overtakes a member that leaves, not even the end of its client.
+        // A leave is never cancelled, not even when the client is dropped.
         let leaves = matches!(request, ClassicRequest::Leave(_));
         let is_nameless = is_nameless(&request);
         let mut overtaking = None;
@@ -101,7 +101,7 @@ async fn serve(
                 biased;
                 answer = &mut answer => Some(answer),
                 other = inbox.recv(), if !leaves => {
-                    // The broker is about to make a member id. Unless we know it, nobody can take it out of the group again.
+                    // The broker is about to assign a member ID, without which the member cannot leave the group.
                     if is_nameless && other.is_some() {
                         let _ = timeout(NAMING, answer).await;
                     }
@@ -132,12 +132,12 @@ fn is_nobody(identity: &ClassicIdentity) -> bool {
     identity.member_id.is_empty() && identity.instance_id.is_none()
 }
 
-/// The task's state.
+/// The state of the member task.
 struct Member {
     coordinator: Coordinator,
-    /// For what waits for other members.
+    /// The timeout of JoinGroup and SyncGroup, which wait for other members.
     patience: Duration,
-    /// The id that the broker has made last; the caller may not have heard of it yet.
+    /// The latest member ID from the broker. The caller may not have received it.
     member_id: String,
 }
 

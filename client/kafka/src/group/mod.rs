@@ -1,7 +1,7 @@
-//! The coordinator of one group: heartbeats and offsets, each request answered exactly once.
+//! The group client: sends heartbeats and offset requests to the coordinator, and completes each exactly once.
 //!
-//! A task on the wire thread takes requests from a channel, one after the other. An error's code tells whether the request can
-//! have been carried out (see `errors`).
+//! A task on the I/O thread serves the requests in order. The code of an error shows whether the request may have taken
+//! effect (see `errors`).
 pub(crate) mod classic;
 
 use std::{
@@ -31,16 +31,16 @@ use crate::{
 };
 
 type Responses = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
-/// What a heartbeat has said since somebody looked.
+/// The endpoints from the latest heartbeat response, until the caller takes them.
 type Endpoints = Arc<Mutex<Option<Vec<QueryEndpoint>>>>;
 
-/// The caller's end.
+/// The caller's handle to the group task.
 pub(crate) struct WireGroup {
     requests: mpsc::UnboundedSender<(RequestId, GroupRequest)>,
     answers: Responses,
     endpoints: Endpoints,
     next_id: u64,
-    // Keeps the thread that serves the task.
+    // Keeps the I/O thread alive.
     _shared: Arc<Shared>,
 }
 
@@ -172,8 +172,8 @@ async fn beat(
     }
 }
 
-/// The coordinator makes internal topics in the name of the member. If it may not, it says so beside an answer that is good
-/// otherwise, and the group waits for ever.
+/// The coordinator creates internal topics with the member's principal. It reports a missing ACL only in the status of
+/// a successful response, and the group would then wait forever.
 fn may_not_create(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
     const REFUSAL: &str = "Unauthorized to CREATE on topics ";
     let detail = response
@@ -190,7 +190,7 @@ fn may_not_create(group_id: &str, response: &HeartbeatResponse) -> Option<Cluste
     ))
 }
 
-/// For refusals that do not say which topic they are about.
+/// Lists the topics of the topology, for errors that do not name the affected one.
 fn topics_of(request: &HeartbeatRequest) -> String {
     let names = request
         .topology

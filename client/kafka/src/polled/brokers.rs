@@ -1,7 +1,6 @@
-//! The brokers of a cluster as one client sees them: who leads what, who coordinates what, and a channel to each.
+//! One client's view of the cluster: leaders, coordinators, and channels to the brokers.
 //!
-//! Nothing happens by itself. [`Brokers::poll`] moves everything on, the client's waker tells when it is worth a call, also
-//! when only time has passed.
+//! All I/O happens in [`Brokers::poll`]. The client's waker signals when to call it, including when a timer expires.
 use std::{
     sync::{
         Arc,
@@ -29,27 +28,28 @@ use crate::connection::{
     metadata::{Leader, Topic},
 };
 
-/// A broker works on one request of a connection at a time: what may wait for long has a connection of its own.
+/// The use of a connection. A broker serves one request per connection at a time, so requests that may wait get their
+/// own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Waits for records; several requests may wait beside each other.
+    /// A fetch lane. Several fetches may wait concurrently.
     Fetch(u8),
-    /// Short questions about partitions.
+    /// ListOffsets requests.
     Ask,
     Produce,
-    /// Commits of offsets in transactions.
+    /// TxnOffsetCommit requests.
     Group,
     Transaction,
 }
 
-/// An answer, and from where.
+/// A response and the connection that it came from.
 pub(crate) struct Event<T> {
     pub(crate) node: i32,
     pub(crate) purpose: Purpose,
     pub(crate) answer: Response<T>,
 }
 
-/// Wakes the thread, and remembers why it was woken: that something has happened here.
+/// Wakes the owning thread, and records that this client caused the wake-up.
 struct Notifier {
     thread: Arc<dyn millstream_cluster::Waker>,
     notified: AtomicBool,
@@ -65,7 +65,7 @@ impl Wake for Notifier {
     }
 }
 
-/// `T` tells the answers of one client apart.
+/// The broker connections of one client. `T` is the tag that matches a response to its request.
 pub(crate) struct Brokers<T> {
     shared: Arc<Shared>,
     client_id: String,
@@ -78,7 +78,7 @@ pub(crate) struct Brokers<T> {
 }
 
 impl<T> Brokers<T> {
-    /// Connects when something is asked.
+    /// Creates the client's view. Connections are opened on demand.
     pub(crate) fn new(shared: Arc<Shared>, client_id: &str, waker: Arc<dyn millstream_cluster::Waker>) -> Self {
         let notifier = Arc::new(Notifier {
             thread: waker,
@@ -97,12 +97,12 @@ impl<T> Brokers<T> {
         }
     }
 
-    /// Another timer for the same thread.
+    /// Returns another timer that wakes the same thread.
     pub(crate) fn timer(&self) -> Timer {
         Timer::new(self.shared.clone(), self.waker.clone())
     }
 
-    /// From here on [`Self::topic`] knows about it, soon. Asking does not create it.
+    /// Starts tracking the metadata of a topic for [`Self::topic`]. This never creates the topic.
     pub(crate) fn follow(&mut self, topic: &str, now: Instant) {
         self.control.follow(topic, now);
     }
@@ -111,44 +111,44 @@ impl<T> Brokers<T> {
         self.control.unfollow(topic);
     }
 
-    /// What is known of a topic that is followed; None: no broker has answered yet.
+    /// Returns the metadata of a tracked topic, or `None` before the first response.
     pub(crate) fn topic(&self, name: &str) -> Option<&Topic> {
         self.control.metadata.topic(name)
     }
 
-    /// None: not known yet, or there is no such partition.
+    /// Returns `None` if the partition does not exist or is not known yet.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<Leader> {
         let partition = usize::try_from(partition).ok()?;
         self.topic(topic)?.leaders.get(partition).copied()
     }
 
-    /// Grows whenever a broker has described the cluster.
+    /// Returns a counter that increases with each Metadata response.
     pub(crate) fn version(&self) -> u64 {
         self.control.version
     }
 
-    /// Somebody was not the leader any more, or is gone: asks for the picture of the cluster again.
+    /// Schedules a metadata refresh, after a leader has changed or a broker has failed.
     pub(crate) fn refresh(&mut self, now: Instant) {
         self.control.refresh(now);
     }
 
-    /// The broker that coordinates a group or a transactional id; None: being looked up.
+    /// Returns the coordinator of a group or transactional ID, or `None` while it is being looked up.
     pub(crate) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
         self.control.coordinator(of, key)
     }
 
-    /// The error of a coordinator lookup that retries cannot cure.
+    /// Takes the error of a coordinator lookup that failed permanently.
     pub(crate) fn take_rejected_lookup(&mut self) -> Option<ClusterError> {
         self.control.rejected.take()
     }
 
-    /// It has moved, or is not ready: looked up again after a pause.
+    /// Discards a coordinator that has moved or is not ready. It is looked up again after a backoff.
     pub(crate) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
         self.control.forget_coordinator(of, key, now);
     }
 
-    /// An open channel to a broker; None: being opened, after a pause if it has just been lost. What is queued there leaves
-    /// with the next [`Self::poll`].
+    /// Returns an open channel to a broker, or `None` while it is connecting or backing off. Requests queued on it are
+    /// sent by the next [`Self::poll`].
     pub(crate) fn channel(&mut self, node: i32, purpose: Purpose, now: Instant) -> Option<&mut Channel<T>> {
         let address = self.control.metadata.node(node)?;
         let at = self.links.iter().position(|(n, p, _)| (*n, *p) == (node, purpose));
@@ -158,30 +158,31 @@ impl<T> Brokers<T> {
         });
         let (_, _, link) = self.links.get_mut(at)?;
         if link.opens(&self.shared, &self.client_id, address, now) {
-            // Only a look at it makes it ring when it is open.
+            // The link registers its waker only when it is polled.
             self.waker.wake_by_ref();
         }
         link.channel()
     }
 
-    /// The broker is asked nothing more over this connection before then: a quota is used up.
+    /// Sends nothing on this connection before `until`, because a quota is exceeded.
     pub(crate) fn throttle(&mut self, node: i32, purpose: Purpose, until: Instant) {
         if let Some((_, _, link)) = self.links.iter_mut().find(|(n, p, _)| (*n, *p) == (node, purpose)) {
             link.throttle(until);
         }
     }
 
-    /// Wakes the client at a time.
+    /// Schedules a wake-up of the client.
     pub(crate) fn wake_at(&mut self, at: Instant, now: Instant) {
         self.timer.set(at, now);
     }
 
-    /// Whether something has happened since [`Self::poll`] gave none. What the client itself has queued does not count.
+    /// Returns whether the waker has fired since [`Self::poll`] last returned `None`. Queuing a request does not count.
     pub(crate) fn has_news(&self) -> bool {
         self.notifier.notified.load(Acquire)
     }
 
-    /// Moves everything on. Call until it gives none: only then the waker is set.
+    /// Performs pending I/O and returns the next response. Call it until it returns `None`; only then is the waker
+    /// registered.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Event<T>> {
         // The caller may block inside a tokio task. Its cooperative budget is then never renewed, and once that is
         // spent, every socket would report that it is not ready.
@@ -190,7 +191,7 @@ impl<T> Brokers<T> {
     }
 
     fn poll_links(&mut self, now: Instant) -> Option<Event<T>> {
-        // Before anything is looked at: what happens from here on rings again.
+        // Clear the flag before polling, so that any later event sets it again.
         self.notifier.notified.swap(false, AcqRel);
         if self.control.rebootstrap(now) {
             self.links.iter_mut().for_each(|(_, _, link)| link.close());
@@ -207,7 +208,7 @@ impl<T> Brokers<T> {
                     });
                 }
                 Some(LinkEvent::Failed(error)) => {
-                    // It may have another address by now.
+                    // The broker's address may have changed.
                     self.control.lost(*node, now);
                     self.control.last_error = Some(error);
                 }
@@ -222,17 +223,18 @@ impl<T> Brokers<T> {
         None
     }
 
-    /// Memory of large answers that somebody still looks at. A slice of one keeps all of it.
+    /// Returns the memory of the large responses that are still referenced. One slice keeps a whole response alive.
     pub(crate) fn answer_bytes(&self) -> usize {
         self.frames.alive_bytes()
     }
 
-    /// What needs a person, or that no broker can be reached. Single connections are made again by themselves.
+    /// Takes an error that is fatal, or that means that no broker is reachable. Individual connections are reopened
+    /// automatically.
     pub(crate) fn take_error(&mut self) -> Option<ClusterError> {
         self.control.take_error()
     }
 
-    /// Told by [`Self::take_error`].
+    /// Stores an error for [`Self::take_error`].
     pub(crate) fn report_error(&mut self, error: ClusterError) {
         self.control.last_error = Some(error);
     }

@@ -1,7 +1,7 @@
-//! One connection to one broker: requests leave one behind the other without waiting, answers come in their order.
+//! A pipelined connection to one broker. Responses arrive in request order.
 //!
-//! The thread that owns it polls it; the waker of the context wakes that thread when there is something to do. A broker
-//! works on one request of a connection at a time, so whoever must not wait for somebody else has a channel of his own.
+//! The owning thread polls the channel, and the context's waker wakes that thread. A broker serves one request per
+//! connection at a time, so requests that must not delay each other need separate channels.
 use std::{
     collections::VecDeque,
     sync::Arc,
@@ -26,48 +26,49 @@ use super::{
 };
 use crate::connection::{ApiVersions, Frame, Parts, Request, errors::retry};
 
-/// How long before the end of its session a connection takes no new requests; a quarter of short sessions.
+/// How long before its SASL session expires a connection stops taking requests, up to a quarter of the session.
 const BEFORE_THE_END: Duration = Duration::from_secs(30);
-/// After which time a frame is looked at again of which much is on its way.
+/// The polling interval for a large frame that is arriving without wake-ups.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// A request without its answer.
+/// A request that awaits its response.
 struct InFlight<T> {
     tag: T,
     correlation: i32,
     frame: Frame,
     queued: Instant,
     timeout: Duration,
-    /// Where in the stream it begins: before that has been written, it cannot have been carried out.
+    /// The position of the request in the byte stream. It cannot have taken effect until the write has passed this
+    /// position.
     begins: u64,
 }
 
-/// What came of a request. Each has exactly one.
+/// The result of a request. Each request has exactly one.
 pub(crate) struct Response<T> {
-    /// As given with the request.
+    /// The tag of the request.
     pub(crate) tag: T,
-    /// In which the request was written, and the answer is.
+    /// The API version of the request and the response.
     pub(crate) version: i16,
-    /// The answer behind its header; a slice of the frame it came in. The code of an error tells whether the request can have
-    /// been carried out: `NOT_SENT`, or `LOST` and `TIMED_OUT`.
+    /// The response body, as a slice of its frame. An error's code shows whether the request may have taken effect: no
+    /// for `NOT_SENT`, possibly for `LOST` and `TIMED_OUT`.
     pub(crate) body: Result<Bytes>,
 }
 
-/// Requests carry tags, so that answers are recognised.
+/// A connection whose requests carry a tag of type `T`, which is returned with the response.
 pub(crate) struct Channel<T> {
     parts: Parts,
     correlation: i32,
     outgoing: Outgoing,
     incoming: Incoming,
     unanswered: VecDeque<InFlight<T>>,
-    /// When another connection should take over.
+    /// When the connection must be replaced, because its SASL session is about to expire.
     ends: Option<Instant>,
-    /// A broker has asked for silence until then (quotas).
+    /// The end of the broker's quota throttling.
     silent_until: Option<Instant>,
     /// Timeouts run from here at the earliest: neither throttling nor a frame in transit counts towards them.
     timeouts_from: Instant,
     polled: Instant,
-    /// Why there is no connection any more.
+    /// The error that closed the connection.
     failure: Option<ClusterError>,
 }
 
@@ -92,45 +93,45 @@ impl<T> Channel<T> {
         &self.parts.api_versions
     }
 
-    /// Requests without an answer.
+    /// Returns the number of requests that await a response.
     pub(crate) fn in_flight(&self) -> usize {
         self.unanswered.len()
     }
 
-    /// Bytes the socket has not taken yet.
+    /// Returns the number of bytes not yet written to the socket.
     #[cfg(test)]
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.outgoing.waiting()
     }
 
-    /// The connection is lost; what was in flight is answered by [`Self::poll`].
+    /// Returns whether the connection is lost. [`Self::poll`] then fails the requests in flight.
     pub(super) fn is_lost(&self) -> bool {
         self.failure.is_some()
     }
 
-    /// Its session ends soon: a new channel should take over.
+    /// Returns whether the SASL session is about to expire, so that the channel must be replaced.
     pub(super) fn is_ending(&self, now: Instant) -> bool {
         self.ends.is_some_and(|ends| ends <= now)
     }
 
-    /// The broker is asked nothing before then.
+    /// Sends nothing before `until`.
     pub(crate) fn throttle_until(&mut self, until: Instant) {
         self.silent_until = self.silent_until.max(Some(until));
         self.timeouts_from = self.timeouts_from.max(until);
     }
 
-    /// Queues a request of the `kafka-protocol` crate in the highest version of `ours` that the broker speaks. Nothing is
-    /// written before the next [`Self::poll`].
+    /// Queues a `kafka-protocol` request in the highest version in `ours` that the broker supports. It is written by
+    /// the next [`Self::poll`].
     ///
     /// # Errors
-    /// `Fatal`: there is no common version. A lost connection is no error here, but an answer.
+    /// `Fatal` if there is no common version. A lost connection is reported in the [`Response`] instead.
     pub(crate) fn request<R: Request>(&mut self, request: &R, ours: (i16, i16), tag: T, now: Instant) -> Result<()> {
         let frame = self.frame::<R>(ours)?;
         let limit = self.parts.request_timeout;
         self.write(frame, tag, now + limit, |body| body.encode(request, frame.version))
     }
 
-    /// How a request is framed in the highest version of `ours` that the broker speaks.
+    /// Returns the framing for the highest version in `ours` that the broker supports.
     pub(crate) fn frame<R: Request>(&self, ours: (i16, i16)) -> Result<Frame> {
         let version = self.parts.api_versions.require(R::KEY, ours, &self.parts.address)?;
         Ok(Frame {
@@ -141,7 +142,7 @@ impl<T> Channel<T> {
         })
     }
 
-    /// Queues a request whose body is written by hand. The deadline moves while the connection makes progress.
+    /// Queues a request whose body the caller encodes. The deadline is extended while the connection makes progress.
     pub(crate) fn write(
         &mut self,
         frame: Frame,
@@ -164,7 +165,7 @@ impl<T> Channel<T> {
         Ok(())
     }
 
-    /// Writes what is queued, and gives the next answer that is there. Call until it gives none.
+    /// Writes queued requests and returns the next response. Call it until it returns `None`.
     pub(crate) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<Response<T>> {
         self.polled = now;
         if self.failure.is_none() {
@@ -198,7 +199,7 @@ impl<T> Channel<T> {
         })
     }
 
-    /// When something is to be done even though nothing arrives.
+    /// Returns when the channel must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let resumes = self.silent_until.filter(|_| self.outgoing.waiting() > 0);
         let moment = self.incoming.is_quiet().then(|| self.polled + MOMENT);
@@ -216,7 +217,7 @@ impl<T> Channel<T> {
             .min()
     }
 
-    /// Gives the connection up. Requests in flight fail as if it had been lost.
+    /// Closes the connection. Requests in flight fail as if it had been lost.
     pub(super) fn close(&mut self) {
         if self.failure.is_none() {
             self.fail(retry(
@@ -231,7 +232,8 @@ impl<T> Channel<T> {
             self.silent_until = None;
             let before = self.outgoing.written();
             self.outgoing.write(&mut self.parts.transport, context)?;
-            // Only the oldest request counts: the socket takes later ones even if the broker is gone.
+            // Only progress on the oldest request counts, because the socket accepts later ones even if the broker is
+            // dead.
             if self.outgoing.written() > before && self.unanswered.get(1).is_none_or(|next| before < next.begins) {
                 self.timeouts_from = self.timeouts_from.max(now);
             }
@@ -261,7 +263,7 @@ impl<T> Channel<T> {
 
     fn fail(&mut self, error: ClusterError) {
         if self.unanswered.is_empty() {
-            // Brokers hang up on who has been silent for long.
+            // Brokers routinely close idle connections.
             tracing::debug!(%error);
         } else {
             tracing::warn!(%error, requests = self.unanswered.len());

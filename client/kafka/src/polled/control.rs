@@ -1,4 +1,4 @@
-//! Questions that any broker can answer: what the cluster looks like, and who coordinates a group or a transaction.
+//! Requests that any broker can serve: Metadata and FindCoordinator.
 use std::{
     sync::Arc,
     task::Context,
@@ -24,16 +24,16 @@ use crate::{
     protocol::coordinator,
 };
 
-/// From 10 on topics have ids.
+/// Version 10 and later include topic IDs.
 const METADATA: (i16, i16) = (4, 13);
-/// From this version on leader epochs can be relied on.
+/// The first version whose leader epochs are reliable.
 const WITH_EPOCHS: i16 = 9;
 const FIND_COORDINATOR: (i16, i16) = (3, 6);
-/// How old the picture of the cluster may become when nothing seems to have changed.
+/// The refresh interval of metadata that shows no sign of being stale.
 const OLD: Duration = Duration::from_secs(300);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a coordinator is asked for.
+/// The key type of a FindCoordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum CoordinatorType {
@@ -55,28 +55,28 @@ enum RequestTag {
     Coordinator(CoordinatorType, Arc<str>),
 }
 
-/// Asks one broker after the other until one answers.
+/// Keeps metadata and coordinators current, trying one broker after another until one responds.
 pub(super) struct Control {
     directory: Arc<Directory>,
     /// The generation of the directory that the connections and the metadata belong to.
     generation: u64,
     link: Link<RequestTag>,
-    /// Where `link` leads.
+    /// The address that `link` connects to.
     address: Option<Address>,
-    /// Brokers that failed since one answered.
+    /// The number of failures since the last successful response.
     failures: usize,
     pub(super) metadata: Metadata,
-    /// Grows with each picture of the cluster.
+    /// Increases with each Metadata response.
     pub(super) version: u64,
     topics: Vec<Arc<str>>,
-    /// When metadata is to be asked for; None: it is on its way.
+    /// When the next Metadata request is due, or `None` while one is in flight.
     ask_at: Option<Instant>,
     last_asked: Option<Instant>,
     backoff: Backoff,
     coordinators: Vec<Coordinator>,
-    /// What went wrong since somebody looked.
+    /// The latest error, until it is taken.
     pub(super) last_error: Option<ClusterError>,
-    /// A coordinator lookup that failed for good.
+    /// The error of a coordinator lookup that failed permanently.
     pub(super) rejected: Option<ClusterError>,
     budget: RetryBudget,
 }
@@ -114,7 +114,7 @@ impl Control {
         self.metadata.forget(topic);
     }
 
-    /// Something has moved. Asked soon, but not for each partition that notices.
+    /// Schedules a metadata refresh. It is rate-limited, because many partitions may detect the same change.
     pub(super) fn refresh(&mut self, now: Instant) {
         let at = self.last_asked.map_or(now, |last| now.max(last + MIN_REFRESH_INTERVAL));
         if let Some(ask_at) = &mut self.ask_at {
@@ -122,7 +122,8 @@ impl Control {
         }
     }
 
-    /// None: it is being looked for. One that has left the cluster is not the coordinator any more.
+    /// Returns `None` while the coordinator is being looked up. A broker that has left the cluster is no longer the
+    /// coordinator.
     pub(super) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
         let known = self
             .coordinators
@@ -143,7 +144,7 @@ impl Control {
         known.node
     }
 
-    /// A broker cannot be reached: what it coordinated may have moved.
+    /// Handles an unreachable broker, whose coordinator roles may have moved.
     pub(super) fn lost(&mut self, node: i32, now: Instant) {
         self.forget(|known| known.node == Some(node), now);
         self.refresh(now);
@@ -161,7 +162,7 @@ impl Control {
         }
     }
 
-    /// Forgets all brokers if any client of the cluster was told to rebootstrap. Returns whether it did.
+    /// Forgets all brokers if any client of the cluster has received REBOOTSTRAP_REQUIRED. Returns whether it did.
     pub(super) fn rebootstrap(&mut self, now: Instant) -> bool {
         let generation = self.directory.generation();
         if std::mem::replace(&mut self.generation, generation) == generation {
@@ -175,7 +176,7 @@ impl Control {
         true
     }
 
-    /// Asks what is to be asked and takes answers over.
+    /// Sends the requests that are due and handles their responses.
     pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
         loop {
             if let Err(error) = self.ask(shared, client_id, now) {
@@ -183,7 +184,7 @@ impl Control {
             }
             let was_open = self.link.channel().is_some();
             match self.link.poll(now, context) {
-                // What waits for the connection can leave at once.
+                // The connection has just opened, so waiting requests can be sent.
                 None if !was_open && self.link.channel().is_some() => {}
                 None => break,
                 Some(LinkEvent::Response(answer)) => self.answered(answer, now),
@@ -243,7 +244,7 @@ impl Control {
                 } else {
                     self.backoff.failed()
                 };
-                // A topic that was followed meanwhile has set a time of its own.
+                // A topic that was added meanwhile has already scheduled a refresh.
                 self.ask_at = Some(self.ask_at.map_or(now + pause, |at| at.min(now + pause)));
                 known.map(drop)
             }
@@ -298,14 +299,14 @@ impl Control {
         Ok(())
     }
 
-    /// `Fatal` at once, everything else only when no broker is left that might do better.
+    /// Returns a `Fatal` error immediately, and any other only after every broker has failed.
     pub(super) fn take_error(&mut self) -> Option<ClusterError> {
         let last_error = self.last_error.take()?;
         let nobody_left = self.failures > self.directory.candidates().len();
         (nobody_left || last_error.class == ErrorClass::Fatal).then_some(last_error)
     }
 
-    /// The next broker is asked instead.
+    /// Closes the connection, so that the next request goes to another broker.
     fn failed(&mut self, error: ClusterError) {
         if let Some(address) = self.address.take() {
             self.directory.failed(address);

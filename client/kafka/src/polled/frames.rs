@@ -1,4 +1,4 @@
-//! Buffers of large frames: counted while anybody looks at them, and used again afterwards.
+//! A pool of buffers for large response frames, which also counts the bytes in use.
 use std::{
     ops::Range,
     sync::{
@@ -9,19 +9,19 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 
-/// Frames that are worth the trouble. Larger ones are rare, and would be kept for nothing.
+/// The frame sizes worth pooling. Larger frames are rare, so keeping their buffers would waste memory.
 const COUNTED: Range<usize> = 64 << 10..8 << 20;
-/// Free buffers that are kept.
+/// The maximum number of free buffers.
 const KEPT: usize = 4;
 
-/// The frames of one client.
+/// The buffer pool of one client.
 #[derive(Default)]
 pub(super) struct Frames {
     free: Mutex<Vec<BytesMut>>,
     alive: AtomicUsize,
 }
 
-/// Comes back when the last slice of it is gone.
+/// Returns its buffer to the pool when the last slice of it is dropped.
 struct PooledBuffer {
     buffer: BytesMut,
     frames: Arc<Frames>,
@@ -44,12 +44,12 @@ impl Drop for PooledBuffer {
 }
 
 impl Frames {
-    /// Memory of frames that somebody still looks at.
+    /// Returns the total size of the frames that are still referenced.
     pub(super) fn alive_bytes(&self) -> usize {
         self.alive.load(Relaxed)
     }
 
-    /// A free buffer that is large enough, or an empty one.
+    /// Returns a free buffer that is large enough, or an empty one.
     pub(super) fn spare(&self, length: usize) -> BytesMut {
         if !COUNTED.contains(&length) {
             return BytesMut::new();
@@ -62,7 +62,7 @@ impl Frames {
                 buffer
             }
             None => {
-                // They have become too small for what comes.
+                // Frames have outgrown the pooled buffers.
                 free.clear();
                 BytesMut::new()
             }

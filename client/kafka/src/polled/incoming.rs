@@ -1,4 +1,4 @@
-//! Frames as they come from a socket.
+//! Reads length-prefixed frames from a socket.
 use std::{
     io::{Error, ErrorKind},
     pin::pin,
@@ -12,32 +12,34 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::frames::Frames;
 
-/// Larger answers are taken for a broken stream, or for something that is not Kafka. Topics may have larger batches only if
-/// somebody allowed it.
+/// A larger response indicates a corrupt stream or a server that is not Kafka. Batches can be larger only if a topic is
+/// configured to allow it.
 const MAX_FRAME_BYTES: usize = 128 << 20;
-/// How much is allocated because a length says so; more only as it arrives.
+/// The most that is allocated for a declared length. Beyond this, the buffer grows as bytes arrive.
 const ON_TRUST: usize = 1 << 20;
 
-/// With more than that still to come, nobody is woken for each piece: what arrives within a moment is read at once.
+/// While more than this is missing from a frame, reads are coalesced: the socket is polled on a timer instead of waking
+/// the thread for each packet.
 const MANY: usize = 64 << 10;
-/// Pieces of that size come so fast that the socket has no room for those of a moment, and the broker would have to wait.
+/// Reads of this size arrive so fast that the socket buffer would fill between polls and stall the broker, so they are
+/// not coalesced.
 const LARGE: usize = 32 << 10;
-/// A stream that gave nothing for so long wakes as any other.
+/// After this long without data, coalescing stops and the waker is used again.
 const STOPPED: Duration = Duration::from_millis(5);
 
-/// The frame that is arriving.
+/// The frame that is being received.
 pub(super) struct Incoming {
     head: [u8; 4],
-    /// How much of `head` is there.
+    /// The number of bytes received of `head`.
     have: usize,
     length: usize,
     frame: BytesMut,
     frames: Arc<Frames>,
-    /// When something of it arrived last.
+    /// When bytes last arrived.
     moved: Option<Instant>,
-    /// The waker has not been left: somebody has to look again in a moment.
+    /// Whether no waker is registered, so that the caller must poll again shortly.
     is_quiet: bool,
-    /// How much came with the last read.
+    /// The size of the last read.
     piece: usize,
 }
 
@@ -55,17 +57,17 @@ impl Incoming {
         }
     }
 
-    /// Much of a frame is on its way, and its arrival wakes nobody.
+    /// Returns whether a large frame is arriving without wake-ups.
     pub(super) fn is_quiet(&self) -> bool {
         self.is_quiet
     }
 
-    /// When the last byte of any frame arrived.
+    /// Returns when the last byte of any frame arrived.
     pub(super) fn moved(&self) -> Option<Instant> {
         self.moved
     }
 
-    /// The next whole frame without its length; None: it has not arrived yet.
+    /// Returns the next complete frame without its length prefix, or `None` if it has not arrived yet.
     pub(super) fn read(
         &mut self,
         transport: &mut (impl AsyncRead + Unpin),
@@ -91,7 +93,7 @@ impl Incoming {
             if self.frame.len() == self.frame.capacity() {
                 self.frame.reserve(missing.min(self.frame.len().max(ON_TRUST)));
             }
-            // A buffer that served before may be larger than the frame.
+            // A reused buffer may be larger than the frame.
             let mut buffer = bytes::BufMut::limit(&mut self.frame, missing);
             let context = if self.is_quiet { &mut quiet } else { &mut *context };
             let Some(piece) = ready(transport.read_buf(&mut buffer), context)? else {
@@ -117,7 +119,8 @@ impl Incoming {
     }
 }
 
-/// The result of one read; None: nothing there. The end of the stream is an error: somebody is waiting for an answer.
+/// Polls one read, and returns `None` if it is pending. The end of the stream is an error, because a response is
+/// expected.
 fn ready(
     read: impl Future<Output = std::io::Result<usize>>,
     context: &mut Context<'_>,
@@ -171,7 +174,7 @@ mod tests {
         assert_eq!(places[4], places[5], "the buffer of a frame that is gone is used again");
     }
 
-    /// A stream of zeros that has nothing behind each piece for a moment.
+    /// A stream that yields zeros in reads of the given sizes. A size of 0 is a pending read.
     struct Pieces(Vec<usize>);
 
     impl AsyncRead for Pieces {

@@ -1,4 +1,4 @@
-//! The connections of one client: one for each broker and purpose, opened when it is asked for, and again after a pause.
+//! Reconnecting links, one for each broker and purpose. A link connects on demand, and backs off after a failure.
 use std::{
     pin::Pin,
     sync::Arc,
@@ -25,21 +25,21 @@ enum State<T> {
 /// The connection to one address for one purpose.
 pub(super) struct Link<T> {
     state: State<T>,
-    /// A channel whose session ends, until what it was asked is answered.
+    /// A channel whose SASL session is expiring, kept until its requests have completed.
     ending: Option<Box<Channel<T>>>,
     backoff: Backoff,
     frames: Arc<Frames>,
 }
 
-/// What may come of a look at a link.
+/// The result of polling a link.
 pub(super) enum LinkEvent<T> {
     Response(Response<T>),
-    /// No connection could be made, or an idle one is gone.
+    /// The connection attempt failed, or an idle connection was lost.
     Failed(ClusterError),
 }
 
 impl<T> Link<T> {
-    /// `frames`: where the buffers of its channels come from.
+    /// `frames` supplies the buffers of the link's channels.
     pub(super) fn new(frames: Arc<Frames>) -> Self {
         Self {
             state: State::Closed { until: None },
@@ -49,8 +49,8 @@ impl<T> Link<T> {
         }
     }
 
-    /// Opens a channel where there is none, if the pause is over, or when the session of the present one ends. True: it has begun
-    /// to, and [`Self::poll`] has to be called.
+    /// Starts connecting if there is no channel and the backoff has elapsed, or if the channel's SASL session is
+    /// expiring. Returns whether it did, in which case [`Self::poll`] must be called.
     pub(super) fn opens(&mut self, shared: &Arc<Shared>, client_id: &str, address: &Address, now: Instant) -> bool {
         if let State::Open(channel) = &self.state
             && channel.is_ending(now)
@@ -73,7 +73,7 @@ impl<T> Link<T> {
         }
     }
 
-    /// Call until it gives none.
+    /// Returns the next event. Call it until it returns `None`.
     pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<LinkEvent<T>> {
         if let Some(channel) = &mut self.ending {
             if let Some(answer) = channel.poll(now, context) {
@@ -89,7 +89,7 @@ impl<T> Link<T> {
                 Poll::Ready(Ok(Ok(parts))) => {
                     self.state = State::Open(Box::new(Channel::new(parts, self.frames.clone(), now)))
                 }
-                // The second kind only when the thread that opens connections has ended.
+                // The receiver itself fails only if the I/O thread has stopped.
                 Poll::Ready(failed) => {
                     let until = Some(now + self.backoff.failed());
                     self.state = State::Closed { until };
@@ -136,7 +136,7 @@ impl<T> Link<T> {
         }
     }
 
-    /// When something is to be done even though nothing arrives.
+    /// Returns when the link must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let ending = self.ending.as_ref().and_then(|channel| channel.wake_at());
         let own = match &self.state {
@@ -153,7 +153,7 @@ fn open(shared: &Arc<Shared>, client_id: &str, (host, port): &Address) -> onesho
     let (settings, client_id, host, port) = (shared.settings.clone(), client_id.to_owned(), host.clone(), *port);
     shared.spawn(async move {
         let opened = Connection::open(&settings, &client_id, &host, port).await;
-        // Nobody may be waiting any more.
+        // The link may have been closed or dropped.
         let _ = sender.send(opened.map(Connection::into_parts));
     });
     receiver

@@ -1,7 +1,6 @@
 //! The broker connections of a consumer or producer, polled by the thread that owns it.
 //!
-//! `channel` is one connection, `brokers` all of them together with what the cluster looks like; a consumer and a
-//! producer each have their own.
+//! `channel` is one connection. `brokers` holds all connections of a client, together with its cluster metadata.
 pub(crate) mod brokers;
 pub(crate) mod channel;
 pub(crate) mod control;

@@ -1,4 +1,4 @@
-//! What is to be written to a socket: small things are copied together, large ones are lent.
+//! The write queue of a socket. Small fields are copied into one buffer; large ones are written without copying.
 use std::{
     collections::VecDeque,
     io::{ErrorKind, IoSlice},
@@ -16,18 +16,18 @@ use tokio::io::AsyncWrite;
 
 use crate::connection::{Frame, errors::fatal};
 
-/// How many pieces go to the operating system at once.
+/// The maximum number of slices in one vectored write.
 const PIECES: usize = 32;
 
-/// A request that is being written.
+/// A request that is being encoded.
 pub(crate) struct Body {
     small: BytesMut,
-    /// What is lent, and behind how many bytes of `small` it belongs.
+    /// Shared buffers, each with the position in `small` at which it belongs.
     lent: Vec<(usize, Bytes)>,
 }
 
 impl Body {
-    /// Begins with the length, which is not known yet, and the header.
+    /// Starts a request with a placeholder for its length, and its header.
     pub(crate) fn begin(frame: Frame, correlation: i32, client_id: &StrBytes) -> Result<Self> {
         let mut small = BytesMut::with_capacity(512);
         small.extend_from_slice(&[0; 4]);
@@ -44,14 +44,14 @@ impl Body {
         Ok(body)
     }
 
-    /// Appends a message of the `kafka-protocol` crate.
+    /// Appends a `kafka-protocol` message.
     pub(crate) fn encode(&mut self, value: &impl Encodable, version: i16) -> Result<()> {
         value
             .encode(&mut self.small, version)
             .map_err(|error| fatal(0, format!("a request could not be encoded: {error}")))
     }
 
-    /// For writing small things by hand.
+    /// Returns the buffer for encoding small fields directly.
     pub(crate) fn small(&mut self) -> &mut BytesMut {
         &mut self.small
     }
@@ -64,20 +64,20 @@ impl Body {
     }
 }
 
-/// The bytes that wait for room in the socket.
+/// The bytes that are waiting to be written to the socket.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     pieces: VecDeque<Bytes>,
-    /// Bytes in `pieces`.
+    /// The total size of `pieces`.
     waiting: usize,
-    /// Bytes the socket has taken since it was opened.
+    /// The number of bytes written since the socket was opened.
     written: u64,
-    /// What was written may still lie in a buffer of the transport.
+    /// Whether written bytes may still be buffered in the transport.
     unflushed: bool,
 }
 
 impl Outgoing {
-    /// Bytes the socket has not taken yet.
+    /// Returns the number of bytes not yet written.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
     }
@@ -86,7 +86,7 @@ impl Outgoing {
         self.written
     }
 
-    /// Appends a whole request. Gives the place in the stream where it begins.
+    /// Appends a complete request, and returns its position in the byte stream.
     pub(crate) fn push(&mut self, body: Body) -> Result<u64> {
         let Body { mut small, lent } = body;
         let total = small.len() + lent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
@@ -109,7 +109,7 @@ impl Outgoing {
         Ok(begins)
     }
 
-    /// Writes as much as the socket takes.
+    /// Writes as much as the socket accepts.
     pub(crate) fn write(
         &mut self,
         transport: &mut (impl AsyncWrite + Unpin),

@@ -1,4 +1,4 @@
-//! Channels and brokers against servers that misbehave.
+//! Tests channels and broker connections against misbehaving servers.
 use std::{
     io::{Read, Write},
     net::{TcpListener, TcpStream},
@@ -27,17 +27,17 @@ use millstream_cluster::{
 use super::brokers::{Brokers, CoordinatorType, Event, Purpose};
 use crate::connection::{Settings, Shared};
 
-/// What comes of a request that is not about the cluster itself.
+/// The mock's reaction to a request other than ApiVersions, Metadata and FindCoordinator.
 #[derive(Clone, Copy)]
 enum Reply {
-    /// As many bytes behind the header.
+    /// Responds with a body of this many bytes.
     Bytes(usize),
     Silence,
     HangUp,
 }
 
-/// A cluster of one broker which leads partition 0 of every topic and coordinates everything. `reply` gets the number of the
-/// request. Gives its port.
+/// Starts a broker that leads partition 0 of every topic and is every coordinator, and returns its port. `reply`
+/// receives the number of each request.
 fn broker(reply: impl Fn(usize) -> Reply + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -108,7 +108,7 @@ fn reply_about_cluster(key: i16, version: i16, port: u16, answer: &mut BytesMut)
     true
 }
 
-/// Unparks the thread of the test.
+/// Unparks the test thread.
 struct Notifier(std::thread::Thread);
 
 impl Waker for Notifier {
@@ -131,7 +131,7 @@ impl Client {
         Self { brokers }
     }
 
-    /// Sleeps between two looks until it is woken: a wake-up that is missing ends the test.
+    /// Polls until `found` returns a value. It parks between polls, so a missing wake-up fails the test.
     fn until<R>(&mut self, mut found: impl FnMut(&mut Brokers<u32>, Option<Event<u32>>) -> Option<R>) -> R {
         let start = Instant::now();
         loop {
@@ -151,7 +151,7 @@ impl Client {
         self.until(|brokers, _| brokers.leader("t", 0)?.node)
     }
 
-    /// Asks all at once, with these times to answer in milliseconds, and gives length or error of each answer.
+    /// Pipelines one request per timeout (in milliseconds), and returns the length or error code of each response.
     fn ask(&mut self, limits_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
         let node = self.leader();
         self.until(|brokers, _| {

@@ -3,7 +3,7 @@ use std::{sync::Arc, task::Waker, time::Instant};
 
 use crate::connection::Shared;
 
-/// Wakes a thread at a time, for nobody else knows that it waits for one.
+/// Wakes the thread of a polled client at a deadline.
 pub(crate) struct Timer {
     shared: Arc<Shared>,
     waker: Waker,
@@ -19,7 +19,7 @@ impl Timer {
         }
     }
 
-    /// An earlier timer that is still to come is enough: whoever it wakes sets the next.
+    /// Schedules a wake-up, unless an earlier one is pending. The client sets its next timer when that one fires.
     pub(crate) fn set(&mut self, at: Instant, now: Instant) {
         if self.set.is_some_and(|set| now < set && set <= at) {
             return;

@@ -1,4 +1,4 @@
-//! The way to a group's coordinator: found, connected to, and found again when it has moved.
+//! Finds and connects to a group coordinator, and finds it again when it moves.
 use millstream_cluster::{
     ClusterError, ErrorClass, Result,
     codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR},
@@ -19,8 +19,10 @@ use crate::{
     protocol::coordinator,
 };
 
-/// Looked for again whenever a broker says that it is not the coordinator, or does not answer. The request at hand is then
-/// answered with `Retry`: the caller decides whether to repeat it.
+/// The connection to a group's coordinator.
+///
+/// The coordinator is looked up again if the broker denies being the coordinator or does not respond. The current
+/// request then fails with `Retry`, and the caller decides whether to repeat it.
 pub(crate) struct Coordinator {
     pub(crate) group_id: String,
     pool: Pool,
@@ -45,7 +47,7 @@ impl Coordinator {
         }
     }
 
-    /// The connection to it, found and opened if need be.
+    /// Returns the connection, looking up the coordinator and connecting if necessary.
     pub(crate) async fn connection(&mut self) -> Result<&mut Connection> {
         let generation = self.pool.directory().generation();
         let address = match &self.address {
@@ -56,7 +58,7 @@ impl Coordinator {
                 self.limit_retries(&mut found);
                 let found = found.map_err(unsent)?;
                 if !self.pool.directory().knows_brokers() {
-                    // Only for a later failover, in which the bootstrap servers may be gone.
+                    // Learn the other brokers for a later failover, when the bootstrap servers may be gone.
                     let _ = self.pool.metadata([]).await;
                 }
                 self.generation = generation;
@@ -75,7 +77,8 @@ impl Coordinator {
         }
     }
 
-    /// Forgets what an error shows to be wrong, and spaces out attempts. An error that persists may become `Fatal`.
+    /// Discards the address or connection that an error invalidates, and backs off. An error that persists may become
+    /// `Fatal`.
     pub(crate) fn heed<T>(&mut self, answer: &mut Result<T>) {
         self.limit_retries(answer);
         let code = match answer {
@@ -98,13 +101,13 @@ impl Coordinator {
         self.not_before = Instant::now() + self.backoff.next_delay();
     }
 
-    /// For a request that was given up on before its answer came: what is asked next goes over another connection.
+    /// Closes the connections after a request was cancelled, so that the next request uses a new one.
     pub(crate) fn hang_up(&mut self) {
         self.pool.hang_up();
     }
 }
 
-/// Whatever broke on the way to the coordinator, the caller's own request was not sent.
+/// Marks a failure to reach the coordinator as `NOT_SENT`, because the caller's request was never written.
 fn unsent(error: ClusterError) -> ClusterError {
     match error.class {
         ErrorClass::Retry if error.code < 0 => retry(NOT_SENT, error.message),
@@ -112,7 +115,7 @@ fn unsent(error: ClusterError) -> ClusterError {
     }
 }
 
-/// Where the coordinator of a group is.
+/// Returns the address of a group's coordinator.
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
     let any = pool.any().await?;
     let answer = ask(pool.at(&any).await?, group_id).await;

@@ -1,18 +1,18 @@
-//! What an error of a broker means for the caller: one table.
+//! Classifies the broker errors of group and admin requests, and builds their messages.
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::connection::{codes, errors::fatal};
 
-/// Whether the coordinator is looked up again: UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT, COORDINATOR_NOT_AVAILABLE and
-/// NOT_COORDINATOR.
+/// Returns whether the coordinator must be looked up again: UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT,
+/// COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 pub(crate) fn coordinator_may_have_moved(code: i32) -> bool {
     matches!(code, -1 | 7 | 15 | 16)
 }
 
-/// What was asked of the broker.
+/// The kind of request that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// Of a streams group.
+    /// StreamsGroupHeartbeat.
     Heartbeat,
     /// JoinGroup, SyncGroup, Heartbeat and LeaveGroup of a classic group.
     Membership,
@@ -33,13 +33,13 @@ pub(crate) enum Call {
 pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
     let code = code.into();
     match (call, code) {
-        // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata lags behind.
+        // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata is stale.
         (Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics, 3) => ErrorClass::Fatal,
-        // Each of these requests can be repeated, as it is after a lost connection.
+        // Each of these requests is safe to repeat, as after a lost connection.
         _ if codes::is_transient(code) => ErrorClass::Retry,
         (Call::Heartbeat, UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH) => ErrorClass::Migrated,
         (Call::Membership, UNKNOWN_MEMBER_ID) => ErrorClass::Migrated,
-        // The member joins again and keeps its tasks
+        // The member rejoins and keeps its tasks.
         (Call::Membership, ILLEGAL_GENERATION | INCONSISTENT_GROUP_PROTOCOL | REBALANCE_IN_PROGRESS) => {
             ErrorClass::Retry
         }
@@ -50,7 +50,7 @@ pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
     }
 }
 
-/// What an authorizer wants to have been granted: TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
+/// Returns the ACL that is missing, for TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
 fn missing_right(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
         (Call::CreateTopics, TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED) => {
@@ -67,7 +67,7 @@ fn missing_right(call: Call, code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// What a person can do about it.
+/// Returns a remedy for the operator.
 fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
         (Call::Membership, INCONSISTENT_GROUP_PROTOCOL) => {
@@ -89,7 +89,7 @@ fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// An error code of a response. `what` names the topic or the group, unless `with_partition` does.
+/// Builds the error for an error code in a response. `what` names the topic or group, unless `with_partition` adds it.
 pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, detail: Option<&str>) -> ClusterError {
     let code = code.into();
     let class = classify(call, code);
@@ -110,7 +110,7 @@ pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i3
     error
 }
 
-/// The broker does not know the protocol, or it is switched off.
+/// Builds the error for a broker on which streams groups are unsupported or disabled.
 pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
     let message = format!(
         "this broker offers no streams groups ({found}), and the default group protocol needs Kafka 4.2 or newer with streams groups \

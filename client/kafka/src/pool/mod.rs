@@ -1,4 +1,4 @@
-//! Connections to the brokers of a cluster: any broker, or a certain one.
+//! A connection pool for group and admin requests.
 pub(crate) mod coordinator;
 pub(crate) mod errors;
 
@@ -14,15 +14,15 @@ use crate::connection::{
     metadata::{self, Metadata},
 };
 
-/// Metadata without auto-creation (4) up to 13, which can demand a rebootstrap.
+/// Version 4 can disable auto-creation, and version 13 can demand a rebootstrap.
 const METADATA: (i16, i16) = (4, 13);
 
-/// Open connections by address. A connection that failed is forgotten.
+/// Open connections by address. A connection is removed after a failure.
 pub(crate) struct Pool {
     config: Settings,
     client_id: String,
     open: HashMap<Address, Connection>,
-    /// Where brokers were last seen, by node id.
+    /// The latest broker addresses, by node ID.
     brokers: Metadata,
 }
 
@@ -40,7 +40,7 @@ impl Pool {
         &self.config.directory
     }
 
-    /// The connection to an address, opened if need be.
+    /// Returns the connection to an address, opening it if necessary.
     pub(crate) async fn at(&mut self, address: &Address) -> Result<&mut Connection> {
         if !self.open.get_mut(address).is_some_and(Connection::is_fresh) {
             self.open.remove(address);
@@ -52,7 +52,8 @@ impl Pool {
             .ok_or_else(|| retry(NOT_SENT, "no connection".into()))
     }
 
-    /// A connection to any broker: one that is open, a known broker, or a bootstrap server.
+    /// Connects to any broker and returns its address. Prefers an open connection, then a known broker, then a
+    /// bootstrap server.
     pub(crate) async fn any(&mut self) -> Result<Address> {
         self.open.retain(|_, connection| connection.is_fresh());
         let mut candidates = self.directory().candidates();
@@ -61,7 +62,7 @@ impl Pool {
         for address in &candidates {
             match self.at(address).await {
                 Ok(_) => return Ok(address.clone()),
-                // Wrong credentials, a broker that refuses: no other address makes it better.
+                // Another address will not help with wrong credentials or a rejected handshake.
                 Err(error) if error.class == millstream_cluster::ErrorClass::Fatal => return Err(error),
                 Err(error) => last = Some(error),
             }
@@ -73,18 +74,19 @@ impl Pool {
         self.open.remove(address);
     }
 
-    /// For when a request was given up on before its answer came: nothing more can be asked over that connection.
+    /// Closes all connections. One whose request was cancelled cannot be reused.
     pub(crate) fn hang_up(&mut self) {
         self.open.clear();
     }
 
-    /// The address of a broker that metadata has named.
+    /// Returns the address of a broker from the latest metadata.
     pub(crate) fn broker(&self, node: i32) -> Result<Address> {
         let unknown = || retry(NOT_SENT, format!("broker {node} is not known (yet)"));
         self.brokers.node(node).cloned().ok_or_else(unknown)
     }
 
-    /// The current controller. Brokers with ZooKeeper do not forward requests to it; with KRaft they name one that does.
+    /// Returns the address of the controller. ZooKeeper-based brokers do not forward requests to it; KRaft brokers name
+    /// a broker that does.
     pub(crate) async fn controller(&mut self) -> Result<Address> {
         let controller = self.metadata([]).await?.controller_id.0;
         match self.brokers.node(controller) {
@@ -94,12 +96,12 @@ impl Pool {
         }
     }
 
-    /// Metadata of these topics (never creating them); remembers where the brokers are.
+    /// Fetches the metadata of these topics without creating them, and stores the broker addresses.
     pub(crate) async fn metadata<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) -> Result<MetadataResponse> {
         self.ask_metadata(metadata::request(topics)).await
     }
 
-    /// The same of every topic that may be seen.
+    /// Fetches the metadata of every topic that the principal may describe.
     pub(crate) async fn all_metadata(&mut self) -> Result<MetadataResponse> {
         self.ask_metadata(metadata::request([]).with_topics(None)).await
     }

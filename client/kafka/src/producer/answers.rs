@@ -1,4 +1,4 @@
-//! What the answers of brokers mean for a producer.
+//! Handles broker responses for the producer.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Between two attempts to get a producer id.
+/// The backoff between two attempts to get a producer ID.
 const IDENTIFY_AGAIN: Duration = Duration::from_millis(20);
 
 impl NativeProducer {
@@ -52,7 +52,8 @@ impl NativeProducer {
         }
     }
 
-    /// Fails the producer if an error persists that is retried although the protocol does not call it retriable.
+    /// Bounds the retries of errors that the protocol does not define as retriable, and fails the producer if one
+    /// persists.
     fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
         if code == 0 {
             self.budget.succeeded();
@@ -115,7 +116,7 @@ impl NativeProducer {
         }
     }
 
-    /// Something was refused for its epoch.
+    /// Handles a request that was rejected for its producer epoch.
     fn decide(&mut self) {
         match &mut self.transaction {
             Some(transaction) => {
@@ -231,7 +232,7 @@ impl NativeProducer {
         }
     }
 
-    /// Whether what the caller waits for has come to its end.
+    /// Returns whether the operation that the caller is polling has completed.
     pub(super) fn outcome(&mut self) -> Step<()> {
         match self.ended.take() {
             Some(_) => Step::Done(()),

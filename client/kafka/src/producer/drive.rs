@@ -1,4 +1,4 @@
-//! Steps the cores of a producer: asks the brokers what is due.
+//! Drives the producer's state machines: sends the requests that are due.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, Result};
@@ -12,19 +12,19 @@ use super::{
 };
 use crate::polled::brokers::{CoordinatorType, Purpose};
 
-/// How often records are looked at that wait for too long.
+/// How often the delivery timeout is checked.
 const CHECK_DELIVERY: Duration = Duration::from_millis(100);
-/// What an answer belongs to.
+/// Identifies the request that a response belongs to.
 pub(super) enum Tag {
     Produce(Vec<Flight>),
-    /// InitProducerId without a transactional id.
+    /// InitProducerId without a transactional ID.
     Identify,
-    /// With the number of the transaction.
+    /// A coordinator request, with the round of its transaction.
     Coordinate(Call, u32),
 }
 
 impl NativeProducer {
-    /// Sends what can be sent and takes what has arrived, until neither is left.
+    /// Sends requests and handles responses until there are none left.
     pub(super) fn advance(&mut self, now: Instant) {
         self.accumulator.tick(now);
         loop {
@@ -58,7 +58,7 @@ impl NativeProducer {
         }
     }
 
-    /// Takes a new picture of the cluster over.
+    /// Applies new metadata to the accumulator.
     fn learn(&mut self, now: Instant) {
         if self.seen_version == self.brokers.version() {
             return;
@@ -78,7 +78,7 @@ impl NativeProducer {
         }
     }
 
-    /// True: something was asked, and a look at the connections is worth it.
+    /// Queues the requests that are due. Returns whether there are any, so that the connections must be polled.
     fn ask(&mut self, now: Instant) -> Result<bool> {
         if self.failed.is_some() {
             return Ok(false);
@@ -130,7 +130,7 @@ impl NativeProducer {
         self.transaction.as_ref()?.due(self.records(), now)
     }
 
-    /// Any broker gives out identities; one that will get records is asked.
+    /// Requests a producer ID. Any broker can serve this, so it uses one that will receive records.
     fn identify(&mut self, now: Instant) -> Result<bool> {
         let Some(node) = self.accumulator.any_leader() else {
             return Ok(false);
@@ -172,7 +172,8 @@ impl NativeProducer {
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
             let (names, id) = (&self.names, self.transactional_id.as_deref());
             let timeout = self.produce_timeout;
-            // The broker gives up on its replicas a little earlier, so that its error arrives.
+            // The broker's replication timeout is slightly shorter, so that its error arrives before the client times
+            // out.
             let replication_ms = i32::try_from(timeout.as_millis() * 5 / 6).unwrap_or(i32::MAX);
             channel.write(frame, Tag::Produce(flights), now + timeout, |body| {
                 let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
@@ -187,7 +188,7 @@ impl NativeProducer {
         }
     }
 
-    /// Asks a coordinator. False: it is being looked for, or connected to.
+    /// Sends a request to a coordinator. Returns `false` while the coordinator is being looked up or connected to.
     fn coordinate(&mut self, call: Call, now: Instant) -> Result<bool> {
         let (Some(transaction), Some(id)) = (&mut self.transaction, self.transactional_id.as_deref()) else {
             return Ok(false);
@@ -205,7 +206,7 @@ impl NativeProducer {
             return Ok(false);
         };
         if call == Call::Initialise && transaction.identity().is_none() {
-            // A broker that does not say so is told about each partition, which works everywhere.
+            // Unless the broker reports support, add partitions explicitly, which works with every version.
             let api_versions = channel.api_versions();
             let versions = api_versions.version(0, requests::PRODUCE_IMPLICIT).is_some()
                 && api_versions.version(26, requests::END_IMPLICIT).is_some()

@@ -1,9 +1,9 @@
-//! What an error of a broker means for records and transactions: one table.
+//! Classifies the broker errors of Produce and transaction requests.
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::connection::codes;
 
-/// What was asked of a broker.
+/// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     Produce,
@@ -20,7 +20,7 @@ pub(crate) enum Call {
 }
 
 impl Call {
-    /// For error messages.
+    /// Describes the request for error messages.
     pub(super) fn activity(self) -> &'static str {
         match self {
             Self::Initialise => "initialising transactions",
@@ -31,17 +31,17 @@ impl Call {
     }
 }
 
-/// What to do next.
+/// The producer's reaction to an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Done,
-    /// The same again after a pause.
+    /// Retry after a backoff.
     Again,
-    /// The same again, after asking who leads or coordinates.
+    /// Look up the leader or coordinator, then retry.
     Elsewhere,
     /// The batch is larger than the topic allows.
     Split,
-    /// The transaction has timed out, or somebody else has its id: only the coordinator knows.
+    /// The transaction has timed out or the producer was fenced. Only the coordinator knows which.
     Ambiguous,
     Failed(ErrorClass),
 }
@@ -52,19 +52,19 @@ pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
     use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
     use Verdict::{Again, Ambiguous, Done, Elsewhere, Failed, Split};
     match (call, code) {
-        // It has been there for long.
+        // A duplicate sequence number means that the batch was written earlier.
         (_, 0) | (C::Produce, DUPLICATE_SEQUENCE_NUMBER) => Done,
         (C::Produce, _) if codes::is_stale_metadata(code) || code == UNKNOWN_LEADER_EPOCH => Elsewhere,
         (C::Produce, MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE) => Split,
-        // For a leader, the one of the transaction, which it asks itself.
+        // In a Produce response, these refer to the transaction coordinator, which the leader contacts itself.
         (C::Produce, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) => Again,
         (_, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) | (C::CommitOffsets, REQUEST_TIMED_OUT) => Elsewhere,
         // After UNKNOWN_SERVER_ERROR the callers take the same precautions as after a lost response.
         _ if codes::is_transient(code) => Again,
-        // Because of another partition.
+        // Another partition of the request failed.
         (C::AddPartitions, OPERATION_NOT_ATTEMPTED) => Again,
         (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, INVALID_PRODUCER_EPOCH) => Ambiguous,
-        // INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING (the id has expired), PRODUCER_FENCED
+        // INVALID_PRODUCER_ID_MAPPING means that the transactional ID has expired.
         (_, INVALID_PRODUCER_EPOCH | INVALID_PRODUCER_ID_MAPPING | PRODUCER_FENCED) => Failed(Migrated),
         // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH
         (C::CommitOffsets, 22 | 25 | 82 | 110 | 113) => Failed(Migrated),
@@ -76,9 +76,10 @@ pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
         (_, 12 | 17 | 21 | 24 | 29 | 30 | 31 | 32 | 35 | 42 | 43 | 44 | 50 | 53 | 54 | 76 | 87) => Failed(Fatal),
         (C::Initialise, _) => Again,
         // This request or an earlier copy may have committed, or the transaction has timed out (INVALID_TXN_STATE). The
-        // committed offsets tell.
+        // committed offsets show which.
         (C::End, _) => Failed(Unknown),
-        // UNKNOWN_PRODUCER_ID, a real gap, TRANSACTION_ABORTABLE, whatever is new: its input has to be processed again.
+        // UNKNOWN_PRODUCER_ID, a real sequence gap, TRANSACTION_ABORTABLE or an unknown code: the input must be
+        // reprocessed.
         _ => Failed(AbortTransaction),
     }
 }
@@ -88,7 +89,7 @@ pub(crate) fn is_fatal_for_topic(code: i16) -> bool {
     !codes::is_transient(code)
 }
 
-/// The name Kafka gives a code, and what to do where that helps.
+/// Returns Kafka's name for an error code, with a remedy if there is one.
 pub(super) fn describe(code: i32) -> String {
     let name = codes::name(code);
     let hint = match code {

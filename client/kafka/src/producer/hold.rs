@@ -1,13 +1,14 @@
-//! How long the first records of a transaction are held back.
+//! An adaptive delay for the first records of a transaction.
 //!
-//! The coordinator says that a transaction has ended before its markers are written. A record of the next one that arrives in
-//! between waits inside the broker, for 20 ms at least, and everything behind it on the connection waits as well. A few
-//! milliseconds of patience avoid that; how many depends on the cluster, and shows in how long first records take.
+//! The coordinator confirms the end of a transaction before it has written the markers. If a record of the next
+//! transaction arrives in between, the broker parks it for at least 20 ms, which also blocks the rest of the
+//! connection. A delay of a few milliseconds avoids this. The right delay depends on the cluster, so it is adjusted
+//! from the latency of each transaction's first request.
 use std::time::{Duration, Instant};
 
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_millis(16);
-/// Brokers wait for 20 ms; an answer that took nearly as long has probably been through that.
+/// Brokers park a request for 20 ms, so one that took nearly as long was probably parked.
 const PARKED: Duration = Duration::from_millis(18);
 
 pub(super) struct Hold {
@@ -25,7 +26,7 @@ impl Hold {
         }
     }
 
-    /// A transaction has ended; gives until when the next one waits.
+    /// Records the end of a transaction, and returns when the next one may send.
     pub(super) fn ended(&mut self, now: Instant) -> Instant {
         self.first_sent = None;
         self.seen = false;
@@ -61,7 +62,7 @@ mod tests {
         let mut hold = Hold::new();
         let mut after = |took: u64| {
             hold.sent(start);
-            // Later requests say nothing.
+            // Later requests are ignored.
             hold.sent(start + ms(500));
             hold.answered(start + ms(took));
             hold.answered(start + ms(900));

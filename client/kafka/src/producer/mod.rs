@@ -1,7 +1,8 @@
-//! Writes records over our own connections, in transactions if the producer has a transactional id.
+//! The native producer, which is transactional if it has a transactional ID.
 //!
-//! `accumulator` knows what is to be sent and `transaction` what the coordinator is to be asked: both are stepped, without clock and
-//! I/O. `drive` steps them, `answers` brings the answers of the brokers. The thread that owns the producer does all of it.
+//! `accumulator` decides which batches to send, and `transaction` which coordinator requests; both are sans-I/O.
+//! `drive` sends their requests and `response_handler` feeds them the responses. All of this runs on the thread that
+//! owns the producer.
 mod accumulator;
 mod answers;
 mod drive;
@@ -36,11 +37,11 @@ use crate::{
     polled::{brokers::Brokers, timer::Timer},
 };
 
-/// How long a topic's partitions are waited for.
+/// How long to wait for the partitions of a topic.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long all brokers have to say that there is no such topic: new ones are not known everywhere at once.
+/// How long a topic must be reported as unknown before it counts as missing. A new topic takes time to propagate.
 const UNKNOWN_FOR: Duration = Duration::from_millis(500);
-/// The same, for a topic that records are waiting for.
+/// The same limit for a topic that has pending records.
 const GONE_FOR: Duration = Duration::from_secs(30);
 
 pub(crate) struct NativeProducer {
@@ -55,27 +56,27 @@ pub(crate) struct NativeProducer {
     budget: RetryBudget,
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
-    /// The picture of the cluster that the accumulator knows.
+    /// The metadata version that the accumulator has seen.
     seen_version: u64,
-    /// InitProducerId is on its way, without a transactional id.
+    /// Whether an InitProducerId request without a transactional ID is in flight.
     identifying: bool,
-    /// Not asked for before then.
+    /// The earliest time for the next such request.
     identify_at: Instant,
-    /// Largest record, for the error that says so.
+    /// The maximum record size, for error messages.
     request_bytes: usize,
     sizer: RecordSizer,
     check_delivery_at: Instant,
-    /// Partitions that the coordinator is being told about.
+    /// The partitions of the AddPartitionsToTxn request in flight.
     adding: Vec<(u32, i32)>,
     ended: Option<Ended>,
-    /// Records that are the reason of the error below.
+    /// The rejected records that caused `failed`.
     refused: Vec<RefusedRecord>,
-    /// The error that finished this producer.
+    /// The error that made this producer unusable.
     failed: Option<ClusterError>,
 }
 
 impl NativeProducer {
-    /// Connects when something is asked.
+    /// Creates a producer. Connections are opened on demand.
     pub(crate) fn new(
         shared: Arc<Shared>,
         config: &ProducerConfig,
@@ -119,7 +120,7 @@ impl NativeProducer {
         )
     }
 
-    /// Moves everything on, then tells what is wrong.
+    /// Performs pending I/O, then returns the producer's error if it has failed.
     fn step(&mut self) -> Result<()> {
         if self.failed.is_none() {
             self.advance(Instant::now());
@@ -142,7 +143,7 @@ impl NativeProducer {
         self.transaction.as_mut().ok_or_else(none)
     }
 
-    /// Waits for the partitions of a topic. `outdated`: a picture of the cluster that is not good enough.
+    /// Blocks until the partition count of a topic is known. Metadata with the version `outdated` is not accepted.
     fn count_partitions(&mut self, topic: TopicHandle, outdated: Option<u64>) -> Result<i32> {
         let start = Instant::now();
         let Some(name) = self.names.get(topic.0 as usize).cloned() else {
@@ -183,7 +184,7 @@ impl NativeProducer {
         }
     }
 
-    /// A record that nobody can write. The producer goes on with others.
+    /// Builds the error for a record that cannot be sent. The producer remains usable.
     #[cold]
     fn refused(&self, record: &ProducerRecord<'_>, pushed: Pushed) -> ClusterError {
         let partition = self.partition(record.topic.0, record.partition);
@@ -244,7 +245,7 @@ impl Producer for NativeProducer {
         match self.accumulator.push(record, timestamp) {
             Pushed::Taken => Ok(Sent::Queued),
             Pushed::Ripe => {
-                // What goes wrong is said by `serve`: this record has been taken.
+                // The record was accepted, so `serve` reports any error.
                 self.advance(Instant::now());
                 Ok(Sent::Queued)
             }
@@ -336,12 +337,12 @@ impl Producer for NativeProducer {
     fn poll_abort(&mut self) -> Result<Step<()>> {
         let transaction = self.transaction()?;
         if transaction.is_ready() {
-            // Its time-out has done it.
+            // The transaction has timed out and is already aborted.
             self.failed = None;
             return Ok(Step::Done(()));
         }
         if transaction.may_send() {
-            // An abort is how a failed transaction is ended.
+            // A failed transaction must still be aborted, so clear the error.
             transaction.abort();
             self.accumulator.discard();
             self.failed = None;

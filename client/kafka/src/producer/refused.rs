@@ -1,4 +1,5 @@
-//! Records that a broker has refused for what they are, as they are known again when their input is processed once more.
+//! Fingerprints the records that a broker rejected for their content, so that they are recognized when their input is
+//! reprocessed.
 use millstream_cluster::{
     RecordPrint, RefusedRecord, TopicPartition,
     codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
@@ -9,12 +10,13 @@ use crate::batch::{
     opened,
 };
 
-/// Whether the error is about the record alone, not its topic or producer.
+/// Returns whether the error concerns a record, as opposed to its topic or the producer.
 pub(super) fn is_about_records(code: i32) -> bool {
     matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
-/// Those that a refused batch may owe it to: the ones the broker has named by their places, or all of them.
+/// Returns the records that may have caused a batch to be rejected: those whose indexes the broker `named`, or else all
+/// of them.
 pub(super) fn refused(
     batch: &[u8],
     limit: usize,
@@ -65,7 +67,7 @@ mod tests {
 
     type Record<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
 
-    /// Which of the records are suspected, and whether it is certain.
+    /// Returns the index of each suspected record, and whether it is certainly the cause.
     fn suspects(records: &[Record<'_>], named: &[i32]) -> Vec<(usize, bool)> {
         let mut builder = Builder::new(Vec::new());
         for (timestamp, key, value) in records {

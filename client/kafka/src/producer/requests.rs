@@ -1,4 +1,4 @@
-//! Requests of a producer as they are written, and what their answers say.
+//! Encodes the producer's requests and decodes their responses.
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::{
     messages::{
@@ -26,20 +26,20 @@ use crate::{
     },
 };
 
-/// Versions of Produce. From 12 on a partition becomes part of a transaction by being written.
+/// Versions of Produce. From version 12, writing to a partition adds it to the transaction.
 pub(super) const PRODUCE: (i16, i16) = (7, 12);
 pub(super) const PRODUCE_IMPLICIT: (i16, i16) = (12, 12);
 pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
-/// From this version on the lengths in a Produce request are compact, and there are tagged fields.
+/// The first Produce version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 9;
-/// From 3 on a producer may name the identity it has.
+/// From version 3, the request may include the current producer ID and epoch.
 pub(super) const INITIALISE: (i16, i16) = (3, 5);
-/// A producer without transactions always asks for a new identity.
+/// A non-transactional producer always requests a new identity.
 pub(super) const INITIALISE_IDEMPOTENT: (i16, i16) = (0, 5);
-/// Higher ones are for brokers.
+/// Later versions are only for brokers.
 pub(super) const ADD_PARTITIONS: (i16, i16) = (1, 3);
 pub(super) const ADD_OFFSETS: (i16, i16) = (1, 4);
-/// From 5 on offsets become part of a transaction by being committed in it, and each end brings a new epoch.
+/// From version 5, committing offsets adds them to the transaction, and each EndTxn bumps the epoch.
 pub(super) const COMMIT_OFFSETS_IMPLICIT: (i16, i16) = (5, 5);
 pub(super) const COMMIT_OFFSETS_EXPLICIT: (i16, i16) = (3, 4);
 pub(super) const END_IMPLICIT: (i16, i16) = (5, 5);
@@ -47,7 +47,7 @@ pub(super) const END_EXPLICIT: (i16, i16) = (1, 4);
 
 const ALL_REPLICAS: i16 = -1;
 
-/// Writes a Produce request; batches are lent, not copied. They are sorted by topic.
+/// Encodes a Produce request without copying the batches, which must be sorted by topic.
 pub(super) fn produce<'a>(
     body: &mut Body,
     version: i16,
@@ -88,7 +88,7 @@ fn put_name(out: &mut BytesMut, version: i16, name: Option<&str>) {
     }
 }
 
-/// Of an array, or of bytes.
+/// Writes the length of an array or a byte string.
 fn put_length(out: &mut BytesMut, version: i16, length: usize) {
     match version >= FLEXIBLE {
         true => put_varint(out, length as u32 + 1),
@@ -96,23 +96,23 @@ fn put_length(out: &mut BytesMut, version: i16, length: usize) {
     }
 }
 
-/// Of a struct.
+/// Writes the tagged fields at the end of a struct.
 fn put_end(out: &mut BytesMut, version: i16) {
     if version >= FLEXIBLE {
         put_tags(out);
     }
 }
 
-/// What a broker adds to an error code.
+/// The details that accompany an error code in a Produce response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ErrorDetail {
     pub(super) message: Option<String>,
-    /// Places of the records in their batch that are the reason.
+    /// The indexes in the batch of the records that caused the error.
     pub(super) records: Vec<i32>,
 }
 
-/// Calls `each` with what became of every batch, and with what the broker has to say about a refusal. Gives for how many
-/// milliseconds it wants to be left alone.
+/// Decodes a Produce response, and calls `each` with the result and error details of every batch. Returns the throttle
+/// time in milliseconds.
 pub(super) fn produced<'a>(
     mut body: Bytes,
     version: i16,
@@ -125,7 +125,7 @@ pub(super) fn produced<'a>(
         let partitions = topic.partition_responses.iter();
         partitions.map(|partition| ((&**topic.name, partition.index), partition))
     });
-    // Brokers answer in an order of their own.
+    // The response may list partitions in any order.
     let mut answers: Vec<_> = answers.collect();
     answers.sort_unstable_by_key(|(place, _)| *place);
     for flight in flights {
@@ -226,7 +226,7 @@ pub(super) fn end(id: &str, producer: ProducerIdentity, commit: bool) -> EndTxnR
         .with_committed(commit)
 }
 
-/// The code of an answer, the worst of its partitions, and the identity to go on under, if there is one in it.
+/// Decodes a coordinator's response into its most significant error code and, if it has one, the new producer identity.
 pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(i16, Option<ProducerIdentity>)> {
     let identity = |code: i16, id: ProducerId, epoch: i16| {
         let identity = ProducerIdentity { id: id.0, epoch };
@@ -252,7 +252,7 @@ pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(
     answer.map_err(|_| malformed(&format!("{call:?}")))
 }
 
-/// Partitions that were not tried because of another one say so: the reason counts.
+/// Returns the first error code, preferring the cause to the OPERATION_NOT_ATTEMPTED of the other partitions.
 fn worst(codes: impl Iterator<Item = i16>) -> i16 {
     codes
         .filter(|code| *code != 0)

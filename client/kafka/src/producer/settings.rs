@@ -1,4 +1,4 @@
-//! What a producer reads from the properties.
+//! The settings of the native producer.
 use std::{ops::RangeInclusive, time::Duration};
 
 use millstream_cluster::Result;
@@ -13,14 +13,14 @@ const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 const FOR_EVER_MS: u64 = i32::MAX as u64;
 
-/// What is gathered before it is sent, and what is too much.
+/// The batching and size limits from the properties.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     limits: Limits,
     linger: Option<Duration>,
 }
 
-/// Finds a property by one of its names; gives the name as well.
+/// Looks up a producer property under any of its names, and returns the name that matched.
 struct Found<'a>(&'a Properties);
 
 impl<'a> Found<'a> {
@@ -36,7 +36,7 @@ impl<'a> Found<'a> {
             return Ok(None);
         };
         let number = text.parse().ok().filter(|number| range.contains(number));
-        // Without the value: nobody knows what was put there by mistake.
+        // Omit the value, which could be a misplaced secret.
         let wrong = || {
             fatal(
                 0,
@@ -60,7 +60,7 @@ impl<'a> Found<'a> {
         let Some((name, text)) = self.text(&["linger.ms", "queue.buffering.max.ms"]) else {
             return Ok(None);
         };
-        // librdkafka takes fractions.
+        // librdkafka accepts fractions.
         let ms = text.parse().ok().filter(|ms: &f64| (0.0..=900_000.0).contains(ms));
         let wrong = || fatal(0, format!("{name} is not a number from 0 to 900000"));
         Ok(Some(Duration::from_secs_f64(ms.ok_or_else(wrong)? / 1_000.0)))
@@ -86,7 +86,7 @@ impl<'a> Found<'a> {
             return Ok((codec, None));
         };
         match text.parse() {
-            // librdkafka: the codec's own default.
+            // As in librdkafka, -1 selects the codec's default.
             Ok(-1) => Ok((codec, None)),
             Ok(level) if levels.contains(&level) => Ok((codec, Some(level))),
             _ => Err(fatal(
@@ -103,12 +103,12 @@ impl<'a> Found<'a> {
 }
 
 impl Settings {
-    /// Reads `batch.size` (256 KiB if not set), `linger.ms`, `max.request.size` (1,048,576 bytes, as in Java), `buffer.memory`
-    /// (8 MiB for everything that is not acknowledged), `delivery.timeout.ms` (two minutes), `compression.type` (none) and its
-    /// level. [`Properties`] knows Java's names.
+    /// Reads `batch.size` (default 256 KiB), `linger.ms`, `max.request.size` (1,048,576 bytes, as in Java),
+    /// `buffer.memory` (8 MiB for all unacknowledged records), `delivery.timeout.ms` (two minutes), `compression.type`
+    /// (none) and its level. [`Properties`] translates Java's names.
     ///
     /// # Errors
-    /// `Fatal` for a value that cannot be, with its bounds.
+    /// `Fatal` for an invalid value, with the allowed range.
     pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
         let found = Found(properties);
         let request_bytes = found.bytes(&["message.max.bytes"], 1_000, MIB)?;
@@ -145,8 +145,10 @@ impl Settings {
         })
     }
 
-    /// `transaction`: its time-out. The coordinator gives up then, and so do its records; and as nobody sees them before the
-    /// commit, they may wait longer for others.
+    /// Returns the limits for a producer with this transaction timeout, if any.
+    ///
+    /// The timeout also caps the delivery timeout, because the coordinator aborts the transaction then. Transactional
+    /// records linger longer, since they are invisible until the commit anyway.
     pub(super) fn limits(&self, transaction: Option<Duration>) -> Limits {
         let linger_ms = if transaction.is_some() { 50 } else { 5 };
         Limits {

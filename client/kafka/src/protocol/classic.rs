@@ -1,4 +1,5 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: what a member of a classic group says, and what the answers mean.
+//! Builds the JoinGroup, SyncGroup, Heartbeat and LeaveGroup requests of a classic group, and interprets their
+//! responses.
 use bytes::Bytes;
 use kafka_protocol::{
     messages::{
@@ -19,13 +20,13 @@ use crate::{
     protocol::text,
 };
 
-// From the first version with `group.instance.id` on.
+// Each range starts at the first version with `group.instance.id`.
 pub(crate) const JOIN: (i16, i16) = (5, 9);
 pub(crate) const SYNC: (i16, i16) = (3, 5);
 pub(crate) const BEAT: (i16, i16) = (3, 4);
 pub(crate) const LEAVE: (i16, i16) = (3, 5);
 
-/// The kind of group that brokers understand the subscriptions of: they keep the offsets of what is subscribed to.
+/// Brokers parse the subscriptions of this protocol type, and retain the offsets of subscribed topics.
 const PROTOCOL_TYPE: &str = "consumer";
 
 fn group(group_id: &str) -> GroupId {
@@ -36,7 +37,7 @@ fn instance(identity: &ClassicIdentity) -> Option<StrBytes> {
     identity.instance_id.as_deref().map(text)
 }
 
-/// As people know the member.
+/// Returns the name of a member for error messages.
 fn name(identity: &ClassicIdentity) -> &str {
     match &identity.instance_id {
         Some(id) => id,
@@ -147,7 +148,7 @@ pub(crate) fn leave_request(group_id: &str, identity: &ClassicIdentity) -> Leave
 }
 
 pub(crate) fn left(group_id: &str, identity: &ClassicIdentity, answer: &LeaveGroupResponse) -> Result<ClassicResponse> {
-    // The request as a whole, then its only member.
+    // Check the top-level error code, then that of the only member.
     let codes = [answer.error_code]
         .into_iter()
         .chain(answer.members.iter().map(|member| member.error_code));
@@ -167,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    /// As it arrives on the other side.
+    /// Encodes and decodes a message.
     fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes, version).unwrap();

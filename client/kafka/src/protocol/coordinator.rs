@@ -1,4 +1,4 @@
-//! FindCoordinator: one key, and from version 4 on lists of them.
+//! FindCoordinator for a single key. Version 4 and later wrap the key in a list.
 pub(crate) use kafka_protocol::messages::{
     FindCoordinatorRequest as Request, FindCoordinatorResponse as Response,
     find_coordinator_response::Coordinator as Found,
@@ -7,7 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 
 pub(crate) const VERSIONS: (i16, i16) = (3, 4);
 const WITH_LISTS: i16 = 4;
-/// The kind of key that names a group.
+/// The key type of a group.
 pub(crate) const GROUP: i8 = 0;
 
 pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
@@ -21,7 +21,7 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
     }
 }
 
-/// None: the answer to a list is empty.
+/// Returns `None` if the response lists no coordinator.
 pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
     if version >= WITH_LISTS {
         return response.coordinators.into_iter().next();

@@ -1,4 +1,4 @@
-//! What a broker, or something that is none, may answer.
+//! Fuzz tests for the decoders of group responses.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ fn the_decoder_of_heartbeat_answers_takes_any_bytes() {
         let mut from = Bytes::copy_from_slice(bytes);
         if let Ok(answer) = decode_response(&mut from) {
             let tasks = answer.response.assigned.map_or(0, |lists| lists.active.len());
-            // Lengths are not believed: nothing is larger than what came.
+            // Declared lengths are not trusted, so the result is never larger than the input.
             assert!(tasks <= bytes.len());
         }
     });

@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (key 89), version 0: what a group consists of, and what it believes of its members.
+//! StreamsGroupDescribe (key 89), version 0: the topology, members and assignments of a group.
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_cluster::{MemberDescription, SubtopologyDescription, TaskLists, TopicInfo, TopologyDescription};
 
@@ -21,11 +21,11 @@ pub(crate) const FRAME: Frame = Frame {
 
 pub(crate) fn encode_request(group_id: &str, out: &mut BytesMut) {
     put_array(out, &[group_id], |out, id| put_string(out, id));
-    out.put_u8(0); // nobody asks what we may do with the group
+    out.put_u8(0); // include_authorized_operations
     put_tags(out);
 }
 
-/// A group with its error, if there is one.
+/// The description of a group, or its error.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) error_code: i16,
@@ -34,7 +34,7 @@ pub(crate) struct Group {
     pub(crate) members: Vec<Member>,
 }
 
-/// A member with where it connects from.
+/// A member and its client host.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Member {
     pub(crate) id: String,

@@ -22,7 +22,7 @@ pub(crate) const FRAME: Frame = Frame {
 };
 const NULL: i8 = -1;
 const PRESENT: i8 = 1;
-/// The only topology epoch there is: topologies cannot be updated yet.
+/// The epoch is constant, because brokers do not support topology updates yet.
 const TOPOLOGY_EPOCH: i32 = 0;
 
 pub(crate) fn encode_request(group_id: &str, request: &HeartbeatRequest, out: &mut BytesMut) {
@@ -68,7 +68,7 @@ fn put_topology(out: &mut BytesMut, topology: &TopologyDescription) {
 fn put_subtopology(out: &mut BytesMut, part: &SubtopologyDescription) {
     put_string(out, &part.id);
     put_array(out, &part.source_topics, |out, name| put_string(out, name));
-    put_varint(out, 1); // patterns of source topics: refused by brokers
+    put_varint(out, 1); // source topic patterns: rejected by brokers
     put_array(out, &part.state_changelog_topics, put_topic);
     put_array(out, &part.repartition_sink_topics, |out, name| put_string(out, name));
     put_array(out, &part.repartition_source_topics, put_topic);
@@ -97,7 +97,7 @@ fn put_pair(out: &mut BytesMut, (key, value): &(String, String)) {
     put_tags(out);
 }
 
-/// All three lists or none, as the broker demands.
+/// Writes all three lists or none, as the broker requires.
 fn put_task_lists(out: &mut BytesMut, lists: Option<&TaskLists>) {
     let Some(lists) = lists else {
         out.put_slice(&[0, 0, 0]);
@@ -121,13 +121,13 @@ fn put_tasks(out: &mut BytesMut, tasks: &[TaskId]) {
     });
 }
 
-/// An answer with its error, if it is one.
+/// A decoded response, including its error code.
 #[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) error_code: i16,
     pub(crate) error_message: Option<String>,
     pub(crate) response: HeartbeatResponse,
-    /// Who answers queries for which partitions; None: unchanged.
+    /// The query endpoints and their partitions, or `None` if they are unchanged.
     pub(crate) endpoints: Option<Vec<QueryEndpoint>>,
 }
 

@@ -1,4 +1,5 @@
-//! Bytes of the requests: streams groups by hand (no crate has them), offsets through `kafka-protocol`.
+//! Encodes and decodes group requests. Streams group messages are hand-written, because no crate has them; the others
+//! use `kafka-protocol`.
 pub(crate) mod classic;
 pub(crate) mod coordinator;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetFetch: by topic name, with member id and epoch (or generation, in a classic group).
+//! OffsetCommit and OffsetFetch, by topic name, with the member ID and the member epoch or classic generation.
 use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
@@ -13,9 +13,9 @@ use crate::{
     protocol::text,
 };
 
-/// Older versions than 9 are refused for streams groups (commit), newer ones need topic ids. 7 can wait for open transactions.
+/// Streams groups reject commits before version 9, and later versions need topic IDs. Version 7 adds `require_stable`.
 pub(crate) const VERSIONS: (i16, i16) = (7, 9);
-/// From 8 on a fetch is about a list of groups.
+/// The first OffsetFetch version that takes a list of groups.
 const WITH_GROUPS: i16 = 8;
 const NO_EPOCH: i32 = -1;
 
@@ -40,7 +40,7 @@ pub(crate) fn commit_request(identity: &GroupIdentity, offsets: &[OffsetToCommit
         .with_topics(topics.collect())
 }
 
-/// The first refused partition makes the whole commit fail, as it does in the broker for a stale epoch.
+/// Fails the whole commit at the first rejected partition, as the broker does for a stale epoch.
 pub(crate) fn commit_response(group_id: &str, response: &OffsetCommitResponse) -> Result<()> {
     let what = format!("committing an offset of group {group_id}");
     for topic in &response.topics {
@@ -52,7 +52,7 @@ pub(crate) fn commit_response(group_id: &str, response: &OffsetCommitResponse) -
     Ok(())
 }
 
-/// `partitions`: None asks for all.
+/// Requests all partitions if `partitions` is `None`.
 pub(crate) fn fetch_request(
     version: i16,
     group_id: &str,
@@ -86,7 +86,7 @@ pub(crate) fn fetch_request(
         };
         topics.map(topic).collect()
     });
-    // Member and epoch: both or neither, or the broker fails with an unknown error.
+    // Set both the member ID and the epoch or neither; otherwise the broker fails with an unknown error.
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(group_id)
         .with_member_id(identity.map(|identity| text(&identity.member_id)))
@@ -95,7 +95,7 @@ pub(crate) fn fetch_request(
     request.with_groups(vec![group])
 }
 
-/// What an answer says of the only group that was asked for, in the form of the newer versions.
+/// Extracts the single requested group, converting older versions to the current form.
 fn only_group(version: i16, response: OffsetFetchResponse) -> Option<OffsetFetchResponseGroup> {
     if version >= WITH_GROUPS {
         return response.groups.into_iter().next();
@@ -116,7 +116,7 @@ fn only_group(version: i16, response: OffsetFetchResponse) -> Option<OffsetFetch
     Some(group.with_topics(topics.collect()))
 }
 
-/// Partitions without a committed offset are left out.
+/// Omits partitions without a committed offset.
 pub(crate) fn fetch_response(
     version: i16,
     group_id: &str,
@@ -155,7 +155,7 @@ pub(crate) fn fetch_response(
     Ok(offsets)
 }
 
-/// Groups by topic, in order of name and partition.
+/// Groups items by topic, sorted by topic name and partition.
 fn by_topic<'a, T>(items: &'a [T], partition: impl Fn(&'a T) -> &'a TopicPartition) -> Vec<(&'a str, Vec<&'a T>)> {
     let mut sorted: Vec<&T> = items.iter().collect();
     sorted.sort_by(|a, b| partition(a).cmp(partition(b)));
@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    /// As it arrives on the other side.
+    /// Encodes and decodes a message.
     fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes, version).unwrap();

@@ -1,7 +1,7 @@
 //! Kafka's flexible encoding: compact strings and arrays, tagged fields, nullable structs.
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The bytes do not have the form they should have.
+/// A decoding error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 pub(crate) type Decoded<T> = Result<T, Malformed>;
@@ -31,7 +31,7 @@ pub(crate) fn put_array<T>(out: &mut BytesMut, items: &[T], mut put: impl FnMut(
     items.iter().for_each(|item| put(out, item));
 }
 
-/// No tagged field is defined in version 0 of anything here.
+/// Writes an empty tagged field section. Version 0 of these messages defines no tags.
 pub(crate) fn put_tags(out: &mut BytesMut) {
     out.put_u8(0);
 }
@@ -92,14 +92,14 @@ pub(crate) fn get_nullable_array<T>(
     let Some(length) = get_varint(from)?.checked_sub(1) else {
         return Ok(None);
     };
-    // Every element has at least a byte, so a length beyond the rest is damage, not a reason to allocate.
+    // Every element takes at least one byte, so reject a longer count before allocating.
     if length as usize > from.len() {
         return Err(Malformed);
     }
     (0..length).map(|_| get(from)).collect::<Decoded<_>>().map(Some)
 }
 
-/// A struct that may be missing.
+/// Reads a nullable struct.
 pub(crate) fn get_nullable<T>(from: &mut Bytes, get: impl FnOnce(&mut Bytes) -> Decoded<T>) -> Decoded<Option<T>> {
     if get_i8(from)? < 0 {
         Ok(None)
@@ -112,7 +112,7 @@ pub(crate) fn get_array<T>(from: &mut Bytes, get: impl FnMut(&mut Bytes) -> Deco
     get_nullable_array(from, get)?.ok_or(Malformed)
 }
 
-/// Skips tagged fields: newer brokers may send some.
+/// Skips tagged fields, which newer brokers may send.
 pub(crate) fn skip_tags(from: &mut Bytes) -> Decoded<()> {
     for _ in 0..get_varint(from)? {
         get_varint(from)?;

@@ -1,4 +1,4 @@
-//! Heartbeats as a Kafka 4.3.1 broker and its Java client put them on the wire, byte for byte.
+//! Test vectors for heartbeats, captured from a Kafka 4.3.1 broker and its Java client.
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -70,11 +70,11 @@ fn check_request(correlation: i32, client: &'static str, group: &str, request: &
     assert_eq!(encoded[4..], bytes(hex));
 }
 
-/// The answer, with all bytes read; its header has only the correlation id and no tags.
+/// Decodes a response and checks that no bytes remain. Its header has only the correlation ID and no tags.
 fn decode(correlation: i32, hex: &str) -> Response {
     let mut frame = Bytes::from(bytes(hex));
     assert_eq!((frame.get_i32(), frame.get_u8()), (correlation, 0));
-    // Cut anywhere, it is damage and not a panic.
+    // Truncation at any position is an error, not a panic.
     for cut in 0..frame.len() {
         assert!(decode_response(&mut frame.slice(..cut)).is_err(), "cut at {cut}");
     }

@@ -1,4 +1,4 @@
-//! Reads partitions through librdkafka: each has a queue of its own, so holding one back holds back no other.
+//! The librdkafka consumer. Each partition has its own queue, so pausing one does not block the others.
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
 use millstream_cluster::{
@@ -16,40 +16,44 @@ use crate::{consumer::errors::truncated, leader_epochs::LeaderEpochs, wire::Wire
 const PARTITION_EOF: i32 = -191;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// How long a leader may take to say where its log begins and ends.
+/// The timeout for querying a partition's start and end offsets.
 const BOUNDS_MS: i32 = 1_000;
 
-/// One partition we read.
+/// An assigned partition.
 struct Assigned {
     queue: PartitionQueue,
-    /// What has arrived and was not asked for yet.
+    /// Records and errors that have arrived but have not been delivered.
     later: VecDeque<Piece>,
     /// The generation of [`LogChecks`] by which `later` and `end` had arrived.
     arrived: u64,
     epochs: LeaderEpochs,
-    /// The leader epoch of the last delivered record and the offset after it, until a later epoch has them validated.
+    /// The leader epoch of the last delivered record and the offset after it. They are validated when a later epoch
+    /// appears.
     unvalidated: Option<(i32, i64)>,
-    /// The end behind all that has arrived, until it is told. librdkafka tells of each end once.
+    /// The end of the partition after the buffered records, kept until it is delivered, because librdkafka reports each
+    /// end only once.
     end: Option<i64>,
-    /// The offset behind the last record that has arrived; at the beginning, where reading begins.
+    /// The offset after the last record that has arrived, or the start offset.
     next: i64,
-    /// A damaged batch, and how often it has come.
+    /// The offset of a corrupt batch, and how often it has been fetched.
     damaged: Option<(i64, u32)>,
 }
 
-/// A damaged batch is asked for so often: it may have been damaged on its way only.
+/// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const TRIES: u32 = 3;
 
 enum Piece {
     Records(Vec<Message>),
     Failed(RawError),
-    /// The batch with this offset has a wrong checksum. librdkafka would go on behind it.
+    /// The batch at this offset has a wrong checksum. librdkafka would skip it.
     Damaged(i64, RawError),
 }
 
 impl Assigned {
-    /// What has arrived, cut at its errors. `spare` is empty before and after. An end with records behind it is none any
-    /// more: while nobody asks, every fetch that catches up brings one. Returns whether anything has arrived.
+    /// Moves messages from librdkafka's queue into `later`, split at errors, and returns whether there were any.
+    ///
+    /// `spare` is empty before and after. An end-of-partition event is dropped if records follow it: while the
+    /// partition is paused, every fetch that catches up adds one.
     fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<bool, RawError> {
         self.queue.take(max, spare)?;
         let any = !spare.is_empty();
@@ -99,11 +103,11 @@ impl Assigned {
 
 /// A consumer of assigned partitions.
 pub(super) struct RdConsumer {
-    // Queues before the client they were made from.
+    // Declared before `handle`, so that the queues are dropped before their client.
     partitions: FxHashMap<TopicPartition, Assigned>,
     handle: ConsumerHandle,
     checks: LogChecks,
-    /// Room for the next batch, so that an idle poll allocates nothing.
+    /// A reusable buffer, so that an idle poll does not allocate.
     spare: Vec<Message>,
 }
 
@@ -141,7 +145,7 @@ impl RdConsumer {
         })
     }
 
-    /// The position does not move over a damaged batch: it is asked for again, and if it stays damaged, a person has to look.
+    /// Fetches a corrupt batch again instead of skipping it, and fails if the corruption persists.
     fn read_again(&mut self, partition: &TopicPartition, offset: i64, error: RawError) -> Result<Fetched> {
         let damaged = self.partitions.get(partition).and_then(|assigned| assigned.damaged);
         let times = damaged
@@ -212,7 +216,7 @@ impl RdConsumer {
                     if error.class != ErrorClass::Retry {
                         return Err(error);
                     }
-                    // librdkafka tries again by itself; the caller would do nothing else.
+                    // librdkafka retries automatically, so the caller has nothing to do.
                     tracing::warn!(%error, topic = %partition.topic, partition = partition.partition);
                     log.last_error = Some(error.message);
                 }
@@ -249,7 +253,7 @@ impl Consumer for RdConsumer {
     }
 
     fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
-        // Assigning anew forgets what was prefetched, by librdkafka's version numbers of the assignment.
+        // Reassigning discards prefetched records, because librdkafka versions each assignment.
         self.assign(partition, StartOffset::At(offset))
     }
 

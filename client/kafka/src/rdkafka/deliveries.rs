@@ -1,7 +1,8 @@
-//! What delivery reports said: the highest offset of each partition, the first failure, and records refused for what they are.
+//! Collects delivery reports: the highest offset of each partition, the first failure, and records rejected for their
+//! content.
 use millstream_cluster::RecordPrint;
 
-/// Refusals that are kept; others are reported again when their input is processed once more.
+/// The maximum number of rejected records to keep. Others are reported again when their input is reprocessed.
 const MOST_REFUSED: usize = 10_000;
 
 /// An undeliverable record.
@@ -14,18 +15,19 @@ pub(super) struct Undelivered {
     pub(super) count: u64,
 }
 
-/// Filled by one report per record: an index and a comparison, no hashing, no allocation once a partition is known.
+/// The accumulated delivery reports. There is one per record, so recording it neither hashes nor, for a known
+/// partition, allocates.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
-    /// By topic number and partition; -1: nothing new.
+    /// Indexed by topic number and partition; -1 if unchanged.
     highest: Vec<Vec<i64>>,
-    /// Partitions with something new.
+    /// The partitions that have a new offset.
     changed: Vec<(u32, i32)>,
     failure: Option<Undelivered>,
     refused: Vec<Refused>,
 }
 
-/// A record that brokers take from nobody.
+/// A record that a broker rejected for its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) topic: u32,
@@ -50,7 +52,7 @@ impl Deliveries {
             }
             return;
         }
-        // No offset: the broker had the batch already and did not say where.
+        // The broker omits the offset of a duplicate batch.
         let (Ok(index), true) = (usize::try_from(partition), offset >= 0) else {
             return;
         };
@@ -73,8 +75,7 @@ impl Deliveries {
         *highest = offset.max(*highest);
     }
 
-    /// The first failure since the last call.
-    /// A report of [`report`](Self::report) was about the record itself.
+    /// Remembers a record whose [`report`](Self::report) was an error about its content.
     pub(super) fn refuse(&mut self, refused: Refused) {
         if self.refused.len() < MOST_REFUSED {
             self.refused.push(refused);
@@ -89,7 +90,7 @@ impl Deliveries {
         self.failure.take()
     }
 
-    /// Highest offset of each partition since the last call.
+    /// Calls `f` with the highest offset of each partition since the last call.
     pub(super) fn take_highest(&mut self, f: &mut dyn FnMut(u32, i32, i64)) {
         for (topic, partition) in self.changed.drain(..) {
             let slot = self

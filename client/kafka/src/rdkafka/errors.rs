@@ -1,31 +1,30 @@
-//! Which error of which call means what: one table.
+//! Classifies librdkafka's errors and builds their messages.
 use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use super::ffi::RawError;
 use crate::connection::codes;
 
-/// What was attempted.
+/// The operation that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
-    /// Making a client, assigning, resolving topics.
+    /// Creating a client, assigning partitions or resolving topics.
     Setup,
     Fetch,
-    /// A record could not be queued or delivered.
-    /// Handing a record to the client.
+    /// Queuing a record.
     Send,
-    /// What became of records that the client had taken.
+    /// Delivering records that were queued.
     Produce,
     InitTransactions,
     BeginTransaction,
     SendOffsets,
     Commit,
     Abort,
-    /// An error event of the client that belongs to no call. Never a reason to end anything: the client goes on by itself, and what
-    /// it cannot do shows in the calls. A connection that breaks in the middle of a handshake looks like a wrong password.
+    /// An error event that belongs to no call. It is never fatal: the client retries automatically, and a lasting
+    /// failure shows in the calls. A connection that breaks during the handshake is reported like a wrong password.
     Client,
 }
 
-/// Authorization, authentication, versions, arguments: a person has to act.
+/// Authorization, authentication, version and argument errors, which need an operator.
 const NEEDS_A_PERSON: [i32; 15] = [
     29,   // TOPIC_AUTHORIZATION_FAILED
     30,   // GROUP_AUTHORIZATION_FAILED
@@ -43,28 +42,28 @@ const NEEDS_A_PERSON: [i32; 15] = [
     -186, // _INVALID_ARG
     -181, // _SSL
 ];
-/// A newer incarnation has our transactional id. INVALID_PRODUCER_ID_MAPPING (the id has expired on the broker) counts
-/// as well: only a new producer, after a new start of the tasks, can go on.
+/// A newer producer has the transactional ID. This includes INVALID_PRODUCER_ID_MAPPING (the ID has expired), which
+/// also needs a new producer and a restart of the tasks.
 const FENCED: [i32; 4] = [47, 49, 90, -144];
-/// The group does not know us under this epoch: ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
+/// The group does not know the member under this epoch: ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
 /// FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH.
 const NOT_OUR_TASKS: [i32; 5] = [22, 25, 82, 110, 113];
-/// The record or its topic will not become better by trying again: MSG_SIZE_TOO_LARGE, INVALID_TOPIC,
-/// RECORD_LIST_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD, and topics or partitions that do not exist.
+/// Errors about the record or its topic that a retry cannot fix: MSG_SIZE_TOO_LARGE, INVALID_TOPIC,
+/// RECORD_LIST_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD, and missing topics or partitions.
 const UNDELIVERABLE: [i32; 9] = [10, 17, 18, 32, 87, 3, -188, -190, -148];
-/// A partition that the topic does not have: the client knows it before it takes the record.
+/// The topic has no such partition. The client detects this before it queues the record.
 const UNKNOWN_PARTITION: i32 = -190;
 /// _AUTO_OFFSET_RESET, OFFSET_OUT_OF_RANGE, _LOG_TRUNCATION.
 const NO_SUCH_OFFSET: [i32; 3] = [-140, 1, -139];
 /// _BAD_MSG: a batch whose checksum is wrong.
 pub(super) const DAMAGED: i32 = -199;
 const NO_SUCH_TOPIC: [i32; 3] = [3, -188, -190];
-/// _STATE: we asked for what the client does not do now, which is a mistake of ours. Only sending is refused as well because a
-/// record before it was not delivered in time, of which the error event is still on its way to us.
+/// _STATE: the call is invalid in the client's current state, which is a bug in this crate. The exception is sending,
+/// which also fails this way after an earlier record has timed out and before that error has been polled.
 const WRONG_STATE: i32 = -172;
 const TIMEOUTS: [i32; 3] = [-185, 7, -192];
 
-/// Whether it is about the record alone, and not about its topic, the producer or the broker.
+/// Returns whether the error concerns the record, as opposed to its topic, the producer or the broker.
 pub(super) fn refuses_record(code: i32) -> bool {
     matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
@@ -85,18 +84,18 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
         Call::Setup => ErrorClass::Fatal,
         Call::Fetch if NO_SUCH_OFFSET.contains(&code) => ErrorClass::Corrupted,
         Call::Fetch if NO_SUCH_TOPIC.contains(&code) || code == DAMAGED => ErrorClass::Fatal,
-        // librdkafka goes on by itself after everything else: lost connections, leaders that move.
+        // librdkafka retries everything else, such as lost connections and leader changes.
         Call::Fetch | Call::Client => ErrorClass::Retry,
         Call::Send if refuses_record(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,
         Call::Send | Call::Produce if UNDELIVERABLE.contains(&code) => ErrorClass::Fatal,
-        // The record is lost to this producer: its input has to be processed again.
+        // This producer cannot deliver the record, so its input must be reprocessed.
         Call::Send | Call::Produce => ErrorClass::AbortTransaction,
         Call::InitTransactions if error.fatal => ErrorClass::Fatal,
         Call::InitTransactions => ErrorClass::Retry,
         Call::SendOffsets if NOT_OUR_TASKS.contains(&code) => ErrorClass::Migrated,
         Call::BeginTransaction | Call::SendOffsets | Call::Abort => ErrorClass::AbortTransaction,
         Call::Commit if NOT_OUR_TASKS.contains(&code) => ErrorClass::Migrated,
-        // librdkafka refused before it asked the coordinator to commit.
+        // librdkafka failed before it sent EndTxn.
         Call::Commit if error.requires_abort && code != INVALID_TXN_STATE => ErrorClass::AbortTransaction,
         // The coordinator may have committed: read the committed offsets.
         Call::Commit => ErrorClass::Unknown,
@@ -111,7 +110,7 @@ pub(super) fn truncation_offset(error: &RawError) -> Option<i64> {
     rest.split(' ').next()?.parse().ok()
 }
 
-/// The right that is missing, where the broker's answer is about one.
+/// Returns the missing ACL, if the code is an authorization error.
 fn missing_right(call: Call, code: i32) -> Option<&'static str> {
     match (code, call) {
         (29, Call::Send | Call::Produce) => Some("the right WRITE on the topic"),
@@ -214,13 +213,13 @@ mod tests {
             (Call::Send, error(10), Refused),
             (Call::Send, error(-190), Refused),
             (Call::Send, error(-172), AbortTransaction),
-            // A connection broke during the handshake of SASL, with a right password.
+            // The connection broke during the SASL handshake, although the password is correct.
             (Call::Client, error(-169), Retry),
             (Call::Client, error(30), Retry),
             (Call::Fetch, error(-199), Fatal),
             (Call::Produce, error(10), Fatal),
             (Call::Produce, error(-192), AbortTransaction),
-            // Row R04: an instance that had been frozen for longer than records may take ended instead of starting anew.
+            // An instance that was frozen for longer than the delivery timeout must recover, not fail.
             (Call::Produce, error(-172), AbortTransaction),
             (Call::BeginTransaction, error(-172), Fatal),
             (Call::Commit, error(-172), Fatal),

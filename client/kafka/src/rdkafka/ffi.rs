@@ -1,12 +1,12 @@
-//! librdkafka behind safe types: the only file of the project that contains `unsafe`.
+//! Safe wrappers around librdkafka. This is the only file in the project that contains `unsafe`.
 //!
-//! Rules that make it sound, referred to below:
-//! - **Owner**: everything made from a client (queue, topic, message) holds an `Arc` of its [`Handle`], so the client
-//!   outlives it. librdkafka's handles may be used from any thread.
-//! - **Callbacks**: the wake-up, log, error and request callbacks may run on librdkafka's threads and touch only `Sync` state.
-//!   Delivery reports run inside `rd_kafka_poll`, `flush` and the transaction calls of the thread that owns the
-//!   [`ProducerHandle`], never elsewhere while it lives; they alone touch [`Deliveries`] then.
-//! - **Codes**: error codes are read as integers: a broker may send a code that the bindings' enum does not know.
+//! The safety comments refer to these rules:
+//! - **Owner**: everything created from a client (queue, topic, message) holds an `Arc` of its [`Handle`], so the
+//!   client outlives it. librdkafka's handles may be used from any thread.
+//! - **Callbacks**: the wake-up, log, error and request callbacks may run on librdkafka's threads, and touch only
+//!   `Sync` state. While a [`ProducerHandle`] exists, delivery reports run only inside `rd_kafka_poll`, `flush` and the
+//!   transaction calls of the thread that owns it, and have exclusive access to [`Deliveries`] during those calls.
+//! - **Codes**: error codes are read as integers, because a broker may send a code that the bindings' enum lacks.
 use std::{
     cell::UnsafeCell,
     ffi::{CStr, CString, c_char, c_int, c_void},
@@ -29,19 +29,19 @@ use super::{
     unanswered::Unanswered,
 };
 
-/// How long destroying a client may take before it is reported; it goes on in the background.
+/// How long destroying a client may take before a warning is logged. It continues in the background.
 const DESTROY_DEADLINE: Duration = Duration::from_secs(10);
 
 unsafe extern "C" {
-    // Declared here as well because the bindings give an enum, which an unknown code would make invalid.
+    // Redeclared because the bindings return an enum, for which an unknown code would be an invalid value.
     #[link_name = "rd_kafka_error_code"]
     fn error_code(error: *const sys::rd_kafka_error_t) -> c_int;
-    // The same for an argument: the code of a broker may be none of the enum's.
+    // Redeclared because the bindings take that enum as the argument.
     #[link_name = "rd_kafka_err2str"]
     fn error_text(code: c_int) -> *const c_char;
 }
 
-/// What a call of librdkafka reports.
+/// An error from librdkafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RawError {
     pub(super) code: i32,
@@ -61,7 +61,7 @@ impl RawError {
     }
 }
 
-/// librdkafka's words for a code.
+/// Returns librdkafka's description of an error code.
 pub(super) fn describe(code: i32) -> String {
     // SAFETY: takes any integer; the text is static.
     unsafe { text(error_text(code)) }
@@ -69,20 +69,20 @@ pub(super) fn describe(code: i32) -> String {
 
 type Result<T> = std::result::Result<T, RawError>;
 
-/// API key.
+/// The API key of Metadata.
 const METADATA: i16 = 3;
 const INVALID_ARG: i32 = -186;
 const NO_ERROR: sys::rd_kafka_resp_err_t = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR;
-/// What librdkafka knows our request callbacks as.
+/// The name of the request interceptors.
 const NAME: &CStr = c"millstream";
 
-/// Takes an error object over and frees it; null is success.
+/// Converts and frees an error object. Null means success.
 fn check(error: *mut sys::rd_kafka_error_t) -> Result<()> {
     let Some(error) = NonNull::new(error) else {
         return Ok(());
     };
-    // SAFETY: a non-null error object returned by librdkafka belongs to us, is valid until destroyed, and is
-    // destroyed exactly once, here; its string is copied before.
+    // SAFETY: the caller owns a non-null error object from librdkafka. It is valid until it is destroyed, which happens
+    // exactly once, here, after its string is copied.
     unsafe {
         let raw = error.as_ptr();
         let described = RawError {
@@ -97,15 +97,15 @@ fn check(error: *mut sys::rd_kafka_error_t) -> Result<()> {
     }
 }
 
-/// Copies a C string; null gives "".
+/// Copies a C string, or returns an empty string for null.
 ///
 /// # Safety
-/// `string` is null or points to a NUL-terminated string that lives during the call.
+/// `string` must be null or point to a NUL-terminated string that is valid during the call.
 unsafe fn text(string: *const c_char) -> String {
     if string.is_null() {
         return String::new();
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { CStr::from_ptr(string) }.to_string_lossy().into_owned()
 }
 
@@ -113,7 +113,7 @@ fn c_string(text: &str) -> Result<CString> {
     CString::new(text).map_err(|_| RawError::local(INVALID_ARG, "a name or value contains a NUL byte"))
 }
 
-/// What callbacks see. Lives from before the client is made until after it is destroyed.
+/// The state that callbacks access. It is created before the client and freed after it.
 struct Shared {
     waker: Arc<dyn Waker>,
     client_error: Mutex<Option<RawError>>,
@@ -122,34 +122,33 @@ struct Shared {
     deliveries: UnsafeCell<Deliveries>,
 }
 
-/// Which kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Consumer,
     Producer,
 }
 
-/// A client. Destroyed when the last thing made from it is gone, on a thread of its own.
+/// A librdkafka client. It is destroyed on a separate thread once everything created from it has been dropped.
 pub(super) struct Handle {
     rk: NonNull<sys::rd_kafka_t>,
     shared: NonNull<Shared>,
 }
 
-// SAFETY: librdkafka's client handle is made for use from several threads. Of `Shared`, `waker`, `client_error`,
-// `metadata_responses` and `unanswered` are `Sync`, and `deliveries` follows the rule "Callbacks".
+// SAFETY: librdkafka's client handle is thread-safe. In `Shared`, `waker`, `client_error`, `metadata_responses` and
+// `outstanding` are `Sync`, and `deliveries` follows the rule "Callbacks".
 unsafe impl Send for Handle {}
 // SAFETY: as above.
 unsafe impl Sync for Handle {}
 
 impl Handle {
-    /// Makes a client from settings. An unknown or wrong setting is an error that names it, never its value.
+    /// Creates a client. The error for an unknown or invalid setting contains its name, but never its value.
     pub(super) fn new(kind: Kind, settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Arc<Self>> {
         let mut error = [0 as c_char; 512];
-        // SAFETY: no preconditions; the configuration is ours until `rd_kafka_new` succeeds.
+        // SAFETY: no preconditions; we own the configuration until `rd_kafka_new` succeeds.
         let conf = unsafe { sys::rd_kafka_conf_new() };
         for (name, value) in settings {
             if let Err(refused) = set(conf, name, value) {
-                // SAFETY: `conf` is ours and not used any more.
+                // SAFETY: we own `conf` and do not use it again.
                 unsafe { sys::rd_kafka_conf_destroy(conf) };
                 return Err(refused);
             }
@@ -161,7 +160,7 @@ impl Handle {
             metadata_responses: AtomicU64::new(0),
             deliveries: UnsafeCell::new(Deliveries::default()),
         });
-        // SAFETY: a box is never null. From here on only shared references to it are made, until it is freed.
+        // SAFETY: a box is never null. Only shared references to it are created until it is freed.
         let shared = unsafe { NonNull::new_unchecked(Box::into_raw(shared)) };
         let kind = match kind {
             Kind::Consumer => sys::rd_kafka_type_t::RD_KAFKA_CONSUMER,
@@ -180,8 +179,8 @@ impl Handle {
             sys::rd_kafka_new(kind, conf, error.as_mut_ptr(), error.len())
         };
         let Some(rk) = NonNull::new(rk) else {
-            // SAFETY: after a failure `conf` is still ours, no client exists that could use `shared`, and librdkafka
-            // wrote a terminated text.
+            // SAFETY: after a failure we still own `conf`, no client exists that could use `shared`, and librdkafka has
+            // written a NUL-terminated string.
             return Err(unsafe {
                 sys::rd_kafka_conf_destroy(conf);
                 drop(Box::from_raw(shared.as_ptr()));
@@ -214,21 +213,21 @@ impl Handle {
     }
 }
 
-/// What librdkafka has against these settings, by name and without values.
+/// Returns librdkafka's errors for these settings. They contain names, but no values.
 pub(super) fn refusals<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-    // SAFETY: no preconditions; the configuration is ours alone and destroyed below.
+    // SAFETY: no preconditions; we own the configuration and destroy it below.
     let conf = unsafe { sys::rd_kafka_conf_new() };
     let refused = settings.filter_map(|(name, value)| set(conf, name, value).err());
     let refused = refused.map(|error| error.message).collect();
-    // SAFETY: `conf` is ours and not used any more.
+    // SAFETY: we own `conf` and do not use it again.
     unsafe { sys::rd_kafka_conf_destroy(conf) };
     refused
 }
 
 fn set(conf: *mut sys::rd_kafka_conf_t, name: &str, value: &str) -> Result<()> {
     let (c_name, c_value) = (c_string(name)?, c_string(value)?);
-    // SAFETY: `conf` is valid (the caller made it); strings are terminated and copied; a null error buffer of size 0
-    // is allowed. The text librdkafka would write there is not used because it may repeat the value.
+    // SAFETY: `conf` is valid, because the caller created it; the strings are NUL-terminated and copied; a null error
+    // buffer of size 0 is allowed. The error text is not requested, because it may contain the value.
     let result = unsafe { sys::rd_kafka_conf_set(conf, c_name.as_ptr(), c_value.as_ptr(), ptr::null_mut(), 0) };
     match result {
         sys::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK => Ok(()),
@@ -243,15 +242,15 @@ fn set(conf: *mut sys::rd_kafka_conf_t, name: &str, value: &str) -> Result<()> {
     }
 }
 
-/// The pointers of a client on their way to the thread that destroys it.
+/// Moves the pointers of a client to the thread that destroys it.
 struct ClosingClient(NonNull<sys::rd_kafka_t>, NonNull<Shared>);
-// SAFETY: both may be used from any thread, and nobody else has them any more.
+// SAFETY: both may be used from any thread, and this is their only owner.
 unsafe impl Send for ClosingClient {}
 
 impl ClosingClient {
     fn destroy(self) {
-        // SAFETY: the last owner is gone (rule "Owner"), so nothing made from the client exists; each pointer is freed
-        // once, and `Shared` only after the client, whose callbacks may use it until then.
+        // SAFETY: the last owner has been dropped (rule "Owner"), so nothing created from the client exists. Each
+        // pointer is freed once, and `Shared` only after the client, whose callbacks may use it until then.
         unsafe {
             sys::rd_kafka_destroy(self.0.as_ptr());
             drop(Box::from_raw(self.1.as_ptr()));
@@ -260,8 +259,8 @@ impl ClosingClient {
 }
 
 impl Drop for Handle {
-    /// Destroying may block (on broker threads, on unreachable brokers), so it happens elsewhere, and if it takes
-    /// longer than the deadline a line in the log says so.
+    /// Destroys the client on another thread, because that may block on broker threads or unreachable brokers. Logs a
+    /// warning if it exceeds the deadline.
     fn drop(&mut self) {
         let doomed = ClosingClient(self.rk, self.shared);
         let (done, finished) = mpsc::channel();
@@ -314,12 +313,13 @@ extern "C" fn on_wake(_: *mut sys::rd_kafka_t, opaque: *mut c_void) {
 }
 
 extern "C" fn on_delivery(_: *mut sys::rd_kafka_t, message: *const sys::rd_kafka_message_t, opaque: *mut c_void) {
-    // SAFETY: the message lives during the call, its error code is read as an integer (rule "Codes"). `deliveries` is
-    // ours alone now: this runs inside a call of the owning thread, which holds no reference to it (rule "Callbacks").
+    // SAFETY: the message is valid during the call, and its error code is read as an integer (rule "Codes"). Access to
+    // `deliveries` is exclusive: this runs inside a call by the owning thread, which holds no reference to it (rule
+    // "Callbacks").
     unsafe {
         let code = ptr::addr_of!((*message).err).cast::<i32>().read();
         let deliveries = &mut *(*opaque.cast::<Shared>()).deliveries.get();
-        // The topic's number travels as the message's opaque, one too high so that it is never null.
+        // The message's opaque pointer holds the topic number plus one, so that it is never null.
         let topic = ((*message)._private as usize).wrapping_sub(1) as u32;
         deliveries.report(topic, (*message).partition, (*message).offset, code);
         if refuses_record(code) {
@@ -338,7 +338,7 @@ extern "C" fn on_delivery(_: *mut sys::rd_kafka_t, message: *const sys::rd_kafka
     }
 }
 
-/// Runs while the client is made: from here on every request and every answer is counted.
+/// Installs the interceptors that count requests and responses. Runs while the client is created.
 extern "C" fn on_new(
     rk: *mut sys::rd_kafka_t,
     _: *const sys::rd_kafka_conf_t,
@@ -346,7 +346,8 @@ extern "C" fn on_new(
     _: *mut c_char,
     _: usize,
 ) -> sys::rd_kafka_resp_err_t {
-    // SAFETY: the client is being made and valid; name and callbacks are static, `opaque` outlives the client.
+    // SAFETY: the client is valid during its creation; the name and callbacks are static, and `opaque` outlives the
+    // client.
     unsafe {
         let sent = sys::rd_kafka_interceptor_add_on_request_sent(rk, NAME.as_ptr(), Some(on_request_sent), opaque);
         let answered =
@@ -355,7 +356,7 @@ extern "C" fn on_new(
     }
 }
 
-/// The whole request is in the system's hands: it may arrive, now or much later.
+/// Called once the whole request has been written to the socket. It may reach the broker at any later time.
 extern "C" fn on_request_sent(
     _: *mut sys::rd_kafka_t,
     _: c_int,
@@ -372,7 +373,7 @@ extern "C" fn on_request_sent(
     NO_ERROR
 }
 
-/// Also called, without an answer (`size` 0), for requests that were given up.
+/// Also called, with `size` 0, for requests that were abandoned without a response.
 extern "C" fn on_response_received(
     _: *mut sys::rd_kafka_t,
     _: c_int,
@@ -402,20 +403,20 @@ extern "C" fn on_response_received(
 /// A list of partitions with offsets.
 pub(super) struct PartitionList(NonNull<sys::rd_kafka_topic_partition_list_t>);
 
-// SAFETY: it belongs to whoever holds it and may be read and freed on any thread.
+// SAFETY: the list has a single owner, and may be read and freed on any thread.
 unsafe impl Send for PartitionList {}
 
 impl PartitionList {
-    /// Topic, partition, offset (or a logical one), metadata of each.
+    /// Each item is a topic, a partition, an offset (possibly a logical one) and metadata.
     pub(super) fn new<'a>(items: impl IntoIterator<Item = (&'a str, i32, i64, &'a str)>) -> Result<Self> {
         // SAFETY: no preconditions.
         let list = unsafe { sys::rd_kafka_topic_partition_list_new(1) };
         let list = Self(NonNull::new(list).ok_or_else(|| RawError::local(INVALID_ARG, "out of memory"))?);
         for (topic, partition, offset, metadata) in items {
             let topic = c_string(topic)?;
-            // SAFETY: the list is ours, the name is copied, and the element returned is valid until the next addition.
-            // Metadata becomes the element's own: librdkafka frees it with `free`, so it is allocated with `malloc`
-            // (by `strdup` of a terminated string, of which the length without the NUL is stored).
+            // SAFETY: we own the list, the name is copied, and the returned element is valid until the next addition.
+            // The element takes ownership of the metadata and releases it with `free`, so `strdup` allocates it with
+            // `malloc`. The stored length excludes the NUL.
             unsafe {
                 let element = sys::rd_kafka_topic_partition_list_add(self_ptr(&list), topic.as_ptr(), partition);
                 (*element).offset = offset;
@@ -440,7 +441,7 @@ unsafe extern "C" {
 
 impl Drop for PartitionList {
     fn drop(&mut self) {
-        // SAFETY: ours, destroyed once; librdkafka copies lists it keeps.
+        // SAFETY: owned and destroyed once; librdkafka copies the lists that it keeps.
         unsafe { sys::rd_kafka_topic_partition_list_destroy(self.0.as_ptr()) }
     }
 }
@@ -455,12 +456,12 @@ impl ConsumerHandle {
         Handle::new(Kind::Consumer, settings, waker).map(Self)
     }
 
-    /// Splits a partition off the main queue: before it is assigned, so that nothing leaks into the main queue.
-    /// The waker is called whenever its queue stops being empty.
+    /// Detaches a partition's queue from the main queue. Call it before assigning the partition, so that no record
+    /// reaches the main queue. The waker is called whenever the queue becomes non-empty.
     pub(super) fn split(&self, topic: &str, partition: i32) -> Result<PartitionQueue> {
         let topic = c_string(topic)?;
-        // SAFETY: the client is live; the queue returned is ours until destroyed. `Shared` outlives the client, and
-        // the queue stops calling back before it is destroyed.
+        // SAFETY: the client is live, and we own the returned queue. `Shared` outlives the client, and the callback is
+        // disabled before the queue is destroyed.
         unsafe {
             let queue = sys::rd_kafka_queue_get_partition(self.0.raw(), topic.as_ptr(), partition);
             let queue = NonNull::new(queue).ok_or_else(|| RawError::local(INVALID_ARG, "no such partition queue"))?;
@@ -488,7 +489,7 @@ impl ConsumerHandle {
         self.0.shared().metadata_responses.load(SeqCst)
     }
 
-    /// First offset and end, asked of the leader.
+    /// Queries the leader for the start and end offsets.
     pub(super) fn bounds(&self, topic: &str, partition: i32, timeout_ms: i32) -> Result<(i64, i64)> {
         let topic = c_string(topic)?;
         let (mut first, mut end) = (0, 0);
@@ -504,7 +505,7 @@ impl ConsumerHandle {
         Ok((first, end))
     }
 
-    /// The end (high watermark) that the last answer about a partition named. Asks nobody.
+    /// Returns the high watermark from the last fetch response, without sending a request.
     pub(super) fn known_end(&self, topic: &str, partition: i32) -> Option<i64> {
         let topic = c_string(topic).ok()?;
         let (mut first, mut end) = (0, 0);
@@ -513,13 +514,14 @@ impl ConsumerHandle {
             let (first, end) = (&raw mut first, &raw mut end);
             sys::rd_kafka_get_watermark_offsets(self.0.raw(), topic.as_ptr(), partition, first, end) as i32
         };
-        // Negative: no answer has come yet.
+        // The end is negative until a response has arrived.
         (result == 0 && end >= 0).then_some(end)
     }
 
-    /// Serves callbacks and takes what came to the main queue (no records, as every partition is split off). Never blocks.
+    /// Runs callbacks and drains the main queue without blocking. It holds no records, because every partition is
+    /// detached.
     pub(super) fn serve(&self) -> Option<RawError> {
-        // SAFETY: the client is live; a message returned is ours.
+        // SAFETY: the client is live, and we own any returned message.
         while let Some(message) = NonNull::new(unsafe { sys::rd_kafka_consumer_poll(self.0.raw(), 0) }) {
             let message = Message(message);
             if message.code() != 0 {
@@ -530,7 +532,7 @@ impl ConsumerHandle {
     }
 }
 
-/// The queue of one split partition.
+/// The detached queue of one partition.
 pub(super) struct PartitionQueue {
     queue: NonNull<sys::rd_kafka_queue_t>,
     owner: Arc<Handle>,
@@ -544,7 +546,7 @@ impl PartitionQueue {
     pub(super) fn take(&self, max: usize, messages: &mut Vec<Message>) -> Result<()> {
         messages.reserve(max);
         // SAFETY: the queue is live; the spare capacity holds `max` pointers, and `Message` is a transparent non-null
-        // pointer. librdkafka writes as many valid messages, which become ours, as it returns.
+        // pointer. librdkafka returns the number of valid messages that it wrote, and we own them.
         unsafe {
             let room = messages
                 .as_mut_ptr()
@@ -559,7 +561,7 @@ impl PartitionQueue {
         Ok(())
     }
 
-    /// Keeps the client alive as long as messages of it are.
+    /// Wraps messages in a batch that keeps their client alive.
     pub(super) fn batch(&self, messages: Vec<Message>) -> Batch {
         Batch {
             messages,
@@ -570,7 +572,7 @@ impl PartitionQueue {
 
 impl Drop for PartitionQueue {
     fn drop(&mut self) {
-        // SAFETY: ours, destroyed once; first no more callbacks.
+        // SAFETY: owned and destroyed once, after its callback is disabled.
         unsafe {
             sys::rd_kafka_queue_cb_event_enable(self.queue.as_ptr(), None, ptr::null_mut());
             sys::rd_kafka_queue_destroy(self.queue.as_ptr());
@@ -582,11 +584,11 @@ impl Drop for PartitionQueue {
 #[repr(transparent)]
 pub(super) struct Message(NonNull<sys::rd_kafka_message_t>);
 
-// SAFETY: a message belongs to whoever holds it and may be freed on any thread.
+// SAFETY: a message has a single owner, and may be freed on any thread.
 unsafe impl Send for Message {}
 
 impl Message {
-    /// 0 for a record.
+    /// Returns the error code, which is 0 for a record.
     pub(super) fn code(&self) -> i32 {
         // SAFETY: the message is live until dropped; rule "Codes".
         unsafe { ptr::addr_of!((*self.0.as_ptr()).err).cast::<i32>().read() }
@@ -597,7 +599,7 @@ impl Message {
         unsafe { (*self.0.as_ptr()).offset }
     }
 
-    /// Negative if unknown.
+    /// Returns a negative value if the epoch is unknown.
     pub(super) fn leader_epoch(&self) -> i32 {
         // SAFETY: the message is live until dropped, and so is its client (rule "Owner").
         unsafe { sys::rd_kafka_message_leader_epoch(self.0.as_ptr()) }
@@ -615,8 +617,8 @@ impl Message {
 
     fn record(&self) -> RawRecord<'_> {
         let raw = self.0.as_ptr();
-        // SAFETY: the message is live as long as `self` is borrowed, and so are key and payload, which are null or
-        // point to as many bytes as their length says; nobody writes to them. The time's type is not asked for.
+        // SAFETY: the message, its key and its payload are live and unchanged while `self` is borrowed. Key and payload
+        // are null or point to as many bytes as their length. The timestamp type is not requested.
         unsafe {
             RawRecord {
                 topic: None,
@@ -631,17 +633,17 @@ impl Message {
 
     fn headers(&self) -> Option<NonNull<sys::rd_kafka_headers_t>> {
         let mut headers = ptr::null_mut();
-        // SAFETY: the message is live; the headers, if any, belong to it. They are parsed at the first call: `Message`
-        // is not `Sync`, so by one thread at a time.
+        // SAFETY: the message is live and owns its headers, if any. The first call parses them, which cannot race,
+        // because `Message` is not `Sync`.
         unsafe { sys::rd_kafka_message_headers(self.0.as_ptr(), &mut headers) };
         NonNull::new(headers)
     }
 }
 
 /// # Safety
-/// `data` is null or points to `len` bytes that live, unchanged, for `'a`.
+/// `data` must be null or point to `len` bytes that stay valid and unchanged for `'a`.
 unsafe fn bytes<'a>(data: *const c_void, len: usize) -> Option<&'a [u8]> {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     (!data.is_null()).then(|| unsafe { std::slice::from_raw_parts(data.cast(), len) })
 }
 
@@ -671,14 +673,14 @@ impl HeaderSource for Message {
 
 impl Drop for Message {
     fn drop(&mut self) {
-        // SAFETY: ours, destroyed once. A message that is never destroyed would make destroying the client hang.
+        // SAFETY: owned and destroyed once. A leaked message would make destroying the client hang.
         unsafe { sys::rd_kafka_message_destroy(self.0.as_ptr()) }
     }
 }
 
-/// Records of one partition, lent from librdkafka's receive buffers.
+/// Records of one partition, borrowed from librdkafka's receive buffers.
 pub(super) struct Batch {
-    // Before the owner: fields are dropped in this order.
+    // Declared before the owner, so that the messages are dropped first.
     messages: Vec<Message>,
     _owner: Arc<Handle>,
 }
@@ -691,7 +693,7 @@ impl millstream_cluster::RecordBatch for Batch {
     fn get(&self, index: usize) -> RawRecord<'_> {
         match self.messages.get(index) {
             Some(message) => message.record(),
-            // The trait has no other answer; only a caller's mistake gets here.
+            // Only an out-of-range index gets here, and the trait cannot return an error.
             None => RawRecord {
                 topic: None,
                 key: None,
@@ -706,7 +708,8 @@ impl millstream_cluster::RecordBatch for Batch {
 
 // ---- producer
 
-/// A producer, with its topics. Used by one thread at a time: every call that serves delivery reports takes `&mut`.
+/// A producer and its topics. Every call that runs delivery reports takes `&mut self`, so only one thread can do so at
+/// a time.
 pub(super) struct ProducerHandle {
     topics: Vec<Topic>,
     handle: Arc<Handle>,
@@ -722,18 +725,18 @@ unsafe impl Send for Topic {}
 
 impl Drop for Topic {
     fn drop(&mut self) {
-        // SAFETY: ours, destroyed once; the client is live (rule "Owner").
+        // SAFETY: owned and destroyed once; the client is live (rule "Owner").
         unsafe { sys::rd_kafka_topic_destroy(self.raw.as_ptr()) }
     }
 }
 
-/// A record to send. Everything is copied.
+/// A record to send. librdkafka copies all of it.
 pub(super) struct Outgoing<'a> {
     pub(super) topic: u32,
     pub(super) partition: i32,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
-    /// 0: the time of sending.
+    /// 0 means the time of sending.
     pub(super) timestamp: i64,
     pub(super) headers: Option<&'a Headers>,
 }
@@ -747,7 +750,7 @@ impl ProducerHandle {
         })
     }
 
-    /// Numbers topics from 0 in the order of the calls.
+    /// Registers a topic and returns its number, counting from 0.
     pub(super) fn add_topic(&mut self, name: &str) -> Result<u32> {
         let name = c_string(name)?;
         // SAFETY: the client is live, the name is copied, a null configuration means the default.
@@ -765,8 +768,8 @@ impl ProducerHandle {
     pub(super) fn partition_count(&mut self, topic: u32, timeout_ms: i32) -> Result<i32> {
         let topic = self.topics.get(topic as usize).ok_or_else(unknown_topic)?;
         let mut metadata: *const sys::rd_kafka_metadata = ptr::null();
-        // SAFETY: client and topic are live. On success the metadata is ours until destroyed; it describes at least as
-        // many topics as its count says. Codes are read as integers.
+        // SAFETY: the client and topic are live. On success we own the metadata, which has `topic_cnt` topics. Codes
+        // are read as integers.
         unsafe {
             let result =
                 sys::rd_kafka_metadata(self.handle.raw(), 0, topic.raw.as_ptr(), &mut metadata, timeout_ms) as i32;
@@ -787,7 +790,7 @@ impl ProducerHandle {
         }
     }
 
-    /// Queues a record; `_QUEUE_FULL` when there is no room.
+    /// Queues a record. Fails with `_QUEUE_FULL` if there is no room.
     pub(super) fn produce(&mut self, record: &Outgoing<'_>) -> Result<()> {
         use sys::rd_kafka_vtype_t as tag;
         let topic = self
@@ -849,21 +852,21 @@ impl ProducerHandle {
         } else {
             arguments.len() - 1
         };
-        // SAFETY: client and topic are live; each argument has the member its tag stands for, and `count` of them are
-        // given; key and value are copied (F_COPY) before the call returns. Headers become librdkafka's on success.
+        // SAFETY: the client and topic are live; each of the `count` arguments sets the union member for its tag; key
+        // and value are copied (F_COPY) before the call returns. librdkafka takes ownership of the headers on success.
         check(unsafe { sys::rd_kafka_produceva(self.handle.raw(), arguments.as_ptr(), count) })?;
         std::mem::forget(headers);
         Ok(())
     }
 
-    /// Serves delivery reports and errors; waits at most `timeout_ms` for the first. Gives an error of the client.
+    /// Runs delivery reports and error callbacks, waiting at most `timeout_ms` for the first. Returns any client error.
     pub(super) fn poll(&mut self, timeout_ms: i32) -> Option<RawError> {
         // SAFETY: the client is live; delivery reports run here (rule "Callbacks").
         unsafe { sys::rd_kafka_poll(self.handle.raw(), timeout_ms) };
         self.handle.take_client_error()
     }
 
-    /// Sends what is queued without waiting for more of it. True: nothing is under way any more.
+    /// Sends the queued records without lingering. Returns whether nothing is left in flight.
     pub(super) fn flush(&mut self, timeout_ms: i32) -> bool {
         // SAFETY: as in `poll`.
         unsafe {
@@ -872,13 +875,13 @@ impl ProducerHandle {
         }
     }
 
-    /// What delivery reports said so far.
+    /// Returns the accumulated delivery reports.
     pub(super) fn deliveries(&mut self) -> &mut Deliveries {
         // SAFETY: rule "Callbacks": reports run only inside calls that need `&mut self`, which this borrow excludes.
         unsafe { &mut *self.handle.shared().deliveries.get() }
     }
 
-    /// Requests of transactions that were sent and never answered: each may still take effect.
+    /// Returns the number of transaction requests that were sent without a response. Each may still take effect.
     pub(super) fn unanswered(&self) -> u64 {
         self.handle.shared().unanswered.count()
     }
@@ -908,7 +911,7 @@ impl ProducerHandle {
     }
 }
 
-/// For the one call that may wait for ever, on whichever thread makes it; the client lives as long as it does.
+/// A handle for the one call that may block forever. It can move to another thread, and keeps the client alive.
 pub(super) struct OffsetsSender(Arc<Handle>);
 
 impl OffsetsSender {
@@ -925,7 +928,7 @@ fn unknown_topic() -> RawError {
 }
 
 fn memory(data: Option<&[u8]>) -> sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 {
-    // Null stands for null; an empty slice has a pointer that is not null and stays "empty".
+    // An empty slice has a non-null pointer, so it stays distinct from null.
     let (ptr, size) = data.map_or((ptr::null(), 0), |data| (data.as_ptr(), data.len()));
     sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 {
         ptr: ptr.cast_mut().cast(),
@@ -942,7 +945,7 @@ impl OutgoingHeaders {
         let list = Self(NonNull::new(raw).ok_or_else(|| RawError::local(INVALID_ARG, "out of memory"))?);
         headers.for_each(|name, value| {
             let (data, size) = value.map_or((ptr::null(), 0), |value| (value.as_ptr(), value.len() as isize));
-            // SAFETY: the list is ours; name (with its length) and value are copied.
+            // SAFETY: we own the list; the name (with its length) and the value are copied.
             unsafe {
                 sys::rd_kafka_header_add(raw, name.as_ptr().cast(), name.len() as isize, data.cast(), size);
             }
@@ -953,7 +956,7 @@ impl OutgoingHeaders {
 
 impl Drop for OutgoingHeaders {
     fn drop(&mut self) {
-        // SAFETY: still ours (they are forgotten when librdkafka takes them), destroyed once.
+        // SAFETY: owned and destroyed once. Headers that librdkafka has taken are forgotten instead of dropped.
         unsafe { sys::rd_kafka_headers_destroy(self.0.as_ptr()) }
     }
 }
@@ -961,7 +964,7 @@ impl Drop for OutgoingHeaders {
 /// The identity under which a transaction commits offsets.
 pub(super) struct GroupMetadata(NonNull<sys::rd_kafka_consumer_group_metadata_t>);
 
-// SAFETY: it belongs to whoever holds it and may be read and freed on any thread.
+// SAFETY: it has a single owner, and may be read and freed on any thread.
 unsafe impl Send for GroupMetadata {}
 
 impl GroupMetadata {
@@ -984,7 +987,7 @@ impl GroupMetadata {
 
 impl Drop for GroupMetadata {
     fn drop(&mut self) {
-        // SAFETY: ours, destroyed once.
+        // SAFETY: owned and destroyed once.
         unsafe { sys::rd_kafka_consumer_group_metadata_destroy(self.0.as_ptr()) }
     }
 }

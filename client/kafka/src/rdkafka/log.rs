@@ -1,8 +1,9 @@
-//! What librdkafka has to say, in our log. It repeats some lines with every attempt, ten times a second while a coordinator is away.
+//! Forwards librdkafka's log to `tracing`. Messages are throttled, because it repeats some ten times a second while a
+//! coordinator is unavailable.
 
 use millstream_cluster::repeated;
 
-/// Writes a line of librdkafka, with the level that syslog gives it.
+/// Logs a message with the given syslog level.
 pub(super) fn tell(level: i32, facility: &str, message: &str) {
     let Some(left_out) = repeated::left_out(message) else {
         return;

@@ -1,10 +1,11 @@
-//! Checks that librdkafka leaves out, made over the wire client.
+//! Log checks that librdkafka omits, implemented with the wire client.
 //!
-//! - It continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so records that
-//!   arrive after such a response are held until a later lookup has confirmed the ID.
-//! - It does not validate the leader epoch of a position that it is assigned, and can miss a truncation when the leader
-//!   changes. Records of a new epoch are therefore held until the previous epoch is validated.
-//! - It retries most fetch errors without reporting them, so the end of a quiet partition is compared with the position.
+//! - librdkafka continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so
+//!   records that arrive after such a response are held until a later lookup has confirmed the ID.
+//! - It does not validate the leader epoch of an assigned position, and can miss a truncation when the leader changes.
+//!   Records of a new epoch are therefore held until the previous epoch is validated.
+//! - It retries most fetch errors without reporting them, so the end of a quiet partition is compared with the
+//!   position.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -23,7 +24,7 @@ use crate::{
 };
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// For how long a new topic may be unknown to brokers that have not heard of it.
+/// How long a new topic may take to propagate to all brokers.
 const PROPAGATION: Duration = Duration::from_secs(3);
 
 /// The state of the checks of one partition.
@@ -31,27 +32,27 @@ const PROPAGATION: Duration = Duration::from_secs(3);
 pub(super) struct Log {
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
-    /// Since the last delivery.
+    /// The last error since the last delivery.
     pub(super) last_error: Option<String>,
-    /// After what has been delivered; negative until the start is resolved.
+    /// The offset after the delivered records; negative until the start is resolved.
     pub(super) position: i64,
-    /// Generations: of the assignment, and up to which the topic ID is confirmed.
+    /// The generation of the assignment. `confirmed` is the generation up to which the topic ID is confirmed.
     assigned: u64,
     confirmed: u64,
     is_recreated: bool,
-    /// Why the ID cannot be looked up, if a retry is unlikely to help, and since when.
+    /// A lookup error that a retry is unlikely to fix, and when it first occurred.
     rejected: Option<(ClusterError, Instant)>,
     epoch_to_validate: Option<i32>,
     /// The offset up to which that epoch was read.
     epoch_end: i64,
-    /// Both since the last probe.
+    /// This and `has_delivered` are reset by each probe.
     was_polled: bool,
     has_delivered: bool,
     stalled: Option<(String, Instant)>,
 }
 
 impl Log {
-    /// Returns whether what had arrived by this generation may be delivered.
+    /// Returns whether records that arrived by this generation may be delivered.
     pub(super) fn admits(&mut self, key: &TopicPartition, generation: u64) -> Result<bool> {
         self.was_polled = true;
         if self.is_recreated {
@@ -121,7 +122,8 @@ impl Log {
     }
 }
 
-/// The checks of one consumer. Its *generation* grows with each assignment and each Metadata response of librdkafka.
+/// The checks of one consumer. Its *generation* increases with each assignment and each Metadata response that
+/// librdkafka receives.
 pub(super) struct LogChecks {
     pub(super) logs: FxHashMap<TopicPartition, Log>,
     pub(super) failures: ReadFailures,
@@ -184,8 +186,8 @@ impl LogChecks {
         }
     }
 
-    /// Applies the lookups that deliveries wait for, and starts those that are due. A lookup that began before a partition was
-    /// assigned says nothing about it.
+    /// Applies the lookups that deliveries wait for, and starts those that are due. A lookup does not apply to
+    /// partitions that were assigned after it began.
     pub(super) fn poll(&mut self, metadata_responses: u64) {
         let generation = self.generation(metadata_responses);
         let mut has_failed = false;
@@ -229,7 +231,7 @@ impl LogChecks {
         self.report_at = now + REPORT_INTERVAL;
         for ((partition, _), end) in self.probes.take() {
             if let Some(log) = self.logs.get_mut(&partition) {
-                // A position beyond the end is no stall, but its fetches may keep failing.
+                // A position beyond the end is not a stall, but its fetches may keep failing.
                 let is_at_end = end.as_ref().is_ok_and(|end| *end == log.position);
                 log.probed(end, now);
                 if is_at_end {

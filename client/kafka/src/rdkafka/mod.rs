@@ -1,4 +1,4 @@
-//! Records and transactions through librdkafka.
+//! The consumer and producer built on librdkafka.
 
 mod consumer;
 mod deliveries;
@@ -19,7 +19,7 @@ use settings::Properties;
 
 use crate::wire::WireClient;
 
-/// Makes consumers and producers of one cluster. Cheap to clone; clients it made live on without it.
+/// Creates the consumers and producers of one cluster. It is cheap to clone, and its clients can outlive it.
 #[derive(Clone)]
 pub(crate) struct Librdkafka {
     bootstrap: Arc<str>,
@@ -27,7 +27,7 @@ pub(crate) struct Librdkafka {
 }
 
 impl Librdkafka {
-    /// Checks the properties.
+    /// Validates the properties.
     pub(crate) fn new(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
         Ok(Self {
             bootstrap: bootstrap.into(),

@@ -1,8 +1,8 @@
-//! Offsets of a transaction, sent on a thread of their own.
+//! Sends the offsets of a transaction on a separate thread.
 //!
-//! librdkafka's call waits for its answer without an end: its time limit is that of the requests it makes, and one that gets lost,
-//! as when coordinators move while brokers restart, leaves the caller waiting for ever. The stream thread must not: it asks
-//! whether the call has returned. What never returns is left behind with its client, whose epoch the next producer makes invalid.
+//! librdkafka's call can block forever: its timeout applies only to individual requests, and one can be lost, for
+//! example when coordinators move during a broker restart. The stream thread must not block, so it polls for the
+//! result. A call that never returns is abandoned together with its client, which the next producer fences.
 
 use std::{
     sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
@@ -11,7 +11,7 @@ use std::{
 
 use super::ffi::RawError;
 
-/// Makes one call after the other.
+/// Runs blocking calls one at a time on a worker thread.
 pub(super) struct Calls<J> {
     jobs: Sender<J>,
     answers: Receiver<Result<(), RawError>>,
@@ -38,7 +38,8 @@ impl<J: Send + 'static> Calls<J> {
         })
     }
 
-    /// Begins a call unless one is under way, and waits a little for it. None: it has not returned yet.
+    /// Starts a call unless one is in progress, and waits up to `wait` for it. Returns `None` if it has not returned
+    /// yet.
     pub(super) fn poll(
         &mut self,
         wait: Duration,

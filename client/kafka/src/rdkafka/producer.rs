@@ -1,8 +1,8 @@
-//! Writes through librdkafka, in transactions if the producer has a transactional id.
+//! The librdkafka producer, which is transactional if it has a transactional ID.
 //!
-//! librdkafka's transaction calls block, some for as long as no broker answers. Each call is given little time here and is taken
-//! up again in the next step; the one that knows no time limit has a thread of its own (`offsets.rs`). Offsets are sent and the transaction is committed only after everything was acknowledged, so
-//! that those calls wait for nothing but the coordinators.
+//! librdkafka's transaction calls block, some for as long as no broker responds. Each is given a short timeout and
+//! resumed by the next poll; the one that ignores its timeout runs on a separate thread (`offsets.rs`). The offsets and
+//! the commit are sent only after all records are acknowledged, so that those calls wait only for the coordinators.
 use std::{
     sync::{Arc, Once},
     time::Duration,
@@ -23,20 +23,20 @@ use super::{
 use crate::batch::size::RecordSizer;
 
 const QUEUE_FULL: i32 = -184;
-/// Delivery reports are served after so many records at the latest: they free room in the queue.
+/// The maximum number of records between two polls for delivery reports, which free room in the queue.
 const SERVE_EVERY: u32 = 1_000;
-/// Longest wait inside one polled step.
+/// The longest wait inside one poll.
 const STEP_MS: i32 = 10;
 const INIT_STEP_MS: i32 = 100;
-/// A commit takes milliseconds; one that takes longer is looked at again in the next step.
+/// A commit normally takes milliseconds. A slower one is resumed by the next poll.
 const COMMIT_STEP_MS: i32 = 200;
 const METADATA_TIMEOUT_MS: i32 = 10_000;
-/// "Until the transaction times out": anything shorter leaves librdkafka's state machine in the middle.
+/// Waits until the transaction times out. A shorter timeout would leave librdkafka in an intermediate state.
 const REST_OF_TRANSACTION: i32 = -1;
 
 pub(super) struct RdProducer {
     handle: ProducerHandle,
-    /// Empty without transactions.
+    /// Empty for a non-transactional producer.
     transactional_id: String,
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
@@ -45,9 +45,9 @@ pub(super) struct RdProducer {
     was_full: bool,
     sizer: RecordSizer,
     offsets_timeout_ms: i32,
-    /// Of the transaction that is being committed.
+    /// Whether the offsets of the current commit have been sent.
     offsets_sent: bool,
-    /// Made with the first offsets.
+    /// Created when offsets are first sent.
     offsets_calls: Option<Calls<(PartitionList, GroupMetadata)>>,
 }
 
@@ -88,7 +88,7 @@ impl RdProducer {
         )
     }
 
-    /// Serves reports and gives what has gone wrong since the last time.
+    /// Runs delivery reports, and returns any error since the last call.
     fn check(&mut self, wait_ms: i32) -> Result<()> {
         self.since_served = 0;
         let client_error = self.handle.poll(wait_ms);
@@ -98,7 +98,7 @@ impl RdProducer {
         match client_error.map(|error| cluster_error(Call::Client, error, "producer", None)) {
             Some(error) if error.class != millstream_cluster::ErrorClass::Retry => Err(error),
             Some(error) => {
-                // It has said so itself.
+                // librdkafka has already logged the error.
                 tracing::debug!(%error, "librdkafka is retrying");
                 Ok(())
             }
@@ -106,7 +106,7 @@ impl RdProducer {
         }
     }
 
-    /// None: they are on their way.
+    /// Returns `None` while the call is in progress.
     fn send_offsets(
         &mut self,
         offsets: &[OffsetToCommit],
@@ -159,7 +159,7 @@ impl RdProducer {
                 self.offsets_sent = false;
                 Ok(Step::Done(()))
             }
-            // It goes on in the background; calling again takes it up.
+            // The commit continues in the background, and the next call resumes waiting.
             Err(e) if e.code == TIMED_OUT && e.retriable && !e.fatal && !e.requires_abort => Ok(Step::Pending),
             Err(e) => Err((Call::Commit, e)),
         }
@@ -248,7 +248,8 @@ impl Producer for RdProducer {
         let known = |one: &Refused| {
             let partition = TopicPartition::new(self.topic_name(one.topic), one.partition);
             let record = RefusedRecord::new(partition, one.print, with_code(&describe(one.code), one.code));
-            // A batch is refused as a whole; brokers that name the record have librdkafka fail the others with another code.
+            // A batch is rejected as a whole. If the broker names the offending record, librdkafka fails the others
+            // with a different code.
             if counts.get(&(one.topic, one.partition)) == Some(&1) {
                 record
             } else {
@@ -259,7 +260,7 @@ impl Producer for RdProducer {
     }
 
     fn serve(&mut self) -> Result<()> {
-        // Who was refused for want of room comes back at once: wait a moment for a report instead of spinning.
+        // A caller that found the queue full retries immediately, so wait briefly for a report instead of spinning.
         let wait_ms = i32::from(std::mem::take(&mut self.was_full));
         self.check(wait_ms)
     }
@@ -267,7 +268,7 @@ impl Producer for RdProducer {
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
         match self.handle.init_transactions(INIT_STEP_MS) {
             Ok(()) => Ok(Step::Done(())),
-            // It goes on in the background; calling again takes it up.
+            // Initialization continues in the background, and the next call resumes waiting.
             Err(error) if error.retriable && !error.fatal => {
                 self.check(0)?;
                 Ok(Step::Pending)
@@ -291,7 +292,7 @@ impl Producer for RdProducer {
     }
 
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
-        // Once the offsets are sent everything was acknowledged.
+        // If the offsets have been sent, all records are already acknowledged.
         if !self.offsets_sent
             && let Step::Pending = self.poll_flush()?
         {
@@ -321,7 +322,7 @@ impl Producer for RdProducer {
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
         let aborted = self.handle.abort_transaction(REST_OF_TRANSACTION);
-        // Reports of purged records are no news.
+        // Discard the failure reports of the purged records.
         self.handle.poll(0);
         self.handle.deliveries().take_failure();
         aborted.map_err(|error| cluster_error(Call::Abort, error, "aborting a transaction", None))?;
@@ -335,7 +336,7 @@ impl Producer for RdProducer {
     }
 }
 
-/// librdkafka takes 0 for "now": the only time it cannot send. The nearest one it can is sent instead, and said once.
+/// Replaces timestamp 0, which librdkafka interprets as the current time, with 1. Warns the first time.
 fn expressible(timestamp: i64) -> i64 {
     static SAID: Once = Once::new();
     if timestamp != 0 {

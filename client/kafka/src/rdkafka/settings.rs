@@ -1,15 +1,15 @@
-//! Settings of the librdkafka clients: what we decide, what we recommend, what the user may not touch, and why.
+//! The librdkafka settings: defaults that users can override, and fixed values that they cannot.
 use millstream_cluster::{ClusterError, ConsumerConfig, ErrorClass, Isolation, ProducerConfig};
 
 use super::ffi::refusals;
 use crate::connection::reserved::bare_name;
 
-/// The user's properties, checked. Names may begin with `consumer.` or `producer.` to reach only those clients.
+/// The validated user properties. A name with the prefix `consumer.` or `producer.` applies only to those clients.
 #[derive(Clone, Default)]
 pub(super) struct Properties(Vec<(String, String)>);
 
 impl Properties {
-    /// Refuses names that librdkafka does not know or take; all of them in one message.
+    /// Rejects the properties that librdkafka does not accept, listing all of them in one error.
     pub(super) fn checked(properties: &[(String, String)]) -> Result<Self, ClusterError> {
         if let Some(why) = unspoken(properties) {
             return Err(wrong(why.into()));
@@ -32,12 +32,12 @@ impl Properties {
             .0
             .iter()
             .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?, value)));
-        // The last one counts: own properties after common ones, both after ours.
+        // The last value wins: prefixed properties override common ones, and both override the defaults.
         settings.extend(common.chain(own).map(|(name, value)| (name.to_string(), value.clone())));
     }
 }
 
-/// Security that our own connections have and this client lacks.
+/// Returns the error for a security feature that the native client supports and this librdkafka does not.
 fn unspoken(properties: &[(String, String)]) -> Option<&'static str> {
     let is_set = |names: &[&str], part: &str| {
         let values = properties.iter().filter(|(name, _)| names.contains(&bare_name(name)));
@@ -60,7 +60,7 @@ fn wrong(message: String) -> ClusterError {
     ClusterError::new(ErrorClass::Fatal, 0, message)
 }
 
-/// Values may be secrets.
+/// Omits the values, which may be secrets.
 impl std::fmt::Debug for Properties {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.0.iter().map(|(name, _)| name)).finish()
@@ -71,11 +71,11 @@ fn base(bootstrap: &str, client_id: &str) -> Vec<(String, String)> {
     owned(&[
         ("bootstrap.servers", bootstrap),
         ("client.id", client_id),
-        // Without it every client asks the broker for a telemetry subscription.
+        // Otherwise every client requests a telemetry subscription.
         ("enable.metrics.push", "false"),
         ("log.connection.close", "false"),
-        // Firewalls and load balancers forget idle connections, some after four minutes, and tell nobody: a request into one of
-        // them would wait for its time-out.
+        // Firewalls and load balancers silently drop idle connections, some after four minutes. A request on such a
+        // connection would wait for its timeout.
         ("connections.max.idle.ms", "200000"),
         ("socket.keepalive.enable", "true"),
     ])
@@ -88,7 +88,7 @@ fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// `group`: who asks for the group of a consumer needs a right on it, and an application has that on its own.
+/// librdkafka looks up the coordinator of `group`, which needs an ACL. An application has that for its own group.
 pub(super) fn consumer(
     bootstrap: &str,
     group: &str,
@@ -97,21 +97,22 @@ pub(super) fn consumer(
 ) -> Vec<(String, String)> {
     let mut settings = base(bootstrap, &config.client_id);
     settings.extend(owned(&[
-        // Decides throughput: how long a full partition waits before it looks whether there is room again.
+        // How long a full partition waits before checking for room again. This limits throughput.
         ("fetch.queue.backoff.ms", "5"),
-        // Per partition, as each has a queue of its own; a small message takes some 600 bytes in it.
+        // These limits apply to each partition's queue, in which a small message takes about 600 bytes.
         ("queued.min.messages", "4000"),
         ("queued.max.messages.kbytes", "16384"),
         ("fetch.message.max.bytes", "1048576"),
-        // A fetch that leaves out a full partition may find nothing new in the others, and waits for so long: beside an idle topic that it is
-        // joined with, a partition gives 4,000 records in that time. Less costs the brokers more while there is nothing to read.
+        // A fetch that omits a full partition may find nothing in the others and wait this long. A partition that is
+        // joined with an idle topic therefore yields only 4,000 records per wait. A lower value increases the load on
+        // idle brokers.
         ("fetch.wait.max.ms", "50"),
         ("check.crcs", "true"),
         ("allow.auto.create.topics", "false"),
     ]));
     properties.apply("consumer.", "producer.", &mut settings);
     settings.extend(owned(&[
-        // Mandatory for `assign`; nothing is ever subscribed or committed under it.
+        // Required by `assign`. The consumer never subscribes or commits.
         ("group.id", group),
         ("group.protocol", "classic"),
         ("enable.auto.commit", "false"),
@@ -131,13 +132,13 @@ pub(super) fn consumer(
 
 pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Properties) -> Vec<(String, String)> {
     let mut settings = base(bootstrap, &config.client_id);
-    // Nobody reads a transaction before its end, so its batches may be as large as they get; other results are waited for.
+    // Transactional records are invisible until the commit, so they can linger longer without adding latency.
     let linger_ms = if config.transactional_id.is_some() { "50" } else { "5" };
     settings.extend(owned(&[
         ("linger.ms", linger_ms),
         // The default of `max.request.size` in Java.
         ("message.max.bytes", "1048576"),
-        // What Kafka Streams' `buffer.memory` allows, and as many messages as a busy thread writes in one linger.
+        // Enough messages for one linger of a busy thread, and the `buffer.memory` of Kafka Streams.
         ("queue.buffering.max.messages", "40000"),
         ("queue.buffering.max.kbytes", "32768"),
     ]));
@@ -181,8 +182,6 @@ mod tests {
         let properties = Properties::checked(&pairs(&[
             ("producer.linger.ms", "1"),
             ("consumer.fetch.wait.max.ms", "10"),
-            // A fetch that leaves out a full partition may find nothing new in the others, and waits for so long: beside an idle topic that it is
-            // joined with, a partition gives 4,000 records in that time. Less costs the brokers more while there is nothing to read.
             ("fetch.wait.max.ms", "50"),
             ("socket.keepalive.enable", "true"),
         ]))

@@ -1,26 +1,26 @@
-//! Can an old request of a transaction still take effect?
+//! Detects transaction requests that may still take effect.
 //!
-//! librdkafka repeats requests after a lost connection or a time-out, by itself and under the same epoch. The call then
-//! succeeds by the answer to the second copy, while the first may still lie in some buffer of the network. Should it arrive
-//! in the middle of the next transaction, it ends that one (an EndTxn), or replaces its offsets (a TxnOffsetCommit). The only
-//! proof that there is no such copy is that every request that was sent has been answered, so both are counted.
+//! After a lost connection or a timeout, librdkafka retries requests automatically under the same epoch. The call then
+//! succeeds with the response to the retry, while the original may still be in a network buffer. If it arrives during
+//! the next transaction, it ends that transaction (EndTxn) or replaces its offsets (TxnOffsetCommit). The only proof
+//! that no such request exists is that every request has had a response, so both are counted.
 
 use std::{
     cell::Cell,
     sync::atomic::{AtomicU64, Ordering},
 };
 
-/// AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, TxnOffsetCommit. Repeated batches of records are not dangerous: the broker
-/// knows them by their sequence numbers.
+/// AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit. Retried record batches are safe, because the broker
+/// deduplicates them by sequence number.
 const OF_TRANSACTIONS: [i16; 4] = [24, 25, 26, 28];
 
 thread_local! {
-    /// Whether this is a thread that talks to a broker. librdkafka reports an answer twice: on the thread that has read it,
-    /// and once more on its main thread when it is handled. Only the first counts, and only the first kind of thread sends.
+    /// Whether this is one of librdkafka's broker threads, the only ones that send requests. Each response is reported
+    /// twice, by the broker thread and by the main thread, and only the first report is counted.
     static TALKS_TO_BROKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Counted on librdkafka's threads, read by the producer's.
+/// Request and response counts, written by librdkafka's threads and read by the producer's.
 #[derive(Debug, Default)]
 pub(super) struct Unanswered {
     sent: AtomicU64,
@@ -41,7 +41,7 @@ impl Unanswered {
         }
     }
 
-    /// Exact while no call that sends such requests is under way.
+    /// Returns the number of requests without a response. It is exact while no transaction call is in progress.
     pub(super) fn count(&self) -> u64 {
         let answered = self.answered.load(Ordering::Acquire);
         self.sent.load(Ordering::Acquire).saturating_sub(answered)

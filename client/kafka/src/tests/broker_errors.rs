@@ -1,4 +1,4 @@
-//! The effect of error codes on whole operations.
+//! Tests the effect of error codes on whole operations.
 use kafka_protocol::messages::ApiKey;
 use millstream_cluster::{
     ErrorClass, Isolation,
@@ -74,7 +74,7 @@ fn a_coordinator_that_times_out_is_looked_up_again() {
 
 #[test]
 fn a_transaction_survives_an_unknown_server_error_at_each_step() {
-    // After a repeated coordinator request the first copy may still take effect, so the producer must not be reused.
+    // After a coordinator request was retried, the original may still take effect, so the producer must not be reused.
     for (api, reusable) in [
         (ApiKey::Metadata, true),
         (ApiKey::FindCoordinator, true),

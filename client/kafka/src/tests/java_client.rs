@@ -17,14 +17,14 @@ enum Action {
     Done,
     /// Send the request again, or rejoin without losing tasks.
     Retry,
-    /// Look the leader or the coordinator up, then retry.
+    /// Look up the leader or the coordinator, then retry.
     Reroute,
     Split,
     /// Abort the transaction.
     Abort,
-    /// Give the tasks up and rejoin.
+    /// Drop the tasks and rejoin.
     Fenced,
-    /// Ask the cluster what became of the transaction.
+    /// Query the cluster for the outcome of the transaction.
     Resolve,
     Fail,
 }
@@ -91,7 +91,7 @@ fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
     }
 }
 
-/// Every attempt of an admin request looks its broker up, so `Retry` includes `Reroute`.
+/// Every attempt of an admin request looks up its broker, so `Retry` includes `Reroute`.
 fn of_admin(call: Call) -> impl Fn(i16) -> Action {
     move |code| of_class(wire::classify(call, code))
 }
@@ -211,7 +211,7 @@ fn find_coordinator() {
     compare(of_admin(Call::FindCoordinator), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
 }
 
-/// Errors of topics.
+/// Topic-level errors.
 #[test]
 fn metadata() {
     // `Metadata`

@@ -33,15 +33,15 @@ pub(super) struct State {
     ports: Vec<u16>,
     /// The controller, the coordinator and the leader of every partition.
     pub(super) leader: usize,
-    /// Closes every connection.
+    /// The broker that closes every connection.
     pub(super) dead: Option<usize>,
-    /// Accepts connections and never responds.
+    /// The broker that accepts connections but never responds.
     pub(super) silent: Option<usize>,
     pub(super) max_message_bytes: Option<usize>,
     pub(super) produced_bytes: usize,
     /// The next sequence number of each partition.
     pub(super) sequences: [i32; PARTITIONS as usize],
-    /// Each applies to one request.
+    /// Each fault applies to one request.
     pub(super) faults: Vec<(ApiKey, Fault)>,
     pub(super) requests: Vec<(usize, ApiKey)>,
 }
@@ -141,7 +141,7 @@ impl Mock {
     }
 }
 
-/// A message with these fields, and defaults for the others.
+/// Builds a message with these fields, and defaults for the others.
 macro_rules! message {
     ($kind:ty, $($field:ident: $value:expr),+) => {{
         let mut message = <$kind>::default();
@@ -201,7 +201,7 @@ impl State {
     }
 }
 
-/// Encodes a response that has nothing but an error code.
+/// Encodes a response that has only an error code.
 fn respond(api: ApiKey, version: i16, code: i16, out: &mut BytesMut) {
     macro_rules! by_partition {
         ($response:ty, $module:ident, $topic:ident, $partition:ident) => {{

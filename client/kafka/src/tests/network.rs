@@ -1,4 +1,4 @@
-//! Routing, failover and timeouts.
+//! Tests routing, failover and timeouts.
 use kafka_protocol::messages::ApiKey;
 use millstream_cluster::TopicInfo;
 

@@ -25,15 +25,15 @@ impl WireClient {
     /// Starts the worker thread. Connections open on first use.
     ///
     /// # Errors
-    /// `Fatal` when the operating system gives no thread.
+    /// `Fatal` if the thread cannot be spawned.
     pub fn new(config: WireConfig) -> Result<Self> {
         Ok(Self::on(Shared::start(config)?))
     }
 
-    /// As [`Self::new`], for `sasl.mechanism=OAUTHBEARER`.
+    /// Like [`Self::new`], with a token provider for `sasl.mechanism=OAUTHBEARER`.
     ///
     /// # Errors
-    /// As [`WireConfig::from_properties`] and [`Self::new`].
+    /// As for [`WireConfig::from_properties`] and [`Self::new`].
     pub fn with_tokens(bootstrap: &str, properties: &[(String, String)], tokens: SaslTokens) -> Result<Self> {
         Self::new(WireConfig::new(
             bootstrap,
@@ -42,12 +42,12 @@ impl WireClient {
         )?)
     }
 
-    /// On a thread that others use, too.
+    /// Creates a client that shares an existing I/O thread.
     pub(crate) fn on(shared: Arc<Shared>) -> Self {
         Self { shared }
     }
 
-    /// A client of one group's coordinator.
+    /// Creates a client for one group's coordinator.
     pub fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> impl GroupClient + use<> {
         group::WireGroup::start(self.shared.clone(), client_id, group_id, waker)
     }

@@ -1,4 +1,5 @@
-//! Clients of groups against a broker that misbehaves: too old, switched off, silent, or gone in the middle of a request.
+//! Tests the group clients against a broker that is too old, has streams groups disabled, never responds or
+//! disconnects.
 use std::{
     io::{Read, Write},
     net::{TcpListener, TcpStream},
@@ -28,8 +29,8 @@ impl Waker for Nobody {
     fn wake(&self) {}
 }
 
-/// Offers these APIs (all from 0 to 9) with or without the feature, is the coordinator of every group, lets everybody leave, keeps
-/// the answers to joins back, and hangs up on everything else. Gives its port.
+/// Starts a broker and returns its port. It offers `apis` in versions 0 to 9, coordinates every group, accepts
+/// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request.
 fn broker(apis: &'static [i16], streams: bool) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
@@ -96,7 +97,7 @@ fn group(port: u16) -> impl GroupClient {
     client(port).group("c", "g", Arc::new(Nobody))
 }
 
-/// Polls until something is there.
+/// Polls until there is a result.
 fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -170,7 +171,7 @@ fn a_member_that_leaves_overtakes_its_own_join_which_is_not_answered_any_more() 
     );
     assert!(member.poll().is_none());
 
-    // Heartbeats are what this broker hangs up on.
+    // This broker closes the connection on a heartbeat.
     let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(Nobody));
     for _ in 0..2 {
         member.send(ClassicRequest::Beat(identity.clone()));

@@ -1,9 +1,10 @@
-//! Who gets which task? Even by member, least loaded process first, and everybody keeps what he has where that is even.
+//! The sticky task assignor of streams groups. It balances tasks across members, prefers the least loaded process, and
+//! keeps existing assignments where the balance allows.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{TaskId, TaskLists};
 
-/// A member as the assignor sees it, with what it had been given before.
+/// A member and its previous assignment.
 pub(super) struct Candidate<'a> {
     pub(super) id: &'a str,
     pub(super) process: &'a str,
@@ -15,7 +16,7 @@ struct Balance<'a> {
     given: Vec<TaskLists>,
 }
 
-/// The target for every candidate. `stateful` tasks get up to `replicas` standbys, each in another process.
+/// Computes the target assignment. Each `stateful` task gets up to `replicas` standbys, each in a different process.
 pub(super) fn assign(
     candidates: &[Candidate<'_>],
     tasks: &[TaskId],
@@ -47,7 +48,7 @@ impl Balance<'_> {
         let floor = tasks.len() / self.candidates.len();
         let mut extra = tasks.len() % self.candidates.len();
         let mut left: BTreeSet<&TaskId> = tasks.iter().collect();
-        // Keepers keep up to the even share, then some one more, as long as the division leaves a rest.
+        // Members keep their tasks up to the even share, and then one more while the remainder lasts.
         for at in 0..self.candidates.len() {
             self.keep(at, floor, &mut left, |lists| &lists.active);
         }
@@ -56,7 +57,7 @@ impl Balance<'_> {
                 extra -= 1;
             }
         }
-        // A task without owner goes to whoever has its state already.
+        // An unassigned task goes to a member that has its standby replica.
         for at in 0..self.candidates.len() {
             self.keep(at, floor, &mut left, |lists| &lists.standby);
         }
@@ -69,7 +70,7 @@ impl Balance<'_> {
         }
     }
 
-    /// Gives the candidate its earlier tasks until it has `limit`; true if any was given.
+    /// Assigns the candidate its previous tasks until it has `limit`. Returns whether it assigned any.
     fn keep(
         &mut self,
         at: usize,
@@ -87,8 +88,8 @@ impl Balance<'_> {
         any
     }
 
-    /// Load of the process per member, then of the member, then the order of ids: smallest is next. Scaled, so that
-    /// the comparison is exact without fractions.
+    /// Returns the sort key for the next task: the per-member load of the process, the member's load, and its position.
+    /// The process load is scaled to avoid fractions.
     fn load(&self, at: usize) -> (usize, usize, usize) {
         let process = self.candidates[at].process;
         let size = |lists: &TaskLists| lists.active.len() + lists.standby.len();
@@ -106,8 +107,8 @@ impl Balance<'_> {
         )
     }
 
-    /// One more standby of each stateful task, where a process without a copy of it is left.
-    /// Who had one keeps it up to `share`, so that newcomers get theirs.
+    /// Adds one standby of each stateful task, if a process without a replica of it is left. Members keep their
+    /// previous standbys only up to `share`, so that new members get some.
     fn standbys(&mut self, stateful: &BTreeSet<TaskId>, share: usize) {
         for task in stateful {
             let holds = |lists: &TaskLists| lists.active.contains(task) || lists.standby.contains(task);

@@ -1,4 +1,4 @@
-//! Settings of single groups, where the cluster's do not hold.
+//! Per-group settings that override the cluster's.
 use std::collections::BTreeMap;
 
 use millstream_cluster::{Result, codes::INVALID_CONFIG};
@@ -6,7 +6,7 @@ use millstream_cluster::{Result, codes::INVALID_CONFIG};
 use super::Groups;
 use crate::{config::MemoryClusterConfig, errors::ToError};
 
-/// By group.
+/// Keyed by group ID.
 pub(super) type GroupConfigs = BTreeMap<String, Overrides>;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +33,7 @@ impl Groups {
         Ok(())
     }
 
-    /// What holds for a streams group.
+    /// Returns the effective settings of a streams group.
     pub(super) fn config_of(&self, group: &str, cluster: &MemoryClusterConfig) -> MemoryClusterConfig {
         let mut config = cluster.clone();
         if let Some(overrides) = self.configs.get(group) {

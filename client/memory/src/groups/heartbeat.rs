@@ -1,5 +1,5 @@
-//! One heartbeat from arrival to answer: identity, news for the group, a new assignment when one is due, one step of
-//! the member towards it.
+//! StreamsGroupHeartbeat: validates the member, applies its updates, computes a new target assignment if one is due,
+//! and reconciles the member by one step.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -54,7 +54,7 @@ impl Broker {
 }
 
 impl Broker {
-    /// Who answers queries for an application.
+    /// Returns the query endpoints of an application.
     pub(crate) fn endpoints(&mut self, group_id: &str) -> Vec<QueryEndpoint> {
         let group = self
             .groups
@@ -66,7 +66,7 @@ impl Broker {
 }
 
 impl Groups {
-    /// The group somebody joins; a new one, if there is none or only one of another kind that nobody is in.
+    /// Returns the group to join. Creates it if it does not exist, or is an empty group of another kind.
     fn streams_to_join(&mut self, group_id: &str, topology: &TopologyDescription) -> Result<&mut StreamsGroup> {
         let membership = &mut self.by_id.entry(group_id.to_owned()).or_default().membership;
         if !matches!(membership, Membership::Streams(_)) && membership.is_empty() {
@@ -130,7 +130,8 @@ impl StreamsGroup {
         Ok(())
     }
 
-    /// Takes over what the request says of the member; news of its identity asks for a new assignment.
+    /// Applies the member's fields from the request. A change to its process, tags or endpoint triggers a new
+    /// assignment.
     fn refresh_member(&mut self, request: &HeartbeatRequest, config: &MemoryClusterConfig, now_ms: i64) {
         if request.shutdown_application {
             self.shutdown_by = Some(request.member_id.clone());
@@ -157,7 +158,7 @@ impl StreamsGroup {
             changed = true;
             self.endpoint_epoch += i32::from(fresh);
         }
-        // Joining has moved the epoch already.
+        // The join has already bumped the epoch.
         self.epoch += i32::from(changed && !fresh);
     }
 
@@ -170,7 +171,7 @@ impl StreamsGroup {
     ) -> HeartbeatResponse {
         let fingerprint = self.fingerprint(topics);
         if fingerprint != self.topics {
-            // The very first look is part of the join that brought the topology.
+            // The first fingerprint belongs to the join that created the group, which has already bumped the epoch.
             self.epoch += i32::from(!self.topics.is_empty());
             self.topics = fingerprint;
         }
@@ -217,10 +218,10 @@ impl StreamsGroup {
             .then(|| "Assignment delayed due to the configured assignment interval.".to_owned())
     }
 
-    /// A new target for everybody; empty while the topics are not as the topology needs them.
+    /// Computes a new target assignment. It is empty while topics are missing or wrongly partitioned.
     fn assign(&mut self, layout: &Layout, config: &MemoryClusterConfig, now_ms: i64) {
         let before = |id: &String, member: &Member| match self.target.get(id) {
-            // While topics were missing nobody had a target: what the member still holds counts instead.
+            // The target was empty while topics were missing, so use the tasks that the member still holds.
             Some(lists) if !lists.active.is_empty() || !lists.standby.is_empty() => lists.clone(),
             _ => member.assigned.lists(),
         };
@@ -257,7 +258,7 @@ impl StreamsGroup {
         Some((code, text))
     }
 
-    /// Moves the member one step; the lists go into the answer only if it joins or if they have just changed.
+    /// Reconciles the member by one step. Returns its tasks only if it is joining or they have changed.
     fn reconcile(&mut self, request: &HeartbeatRequest, now_ms: i64) -> Option<TaskLists> {
         let id = &request.member_id;
         let mut member = self.members.remove(id)?;
@@ -275,7 +276,7 @@ impl StreamsGroup {
         (changed || request.member_epoch == 0).then_some(after)
     }
 
-    /// The broker creates internal topics itself; the next heartbeat finds them.
+    /// Creates the missing internal topics, as the coordinator does. The next heartbeat finds them.
     fn create_internal_topics(&mut self, missing: &[TopicInfo], topics: &mut Topics) {
         self.creation_failures.clear();
         for topic in missing {

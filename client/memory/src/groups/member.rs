@@ -1,9 +1,9 @@
-//! One member: what it owns, what it must still give back, and how it gets from one assignment to the next.
+//! A member of a streams group: its assigned and revoking tasks, and their reconciliation with the target assignment.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{TaskId, TaskLists};
 
-/// Tasks with the epoch in which the member got them.
+/// Tasks with the epoch in which they were assigned.
 pub(super) type EpochTasks = BTreeMap<TaskId, i32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,9 +40,9 @@ impl OwnedTasks {
 pub(super) enum State {
     #[default]
     Stable,
-    /// Has been told to give tasks back and has not said yet that it did.
+    /// The member must revoke tasks and has not acknowledged that yet.
     Unrevoked,
-    /// Waits for tasks that others have not given back.
+    /// The member waits for tasks that other members have not revoked yet.
     Unreleased,
 }
 
@@ -58,11 +58,11 @@ pub(super) struct Member {
     pub(super) user_endpoint: Option<(String, u16)>,
     pub(super) rebalance_timeout_ms: i64,
     pub(super) session_deadline_ms: i64,
-    /// Until when the revocation must be acknowledged.
+    /// The deadline for acknowledging the revocation.
     pub(super) revoke_deadline_ms: Option<i64>,
 }
 
-/// Who holds what at this moment, this member included: a task being revoked is still held.
+/// The current holders of each task, including this member. A task that is being revoked is still held.
 #[derive(Default)]
 pub(super) struct Occupancy {
     active: BTreeMap<TaskId, Vec<(String, String)>>,
@@ -88,14 +88,14 @@ impl Occupancy {
         occupancy
     }
 
-    /// Nobody runs the task, and no standby of it is open in the process that is to get it.
+    /// Returns whether no member runs the task, and the receiving process has no standby of it.
     fn active_is_free(&self, task: &TaskId, process: &str) -> bool {
         let elsewhere = self.active.get(task).is_none_or(Vec::is_empty);
         let here = self.standby.get(task).into_iter().flatten().any(|(_, p)| p == process);
         elsewhere && !here
     }
 
-    /// No copy of the task is open in the process that is to get a standby of it.
+    /// Returns whether the receiving process has neither the active task nor a standby of it.
     fn standby_is_free(&self, task: &TaskId, process: &str) -> bool {
         let holders = self
             .active
@@ -108,14 +108,15 @@ impl Occupancy {
 }
 
 impl Member {
-    /// May the member speak with the epoch it sent? The previous one is accepted when its lists show that it only
-    /// missed the news of a new epoch.
+    /// Returns whether the member may use this epoch. The previous one is accepted if the owned tasks show that the
+    /// member only missed the response with the new epoch.
     pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&TaskLists>) -> bool {
         epoch == self.epoch
             || (epoch == self.previous_epoch && owned.is_some_and(|lists| self.assigned.contains_all(lists)))
     }
 
-    /// One step towards the target: first give back, then move to the new epoch, then take what is free.
+    /// Takes one step towards the target: revoke tasks, then move to the new epoch, then acquire the tasks that are
+    /// free.
     pub(super) fn reconcile(
         &mut self,
         target: &TaskLists,
@@ -187,7 +188,7 @@ impl Member {
         self.state = if waiting { State::Unreleased } else { State::Stable };
     }
 
-    /// The epoch from which on the member has had the task, whether it still has it or is about to give it back.
+    /// Returns the epoch in which the member got an active task that it still holds or is revoking.
     pub(super) fn since(&self, task: &TaskId) -> Option<i32> {
         let holds = |tasks: &OwnedTasks| tasks.active.get(task).copied();
         holds(&self.assigned).or_else(|| holds(&self.revoking))

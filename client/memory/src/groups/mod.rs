@@ -18,17 +18,17 @@ use millstream_cluster::{
 use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};
 use crate::errors::ToError;
 
-/// One group. While nobody is in it, it may become one of another kind; its offsets stay.
+/// A group. While it is empty it can change its kind, and keeps its offsets.
 #[derive(Default)]
 struct Group {
     offsets: Offsets,
     membership: Membership,
 }
 
-/// What kind of group it is: members decide that.
+/// The kind of group, which its first member determines.
 #[derive(Default)]
 enum Membership {
-    /// Nobody has joined yet.
+    /// No member has joined yet.
     #[default]
     None,
     Streams(Box<StreamsGroup>),
@@ -71,14 +71,14 @@ impl Membership {
 pub(crate) struct Groups {
     by_id: BTreeMap<String, Group>,
     configs: GroupConfigs,
-    /// Members that were removed because nothing was heard of them in time.
+    /// The number of members that were removed after a timeout.
     expired: u64,
-    /// Requests to join a classic group so far: ids are made of the number.
+    /// The number of JoinGroup requests, from which member IDs are generated.
     joins: u64,
 }
 
 impl Groups {
-    /// Removes members whose session or rebalance time-out has passed.
+    /// Removes members whose session or rebalance timeout has expired.
     pub(crate) fn expire_members(&mut self, now_ms: i64, to_wake: &mut Vec<Arc<dyn Waker>>) {
         for group in self.by_id.values_mut() {
             match &mut group.membership {
@@ -92,7 +92,7 @@ impl Groups {
         }
     }
 
-    /// A member of a classic group waits for others.
+    /// Returns whether a member of a classic group is waiting for others.
     pub(crate) fn somebody_waits(&self) -> bool {
         let mut groups = self.by_id.values();
         groups.any(|g| matches!(&g.membership, Membership::Classic(group) if group.somebody_waits()))
@@ -130,7 +130,7 @@ impl Groups {
         }
     }
 
-    /// Groups that have neither a member nor an offset. A broker looks every ten minutes.
+    /// Deletes groups that have neither members nor offsets. A broker does this every ten minutes.
     pub(crate) fn forget_idle(&mut self) {
         let is_idle = |group: &Group| match &group.membership {
             Membership::Classic(group) => group.is_idle(),
@@ -140,8 +140,8 @@ impl Groups {
             .retain(|_, group| !is_idle(group) || !group.offsets.is_empty());
     }
 
-    /// StreamsGroupDescribe, without members. A group that has only offsets is no streams group, and a classic one neither. Where internal topics are declared
-    /// without a number of partitions, the one they have got is told.
+    /// StreamsGroupDescribe, without member details. Returns `None` for a classic group or one that has only offsets.
+    /// Internal topics are reported with their actual partition counts.
     pub(crate) fn describe(&self, group: &str) -> Option<GroupDescription> {
         let streams = self.by_id.get(group)?.membership.streams()?;
         let mut topology = (*streams.topology).clone();
@@ -159,7 +159,7 @@ impl Groups {
         })
     }
 
-    /// StreamsGroupDescribe, or DescribeGroups where that finds nothing.
+    /// StreamsGroupDescribe, falling back to DescribeGroups.
     pub(crate) fn who_is_in(&self, group: &str) -> Option<GroupMembers> {
         let named = |id: &String| GroupMember {
             id: id.clone(),
@@ -185,12 +185,12 @@ impl Groups {
         Some(GroupMembers { kind, members })
     }
 
-    /// Every offset, unless a transaction holds one.
+    /// Returns all offsets, or fails while a transaction holds one.
     pub(crate) fn all_committed(&self, group: &str) -> Result<Vec<OffsetToCommit>> {
         self.by_id.get(group).map_or(Ok(Vec::new()), |g| g.offsets.all_stable())
     }
 
-    /// StreamsGroupDescribe, cut down to one member.
+    /// StreamsGroupDescribe for a single member.
     pub(crate) fn describe_member(&self, group: &str, member_id: &str) -> Option<MemberDescription> {
         let streams = self.by_id.get(group)?.membership.streams()?;
         let member = streams.members.get(member_id)?;
@@ -211,7 +211,7 @@ impl Groups {
         if let Some(identity) = identity {
             match found.map(|g| &g.membership) {
                 Some(Membership::Streams(group)) => group.check_fetch(identity)?,
-                // Members of classic groups do not say who reads.
+                // In a classic group, OffsetFetch does not identify the member.
                 Some(Membership::Classic(_)) => {}
                 Some(Membership::None) | None => return Err(unknown_member(identity)),
             }
@@ -222,7 +222,7 @@ impl Groups {
         found.offsets.fetch(partitions, require_stable)
     }
 
-    /// The rule for offsets outside of transactions.
+    /// Validates a non-transactional commit.
     pub(crate) fn check_commit(&self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
         let simple = identity.member_id.is_empty() && identity.member_epoch < 0;
         match self.by_id.get(&identity.group_id).map(|g| &g.membership) {
@@ -233,8 +233,8 @@ impl Groups {
         }
     }
 
-    /// The same rule inside of transactions, with two differences a broker makes: a refused epoch has another code,
-    /// and no identity at all is accepted even while the group has members.
+    /// Validates a transactional commit. As on a broker, a stale epoch has a different error code, and a commit without
+    /// an identity is accepted even if the group has members.
     pub(crate) fn check_transactional_commit(
         &self,
         identity: &GroupIdentity,
@@ -255,7 +255,7 @@ impl Groups {
         })
     }
 
-    /// A commit outside of transactions keeps a member of a classic group alive.
+    /// Renews the session of a classic member after a non-transactional commit.
     pub(crate) fn has_committed(&mut self, identity: &GroupIdentity, now_ms: i64) {
         let group = self.by_id.get_mut(&identity.group_id).map(|g| &mut g.membership);
         if let Some(Membership::Classic(group)) = group {
@@ -267,7 +267,7 @@ impl Groups {
         self.by_id.entry(group.to_owned()).or_default().offsets.commit(offsets);
     }
 
-    /// Offsets of an open transaction: kept aside until it is settled.
+    /// Holds the offsets of an open transaction until it ends.
     pub(crate) fn hold_offsets(&mut self, group: &str, producer_id: i64, offsets: &[OffsetToCommit]) {
         let group = self.by_id.entry(group.to_owned()).or_default();
         group.offsets.hold(producer_id, offsets);
@@ -280,10 +280,10 @@ impl Groups {
     }
 }
 
-/// `offset.metadata.max.bytes` of a broker.
+/// The broker's `offset.metadata.max.bytes`.
 const MAX_METADATA_BYTES: usize = 4096;
 
-/// Kafka refuses an offset that is to remember too much.
+/// Rejects offsets whose metadata is too large.
 pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
     match offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
         Some(offset) => {
@@ -303,7 +303,7 @@ fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError 
 }
 
 impl crate::broker::Broker {
-    /// OffsetCommit. One bad partition refuses all of them.
+    /// OffsetCommit. One invalid partition fails the whole request.
     pub(crate) fn commit_offsets(&mut self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
         self.groups.check_commit(identity, offsets)?;
         check_metadata(offsets)?;

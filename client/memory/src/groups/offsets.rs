@@ -1,4 +1,4 @@
-//! What has a group committed, and what do open transactions hold?
+//! A group's committed offsets, and the pending offsets of open transactions.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{OffsetToCommit, Result, TopicPartition, codes::UNSTABLE_OFFSET_COMMIT};
@@ -8,7 +8,7 @@ use crate::errors::ToError;
 #[derive(Default)]
 pub(super) struct Offsets {
     committed: BTreeMap<TopicPartition, OffsetToCommit>,
-    /// By producer id.
+    /// Keyed by producer ID.
     held: BTreeMap<i64, BTreeMap<TopicPartition, OffsetToCommit>>,
 }
 
@@ -45,7 +45,7 @@ impl Offsets {
         }
     }
 
-    /// Everything, or `Retry` while a transaction holds an offset.
+    /// Returns all offsets, or `Retry` while a transaction holds one.
     pub(super) fn all_stable(&self) -> Result<Vec<OffsetToCommit>> {
         let partitions = self.committed.keys().chain(self.held.values().flat_map(BTreeMap::keys));
         let partitions: BTreeSet<TopicPartition> = partitions.cloned().collect();

@@ -1,4 +1,4 @@
-//! A streams group: its members, its topology, and the assignment they move towards.
+//! A streams group: its members, its topology and its target assignment.
 use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_cluster::{
@@ -9,12 +9,12 @@ use millstream_cluster::{
 use super::{member::Member, unknown_member};
 use crate::errors::ToError;
 
-/// What the group knows of a topic its topology names: id and partition count. Changes when the topic is created,
-/// grown, deleted or created anew.
+/// The ID and partition count of each topic in the topology. It changes when a topic is created, expanded, deleted or
+/// recreated.
 pub(super) type TopicFingerprint = Vec<(String, Option<(u64, usize)>)>;
 
 pub(super) struct StreamsGroup {
-    /// Moves with everything that asks for a new assignment.
+    /// Increases with every change that requires a new assignment.
     pub(super) epoch: i32,
     /// The epoch the target was computed for.
     pub(super) target_epoch: i32,
@@ -22,13 +22,13 @@ pub(super) struct StreamsGroup {
     pub(super) members: BTreeMap<String, Member>,
     pub(super) topology: Arc<TopologyDescription>,
     pub(super) topics: TopicFingerprint,
-    /// Partitions of internal topics, as long as nothing stands in the way.
+    /// The partition counts of the internal topics. Empty while any topic is missing or wrongly partitioned.
     pub(super) internal: BTreeMap<String, i32>,
-    /// No assignment before this time: others may be about to join.
+    /// The end of the initial rebalance delay, during which more members may join.
     pub(super) delay_until_ms: i64,
     pub(super) last_assignment_ms: Option<i64>,
     pub(super) endpoint_epoch: i32,
-    /// The member that asked the application to stop.
+    /// The member that requested the application's shutdown.
     pub(super) shutdown_by: Option<String>,
     /// Internal topics that could not be created, with the reason.
     pub(super) creation_failures: BTreeMap<String, String>,
@@ -69,7 +69,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Removes who is late; gives how many were.
+    /// Removes the members that have timed out, and returns their number.
     pub(super) fn expire_members(&mut self, now_ms: i64) -> u64 {
         let late = |m: &Member| m.session_deadline_ms <= now_ms || m.revoke_deadline_ms.is_some_and(|at| at <= now_ms);
         let gone: Vec<String> = self
@@ -97,8 +97,8 @@ impl StreamsGroup {
         }
     }
 
-    /// The current epoch commits anything. An older one commits tasks the member has had since then, and is refused
-    /// altogether when a single partition is not of such a task.
+    /// Validates a commit. The current epoch may commit any partition. An older epoch is accepted only if every
+    /// partition belongs to a task that the member has held since then.
     pub(super) fn check_commit(&self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
         let Some(member) = self.members.get(&identity.member_id) else {
             return Err(unknown_member(identity));
@@ -114,7 +114,7 @@ impl StreamsGroup {
         Err(stale(identity, member.epoch))
     }
 
-    /// Which partitions the members have that answer queries.
+    /// Returns the query endpoints of the members, with their partitions.
     pub(super) fn endpoints(&self) -> Vec<QueryEndpoint> {
         let mut all = BTreeMap::<(&String, u16), QueryEndpoint>::new();
         for member in self.members.values() {
@@ -144,7 +144,7 @@ impl StreamsGroup {
         of_task.flat_map(inputs).map(partition).collect()
     }
 
-    /// The tasks that read the partition.
+    /// Returns the tasks that read the partition.
     fn tasks_of<'a>(&'a self, partition: &'a TopicPartition) -> impl Iterator<Item = TaskId> + 'a {
         let reads = |names: &[String]| names.iter().any(|n| **n == *partition.topic);
         self.topology.subtopologies.iter().filter_map(move |s| {

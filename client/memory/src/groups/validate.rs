@@ -1,4 +1,4 @@
-//! Is a join well-formed? The checks a broker makes before it lets a member in.
+//! Validates StreamsGroupHeartbeat requests as a broker does.
 use std::collections::BTreeSet;
 
 use millstream_cluster::{
@@ -8,7 +8,7 @@ use millstream_cluster::{
 
 use crate::{errors::ToError, topics::is_legal_name};
 
-/// Of a heartbeat with epoch 0.
+/// Validates a joining heartbeat (epoch 0), and returns its topology.
 pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
     let invalid = |text: &str| Err(INVALID_REQUEST.error(text));
     if request.member_id.is_empty() {
@@ -35,7 +35,7 @@ pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
     Ok(described)
 }
 
-/// Of a heartbeat of a live member.
+/// Validates the heartbeat of an existing member.
 pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -> Result<()> {
     if request.topology.is_some() {
         return Err(INVALID_REQUEST.error("Topology can only be provided when (re-)joining."));
@@ -63,7 +63,7 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
         .flat_map(|s| s.repartition_sink_topics.iter().map(String::as_str))
         .collect();
     for s in &topology.subtopologies {
-        // A broker takes any text; task ids here are numbers, as Kafka Streams sends them.
+        // A broker accepts any string, but task IDs here are numeric, as Kafka Streams sends them.
         if s.id.parse::<u32>().is_err() || !ids.insert(s.id.as_str()) {
             return Err(UNKNOWN_SERVER_ERROR.error(format!("subtopology id {} is not a number or is used twice", s.id)));
         }
@@ -111,7 +111,7 @@ fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<(
     Ok(())
 }
 
-/// The group's topology and a joining member's: order of subtopologies is free, order inside their lists is not.
+/// Compares topologies, ignoring the order of sub-topologies but not the order within their lists.
 pub(super) fn same_topology(a: &TopologyDescription, b: &TopologyDescription) -> bool {
     let sorted = |t: &TopologyDescription| {
         let mut list = t.subtopologies.clone();

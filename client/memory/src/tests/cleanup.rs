@@ -1,4 +1,4 @@
-//! Retention and compaction: what is forgotten, and what must never be.
+//! Tests what retention and compaction delete, and what they must keep.
 use millstream_cluster::{Isolation, Step};
 
 use super::{World, nobody, send};

@@ -1,4 +1,4 @@
-//! Streams groups where the settings or the clock matter: delays, time-outs, internal topics that cannot be made.
+//! Streams group behaviour that depends on settings or time: delays, timeouts and internal topic creation.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -9,7 +9,7 @@ use millstream_cluster::{
 use super::World;
 use crate::MemoryClusterConfig;
 
-/// A member that acknowledges what it is told with its next beat.
+/// A member that acknowledges each assignment in its next heartbeat.
 pub(super) struct Member {
     client: Box<dyn GroupClient>,
     id: &'static str,
@@ -69,14 +69,14 @@ impl Member {
         self.beat();
     }
 
-    /// Partitions of active and of standby tasks.
+    /// Returns the partitions of the active and of the standby tasks.
     pub(super) fn partitions(&self) -> (Vec<i32>, Vec<i32>) {
         let of = |tasks: &[TaskId]| tasks.iter().map(|t| t.partition).collect();
         (of(&self.owned.active), of(&self.owned.standby))
     }
 }
 
-/// Reads topic `t`; with a changelog `s` if stateful.
+/// Builds a topology that reads topic `t`, with a changelog `s` if it is stateful.
 pub(super) fn topology(stateful: bool, configs: &[(&str, &str)]) -> TopologyDescription {
     let changelog = TopicInfo {
         name: "s".into(),

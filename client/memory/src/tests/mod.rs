@@ -1,5 +1,5 @@
-//! The whole cluster through its clients, with time standing still: what the behaviour suite cannot reach, because
-//! real clusters have other settings and other clocks.
+//! Tests the cluster through its clients, with a manual clock. They cover what the behaviour suite cannot, because it
+//! must also pass with the settings and clocks of real clusters.
 mod classic;
 mod cleanup;
 mod groups;
@@ -75,7 +75,7 @@ impl World {
         consumer
     }
 
-    /// (offset, key, value) of everything a new reader sees.
+    /// Returns the offset, key and value of every record that a new consumer sees.
     fn read(&self, isolation: Isolation) -> Vec<(i64, String, Option<String>)> {
         drain(&mut *self.consumer(isolation))
     }

@@ -1,4 +1,4 @@
-//! Balance over members and processes, and where standbys go.
+//! Tests task balance across members and processes, and standby placement.
 use super::{
     World,
     groups::{Member, topology, world},

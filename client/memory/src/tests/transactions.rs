@@ -1,4 +1,4 @@
-//! Time-outs, epochs, sequences, offsets of open transactions, wake-ups.
+//! Tests transaction timeouts, epochs, sequence numbers, pending offsets and wake-ups.
 use std::sync::Arc;
 
 use millstream_cluster::{Cluster, ErrorClass, GroupRequest, GroupResponse, Isolation, OffsetToCommit, Step};

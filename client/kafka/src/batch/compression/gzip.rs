@@ -1,4 +1,4 @@
-//! gzip, as Java's streams write it: one member, or several behind each other.
+//! The gzip codec. As with Java's streams, the input may consist of several concatenated members.
 use std::io::Write;
 
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};

@@ -1,11 +1,11 @@
-//! zstd by its own library, which builds with librdkafka have anyway.
+//! The zstd codec on the C library, which builds with librdkafka link anyway.
 use zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, ResetDirective, compress_bound};
 
 use super::Unreadable;
 
-/// Of zstd itself, and of Kafka's clients.
+/// The default level of both zstd and Kafka's clients.
 const LEVEL: i32 = 3;
-/// Room for what is decompressed, to begin with; it grows as it is filled.
+/// The initial size of the output buffer, which grows as it fills.
 const FIRST_BYTES: usize = 64 << 10;
 
 pub(crate) struct Encoder {
@@ -39,7 +39,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// In steps, because the streams of other clients do not say how much is in them.
+    /// Decompresses incrementally, because frames written by other clients do not declare their content size.
     pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
         let damaged = |_| Unreadable::Damaged;
         self.0.reset(ResetDirective::SessionOnly).map_err(damaged)?;
@@ -62,7 +62,7 @@ impl Decoder {
                 break;
             }
             if all_read && filled < out.len() {
-                // There is room, and still the frame does not end.
+                // The input is exhausted and the output has room, so the frame is truncated.
                 return Err(Unreadable::Damaged);
             }
         }

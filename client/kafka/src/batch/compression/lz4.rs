@@ -1,16 +1,17 @@
-//! lz4 in its frame format, of which Kafka allows independent blocks only.
+//! The LZ4 codec. Kafka uses the frame format, and allows only independent blocks.
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 
 use super::Unreadable;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
-/// Version 1, independent blocks of at most 64 KiB, no checksums (the batch has one); the last byte is the header's own checksum.
+/// The frame descriptor: version 1, independent blocks of at most 64 KiB, and no checksums, because the batch has its
+/// own. The last byte is the header checksum.
 const HEADER: [u8; 3] = [0x60, 0x40, 0x82];
-/// What the small table takes at most is one byte less than the frame allows.
+/// The largest input for the small `CompressTable`, slightly below the block size of the frame.
 const BLOCK_BYTES: usize = (64 << 10) - 2;
-/// In the length of a block: it is not compressed.
+/// The bit in a block's length that marks it as uncompressed.
 const PLAIN: u32 = 1 << 31;
-/// A match grows by 255 bytes for each byte of its length.
+/// The maximum compression ratio: each length byte extends a match by 255 bytes.
 const MOST_FOR_A_BYTE: usize = 255;
 
 #[derive(Default)]
@@ -41,7 +42,7 @@ impl Encoder {
     }
 }
 
-/// What the header of a frame says about its blocks.
+/// The block settings from a frame header.
 struct Frame {
     block_bytes: usize,
     block_checksums: bool,
@@ -72,7 +73,7 @@ pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Resul
         }
         let largest = frame.block_bytes.min(length.saturating_mul(MOST_FOR_A_BYTE));
         out.resize(begin + largest.min(room), 0);
-        // What does not fit is damaged if there was room for the largest block.
+        // If there was room for the largest possible block, a failure means that the input is corrupt.
         let too_small = if largest > room {
             Unreadable::TooLarge
         } else {
@@ -87,7 +88,7 @@ fn header(input: &[u8]) -> Option<(Frame, &[u8])> {
     let rest = input.strip_prefix(&MAGIC)?;
     let (&[flags, sizes], rest) = rest.split_first_chunk()?;
     let has = |bit: u8| flags & bit != 0;
-    // Version 1, and blocks that do not need each other.
+    // Require version 1 and independent blocks.
     if flags >> 6 != 1 || !has(0x20) {
         return None;
     }
@@ -98,7 +99,7 @@ fn header(input: &[u8]) -> Option<(Frame, &[u8])> {
         7 => 4 << 20,
         _ => return None,
     };
-    // The size of the content and the number of a dictionary may follow, then the checksum of the header.
+    // Skip the optional content size and dictionary ID, and the header checksum.
     let skipped = if has(0x08) { 8 } else { 0 } + if has(0x01) { 4 } else { 0 } + 1;
     let frame = Frame {
         block_bytes,

@@ -1,4 +1,4 @@
-//! Compression of record batches, both ways, as other clients of Kafka write and read it.
+//! Compresses and decompresses record batches in the formats of other Kafka clients.
 mod gzip;
 #[cfg(feature = "zstd")]
 mod libzstd;
@@ -16,7 +16,7 @@ use libzstd::{Decoder as ZstdDecoder, Encoder as ZstdEncoder};
 #[cfg(not(feature = "zstd"))]
 use zstd::{Decoder as ZstdDecoder, Encoder as ZstdEncoder};
 
-/// How the records of a batch are compressed; the numbers are those in its attributes.
+/// The compression type of a batch. The discriminants are the values in the batch attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Codec {
     #[default]
@@ -28,7 +28,7 @@ pub(crate) enum Codec {
 }
 
 impl Codec {
-    /// By its name in the property `compression.type`.
+    /// Parses a value of `compression.type`.
     pub(crate) fn named(name: &str) -> Option<Self> {
         Some(match name {
             "none" => Self::None,
@@ -40,7 +40,7 @@ impl Codec {
         })
     }
 
-    /// Of a batch with these attributes; None: one that Kafka does not have (yet).
+    /// Extracts the codec from batch attributes. Returns `None` if it is unknown.
     pub(crate) fn of_attributes(attributes: i16) -> Option<Self> {
         Some(match attributes & 7 {
             0 => Self::None,
@@ -53,24 +53,24 @@ impl Codec {
     }
 }
 
-/// Why compressed bytes cannot be read.
+/// A decompression failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// They are not what the codec makes.
+    /// The input is not valid for the codec.
     Damaged,
-    /// There is more in them than the limit.
+    /// The output exceeds the limit.
     TooLarge,
 }
 
-/// Keeps its tables from batch to batch.
+/// Decompresses batches, reusing its tables between them.
 #[derive(Default)]
 pub(crate) struct Decompressor {
     zstd: ZstdDecoder,
 }
 
 impl Decompressor {
-    /// Replaces what is in `out`. Never more than `limit` bytes are written, and no memory is taken for what the input
-    /// merely promises.
+    /// Replaces the contents of `out` with at most `limit` decompressed bytes. Never allocates for a size that the
+    /// input only declares.
     pub(crate) fn decompress(
         &mut self,
         codec: Codec,
@@ -93,7 +93,7 @@ impl Decompressor {
     }
 }
 
-/// Keeps its tables from batch to batch.
+/// Compresses batches, reusing its tables between them.
 pub(crate) enum Compressor {
     None,
     Gzip(gzip::Encoder),
@@ -103,7 +103,7 @@ pub(crate) enum Compressor {
 }
 
 impl Compressor {
-    /// `level`: of gzip 1 to 9, of zstd as its library has them; None: the codec's own default.
+    /// `level` is 1 to 9 for gzip, and a libzstd level for zstd. `None` selects the codec's default.
     pub(crate) fn new(codec: Codec, level: Option<i32>) -> Self {
         match codec {
             Codec::None => Self::None,
@@ -114,8 +114,8 @@ impl Compressor {
         }
     }
 
-    /// Appends the compressed input to `out` and tells how it was done: not at all, and nothing appended, where it would not
-    /// become smaller.
+    /// Appends the compressed input to `out` and returns the codec used. If compression does not reduce the size,
+    /// appends nothing and returns `Codec::None`.
     pub(crate) fn compress(&mut self, input: &[u8], out: &mut Vec<u8>) -> Codec {
         let before = out.len();
         let (codec, done) = match self {
@@ -133,7 +133,7 @@ impl Compressor {
     }
 }
 
-/// Reads to the end, but not more than `limit` bytes.
+/// Reads to the end, and fails if `out` would exceed `limit` bytes.
 fn read_bounded(from: impl Read, limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
     let before = out.len();
     let bound = u64::try_from(limit - before).unwrap_or(u64::MAX).saturating_add(1);

@@ -1,13 +1,14 @@
-//! snappy, in the frames of Java's `SnappyOutputStream` or, as librdkafka has it, without any.
+//! The Snappy codec: framed like Java's `SnappyOutputStream`, or unframed as librdkafka writes it.
 use snap::raw::{self, decompress_len, max_compress_len};
 
 use super::Unreadable;
 
-/// Behind it: a version and the oldest one that can read it, four bytes each, then chunks with their length in front.
+/// Starts a framed stream. It is followed by the version and the oldest compatible version, four bytes each, and then
+/// by length-prefixed chunks.
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const CHUNK_BYTES: usize = 64 << 10;
-/// The longest copy there is gives 64 bytes for 3.
+/// An upper bound on the compression ratio: the longest copy yields 64 bytes from 3.
 const MOST_FOR_A_BYTE: usize = 64;
 
 pub(crate) struct Encoder(raw::Encoder);
@@ -27,7 +28,7 @@ impl Encoder {
             let Ok(length) = self.0.compress(chunk, &mut out[begin..]) else {
                 return false;
             };
-            // At most `max_compress_len` of a chunk.
+            // The cast is lossless, because the length is at most `max_compress_len` of one chunk.
             out[length_at..begin].copy_from_slice(&(length as u32).to_be_bytes());
             out.truncate(begin + length);
         }

@@ -1,10 +1,10 @@
-//! Does every codec give back what went in, and refuse what is damaged or too large?
+//! Tests that every codec round-trips, and rejects corrupt or oversized input.
 use super::{Codec, Compressor, Decompressor, Unreadable};
 
 const ALL: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 const LIMIT: usize = 1 << 20;
 
-/// Neither constant nor random.
+/// Returns compressible text that is not constant.
 fn text(bytes: usize) -> Vec<u8> {
     let words = (0_u64..).flat_map(|n| format!("{} is the square of {n}, ", n * n).into_bytes());
     words.take(bytes).collect()
@@ -27,7 +27,7 @@ fn every_codec_gives_back_what_it_took_also_when_used_again() {
     for codec in ALL {
         let (mut compressor, mut decompressor) = (Compressor::new(codec, None), Decompressor::default());
         let (mut small, mut large) = (Vec::new(), Vec::new());
-        // Around the borders of blocks, and far behind them.
+        // Sizes around the block boundaries, and one far beyond.
         for bytes in [300, 65_533, 65_534, 65_535, 65_536, 65_537, 131_072, 700_000] {
             let input = text(bytes);
             small.clear();
@@ -106,7 +106,7 @@ fn bytes_that_are_cut_or_changed_are_an_error_or_something_else_but_never_a_pani
             for change in [0x01, 0x80, 0xFF] {
                 let mut bad = good.clone();
                 bad[at] ^= change;
-                // Whether it is noticed is the business of the batch's checksum.
+                // Detecting the corruption is the job of the batch checksum.
                 let out = decompressed(codec, &bad, LIMIT);
                 assert!(out.is_err() || out.is_ok_and(|out| out.len() <= LIMIT));
             }
@@ -114,7 +114,7 @@ fn bytes_that_are_cut_or_changed_are_an_error_or_something_else_but_never_a_pani
     }
 }
 
-/// Written by Kafka's Java client, by librdkafka (snappy without frames) and by the program `lz4`.
+/// The vectors come from Kafka's Java client, librdkafka (unframed Snappy) and the `lz4` program.
 #[test]
 fn what_others_wrote_is_read() {
     let of = |text: &str| -> Vec<u8> {

@@ -1,4 +1,5 @@
-//! zstd without C, for builds that shall not need a compiler for it: reads everything, writes larger frames and slower.
+//! The zstd codec in pure Rust, for builds without a C compiler. It reads every frame, but compresses less and more
+//! slowly than libzstd.
 use ruzstd::{
     decoding::{DEFAULT_MAX_WINDOW_SIZE, FrameDecoder, StreamingDecoder, errors::FrameDecoderError},
     encoding::{CompressionLevel, compress},
@@ -6,10 +7,10 @@ use ruzstd::{
 
 use super::{Unreadable, read_bounded};
 
-/// A decoder that is used again takes memory for the whole window of a frame before it reads it.
+/// The largest window for the reused decoder, which allocates the whole window before it reads a frame.
 const WINDOW_BYTES: u64 = 8 << 20;
 
-/// There is one level.
+/// Supports only one compression level.
 pub(crate) struct Encoder;
 
 impl Encoder {
@@ -40,7 +41,7 @@ impl Decoder {
         while !rest.is_empty() {
             match StreamingDecoder::new_with_decoder(&mut rest, &mut self.0) {
                 Ok(decoder) => read_bounded(decoder, limit, out)?,
-                // Of the highest levels. A new decoder takes memory only for what it has read.
+                // The highest levels use larger windows. A fresh decoder allocates only for what it has read.
                 Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
                     let decoder =
                         StreamingDecoder::new_with_max_window_size(input, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));

@@ -1,13 +1,13 @@
-//! `sasl.jaas.config`, Java's way to give credentials: `a.b.PlainLoginModule required username="me" password="...";`
+//! Parses `sasl.jaas.config`, such as `a.b.PlainLoginModule required username="me" password="...";`.
 //!
-//! Quotes and their escapes are those of Java; what people get wrong without harm (a missing semicolon, a line end behind a
-//! backslash) is taken as it was meant.
+//! Quoting and escapes follow Java. Harmless mistakes, such as a missing semicolon or a backslash before a line break,
+//! are tolerated.
 use std::{iter::Peekable, str::Chars};
 
-/// The login module and its options. No `Debug`: options are secrets.
+/// A login module and its options. Does not implement `Debug`, because options are secrets.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Login {
-    /// Without its package.
+    /// The class name without its package.
     pub(crate) module: String,
     pub(super) options: Vec<(String, String)>,
 }
@@ -19,7 +19,7 @@ impl Login {
     }
 
     /// # Errors
-    /// What is wrong, without a word of the text.
+    /// A description of the syntax error that quotes none of the input.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let mut words = Words(text.chars().peekable());
         let Some(Word::Text(module)) = words.next()? else {
@@ -59,12 +59,12 @@ enum Word {
     End,
 }
 
-/// Words, quoted texts, `=` and `;`.
+/// A tokenizer for words, quoted strings, `=` and `;`.
 struct Words<'a>(Peekable<Chars<'a>>);
 
 impl Words<'_> {
     fn next(&mut self) -> Result<Option<Word>, &'static str> {
-        // A backslash outside of quotes continues a line of a properties file.
+        // A backslash outside quotes is a line continuation from a properties file.
         while self.0.next_if(|c| c.is_whitespace() || *c == '\\').is_some() {}
         match self.0.next() {
             None => Ok(None),
@@ -106,7 +106,7 @@ impl Words<'_> {
             'v' => '\u{b}',
             c @ '0'..='7' => {
                 let mut code = c.to_digit(8).unwrap_or_default();
-                // Up to three digits, the first of which is at most 3.
+                // An octal escape has up to three digits if the first is at most 3, and two otherwise.
                 for _ in 0..if c <= '3' { 2 } else { 1 } {
                     match self
                         .0

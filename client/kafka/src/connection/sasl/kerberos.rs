@@ -1,4 +1,4 @@
-//! Kerberos: SASL GSSAPI (RFC 4752). The system's Kerberos library finds and renews tickets, as for every other program.
+//! SASL GSSAPI (Kerberos, RFC 4752). The system's Kerberos library obtains and renews tickets.
 use bytes::Bytes;
 use kafka_protocol::messages::SaslAuthenticateResponse;
 use libgssapi::{
@@ -13,20 +13,20 @@ use millstream_cluster::Result;
 use super::{Mechanism, missing, say, unexpected};
 use crate::connection::Connection;
 
-/// For whom tickets are asked, and whose they are.
+/// The service and client principals.
 #[derive(Clone)]
 pub(in crate::connection) struct Kerberos {
-    /// The first part of the brokers' principals.
+    /// The service name, which is the first component of the brokers' principals.
     pub(in crate::connection) service: String,
-    /// None: the one of the default ticket cache.
+    /// `None` uses the principal of the default ticket cache.
     pub(in crate::connection) principal: Option<String>,
 }
 
 const TICKET: &str = "the ticket: its principal may be unknown there";
-/// Both sides may protect what follows by Kerberos; this is the bit for leaving it as it is, which is what Kafka speaks.
+/// The bit that selects no GSSAPI security layer, which is what Kafka uses.
 const UNPROTECTED: u8 = 1;
 
-/// Gives the last answer, as for every other mechanism.
+/// Runs the GSSAPI exchange and returns the final response.
 pub(super) async fn authenticate(
     connection: &mut Connection,
     mechanism: &Mechanism,
@@ -39,7 +39,7 @@ pub(super) async fn authenticate(
         let (word, is_complete);
         (context, word, is_complete) = system(kerberos, connection.host(), move || {
             let word = context.step(heard.as_deref(), None)?;
-            // Nothing left to say, but it is our turn.
+            // The client must send a message even if it has no token.
             let word = word.map_or_else(Bytes::new, |word| Bytes::copy_from_slice(&word));
             let is_complete = context.is_complete();
             Ok((context, word, is_complete))
@@ -53,7 +53,7 @@ pub(super) async fn authenticate(
     };
     let (offered, choice) = system(kerberos, connection.host(), move || {
         let offered = context.unwrap(&offer)?.first().copied();
-        // Without protection there is no largest message.
+        // Without a security layer, the maximum message size is zero.
         Ok((offered, context.wrap(false, &[UNPROTECTED, 0, 0, 0])?))
     })
     .await?;
@@ -81,15 +81,15 @@ impl Kerberos {
     }
 }
 
-/// Asks the system's library on a thread that may wait: it reads files and talks to the realm's servers.
+/// Calls the Kerberos library on a blocking thread, because it reads files and contacts the KDC.
 ///
-/// What it says is worth another attempt: tickets are renewed, and servers come back.
+/// Its errors are retriable: a ticket may be renewed, or the KDC may recover.
 async fn system<T: Send + 'static>(
     kerberos: &Kerberos,
     host: &str,
     ask: impl FnOnce() -> std::result::Result<T, Error> + Send + 'static,
 ) -> Result<T> {
-    // The library keeps the text of an error for the thread that has met it.
+    // Format the error here, because the library keeps error text in thread-local storage.
     let answer = tokio::task::spawn_blocking(move || ask().map_err(|error| error.to_string())).await;
     let answer = answer.unwrap_or_else(|ended| Err(ended.to_string()));
     answer.map_err(|why| {

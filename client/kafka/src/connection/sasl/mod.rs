@@ -1,4 +1,4 @@
-//! SASL: who we are, told to a broker in the way it asks for.
+//! SASL authentication.
 mod jaas;
 pub(super) mod java;
 #[cfg(feature = "kerberos")]
@@ -28,7 +28,7 @@ use super::{
     token::SaslToken,
 };
 
-/// Credentials. No `Debug`: they are secrets.
+/// A mechanism and its credentials. Does not implement `Debug`, because they are secrets.
 pub(super) enum Mechanism {
     Plain {
         user: String,
@@ -60,7 +60,7 @@ impl Mechanism {
 const CREDENTIALS: &str = "the user name or password, sasl.username and sasl.password";
 const TOKEN: &str = "the token: it may have expired, or be intended for another audience";
 
-/// Gives how long the session lasts, if it has an end.
+/// Authenticates the connection, and returns the session lifetime if it is limited.
 pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechanism) -> Result<Option<Duration>> {
     shake_hands(connection, mechanism.name()).await?;
     let last = match mechanism {
@@ -97,7 +97,7 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
     Ok((lifetime > 0).then_some(Duration::from_millis(lifetime)))
 }
 
-/// The mechanisms that a broker offers; None: it wants none.
+/// Returns the mechanisms that the broker offers, or `None` if the listener does not use SASL.
 pub(super) async fn offered(connection: &mut Connection) -> Result<Option<String>> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
     let answer = connection.request(&request, (1, 1)).await?;
@@ -181,7 +181,7 @@ async fn exchange(
     Err(fatal(AUTHENTICATION, message))
 }
 
-/// RFC 7628.
+/// Runs the OAUTHBEARER exchange (RFC 7628).
 async fn bearer(
     connection: &mut Connection,
     mechanism: &Mechanism,
@@ -197,7 +197,7 @@ async fn bearer(
     if answer.auth_bytes.is_empty() {
         return Ok(answer);
     }
-    // What it has against the token. It waits for a word before it says so in a way that every client understands.
+    // The response is an error challenge. The broker sends the error code only after the client acknowledges it.
     exchange(connection, mechanism, "\u{1}", TOKEN, &token.value).await?;
     Err(unexpected(
         connection.address(),
@@ -205,7 +205,8 @@ async fn bearer(
     ))
 }
 
-/// What proves who we are is not there. It may come: until then every connection tries again, so it is said here what they wait for.
+/// Returns a retriable error for credentials that are not available yet. Logs it, because connections otherwise retry
+/// silently.
 fn missing(what: String) -> millstream_cluster::ClusterError {
     if let Some(left_out) = repeated::left_out(&what) {
         tracing::warn!(left_out, "{what}");

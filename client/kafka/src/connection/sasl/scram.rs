@@ -1,7 +1,6 @@
-//! SCRAM (RFC 5802): the password is proven without being sent, and the broker proves that it knows it, too.
+//! SCRAM (RFC 5802): client and broker each prove that they know the password, without sending it.
 //!
-//! Kafka takes passwords as the bytes they are, without the normalisation of names and passwords (SASLprep) that the RFC
-//! asks for; so does this.
+//! Like Kafka, this omits the SASLprep normalization of names and passwords that the RFC requires.
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -9,7 +8,7 @@ use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 
-/// Kafka's own limit is 16384. A broker that asks for more than this would keep a processor busy for seconds.
+/// Kafka allows at most 16,384 iterations. More than this limit would occupy a core for seconds.
 const MOST_ITERATIONS: u32 = 1_000_000;
 const FEWEST_ITERATIONS: u32 = 4096;
 
@@ -27,7 +26,7 @@ impl Hash {
         }
     }
 
-    /// None never happens: the algorithm takes keys of any length.
+    /// Never returns `None`, because HMAC accepts keys of any length.
     fn mac(self, key: &[u8], data: &[u8]) -> Option<Vec<u8>> {
         Some(match self {
             Self::Sha256 => {
@@ -49,7 +48,7 @@ impl Hash {
     }
 }
 
-/// A user's SCRAM credentials. No `Debug`: the password is a secret.
+/// A user's SCRAM credentials. Does not implement `Debug`, because the password is a secret.
 pub(crate) struct Credentials {
     pub(super) hash: Hash,
     user: String,
@@ -59,7 +58,7 @@ pub(crate) struct Credentials {
     last_salted: Mutex<Option<(Salt, Vec<u8>)>>,
 }
 
-/// With its iteration count.
+/// A salt and its iteration count.
 type Salt = (Vec<u8>, u32);
 
 impl Credentials {
@@ -83,18 +82,18 @@ impl Credentials {
     }
 }
 
-/// One authentication. Messages are made and read here, and travel elsewhere.
+/// The sans-I/O state of one SCRAM exchange.
 pub(super) struct Scram<'a> {
     credentials: &'a Credentials,
     nonce: String,
     first_bare: String,
 }
 
-/// What the broker will say if it knows the password.
+/// The server signature that proves that the broker knows the password.
 pub(super) struct Expected(Vec<u8>);
 
 impl<'a> Scram<'a> {
-    /// `nonce`: printable, without a comma, never used twice.
+    /// `nonce` must be printable, contain no comma and never be reused.
     pub(super) fn new(credentials: &'a Credentials, nonce: String) -> Self {
         Self {
             credentials,
@@ -107,10 +106,10 @@ impl<'a> Scram<'a> {
         format!("n,,{}", self.first_bare)
     }
 
-    /// The proof for the broker's challenge.
+    /// Computes the client's final message from the broker's challenge.
     ///
     /// # Errors
-    /// What is wrong with the challenge.
+    /// A description of the invalid challenge.
     pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
         let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
@@ -119,7 +118,7 @@ impl<'a> Scram<'a> {
         }
         let get = |name| fields.get(name).copied().ok_or("a challenge with a part missing");
         let (nonce, salt, iterations) = (get("r")?, get("s")?, get("i")?);
-        // Otherwise it would be the answer to somebody else's question.
+        // The challenge must extend the client's nonce, or it could belong to another exchange.
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err("a challenge that does not continue our nonce".into());
         }
@@ -149,10 +148,10 @@ impl<'a> Scram<'a> {
 }
 
 impl Expected {
-    /// Whether the broker knows the password, too.
+    /// Verifies the server signature in the broker's final message.
     ///
     /// # Errors
-    /// What it said instead of that.
+    /// A description of what the broker sent instead.
     pub(super) fn check(&self, last: &[u8]) -> Result<(), String> {
         let last = std::str::from_utf8(last).map_err(|_| "a last message that is not UTF-8")?;
         let fields = fields(last);
@@ -167,7 +166,7 @@ impl Expected {
     }
 }
 
-/// `a=..,b=..`
+/// Parses `a=..,b=..`.
 fn fields(message: &str) -> HashMap<&str, &str> {
     message.split(',').filter_map(|field| field.split_once('=')).collect()
 }

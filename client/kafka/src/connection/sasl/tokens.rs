@@ -1,4 +1,4 @@
-//! The token of the moment: asked for once, used by all connections, renewed before it expires.
+//! Caches the OAUTHBEARER token for all connections, and renews it before it expires.
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
@@ -14,7 +14,7 @@ use tokio::{
 use crate::connection::token::{SaslToken, SaslTokens};
 
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
-/// A session should not begin with a token that is about to end.
+/// The renewal margin, so that no session starts with a token that is about to expire.
 const LEAST_LIFE: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
@@ -23,7 +23,7 @@ type PendingToken = JoinHandle<Result<SaslToken, String>>;
 #[derive(Default)]
 struct State {
     token: Option<(SaslToken, SystemTime)>,
-    /// A question without an answer yet: nobody asks a second time meanwhile.
+    /// The provider call in flight. No second call is made until it completes.
     asked: Option<PendingToken>,
 }
 
@@ -41,8 +41,10 @@ impl Tokens {
         }
     }
 
+    /// Returns a valid token, renewing it if necessary.
+    ///
     /// # Errors
-    /// Why there is no token; in the provider's words, which it is asked to keep free of secrets.
+    /// The provider's error message, which must not contain secrets.
     pub(super) async fn current(&self) -> Result<SaslToken, String> {
         let mut state = self.state.lock().await;
         if let Some((token, renew)) = &state.token
@@ -79,13 +81,13 @@ impl Tokens {
         Ok(token)
     }
 
-    /// A broker did not take it: the next one may be better.
+    /// Discards the cached token after a broker has rejected it.
     pub(super) async fn forget(&self) {
         self.state.lock().await.token = None;
     }
 }
 
-/// On a thread of its own, so that one that blocks holds nothing up.
+/// Calls the provider on a separate thread, because it may block.
 fn ask(source: &SaslTokens) -> PendingToken {
     let source = source.clone();
     let runtime = Handle::current();

@@ -1,4 +1,4 @@
-//! What a failed handshake means, and what to do about it.
+//! Turns TLS handshake failures into messages with a remedy.
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::verify::{is_authority, reason};
@@ -7,7 +7,7 @@ const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.ciphe
 const REISSUE: &str = "reissue it with `openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -days 365 -out \
     broker.pem -extfile <(echo subjectAltName=DNS:HOST)`";
 
-/// A sentence after "the broker at X ...". None: the connection broke, which may be passing.
+/// Returns the text that follows "the broker at X". Returns `None` for a plain I/O error, which may be transient.
 pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
@@ -67,7 +67,7 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
     }
 }
 
-/// Names come as `DnsName("a.example")` or `IpAddress(127.0.0.1)`.
+/// Extracts the name from `DnsName("a.example")` or `IpAddress(127.0.0.1)`.
 fn bare(name: &str) -> &str {
     let inner = name.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
     inner.unwrap_or(name).trim_matches('"')

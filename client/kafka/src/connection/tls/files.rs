@@ -1,4 +1,4 @@
-//! Certificates and keys, from files or from the text of a property.
+//! Loads certificates and keys from files or from inline property values.
 use std::{fs, path::Path};
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -85,13 +85,14 @@ pub(crate) fn binary_store(properties: &Properties) -> Option<String> {
     LOCATIONS.into_iter().find(is_store).map(spellings)
 }
 
-/// Reads CA certificates, given the properties for PEM text, a path and a password. `None` stands for the system's.
+/// Reads CA certificates, given the properties for PEM text, a path and a password. Returns `None` if the system's
+/// certificates apply.
 pub(crate) fn trusted(
     properties: &Properties,
     [text, file, name]: [&'static str; 3],
 ) -> Result<Option<Certificates>, String> {
     let source = match Source::of(properties, text, file) {
-        // `probe` is librdkafka's word for the default.
+        // `probe` is librdkafka's name for the default.
         None | Some(Source::File(_, "probe")) => return Ok(None),
         Some(Source::File(_, path)) if Path::new(path).is_dir() => return of_directory(file, path).map(Some),
         Some(source) => source,

@@ -33,7 +33,7 @@ use super::{Properties, errors::fatal};
 /// The length and modification time of each file.
 type FileVersions = Vec<(u64, Option<SystemTime>)>;
 
-/// How connections are secured. Cheap to clone.
+/// The TLS configuration of a cluster's connections. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Tls {
     properties: Properties,
@@ -42,7 +42,7 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self> {
-        // Taken first, so that a file that changes while it is read is read again.
+        // Read the versions first, so that a file that changes during the load is loaded again.
         let versions = file_versions(&properties.tracked());
         let config = config::load(properties).map_err(|message| fatal(TLS, message))?;
         Ok(Self {
@@ -60,7 +60,7 @@ impl Tls {
                     tracing::info!("reloaded the TLS certificates");
                     *loaded = (versions, config);
                 }
-                // For example, the certificate has been replaced and its key not yet.
+                // For example, the certificate has been replaced but its key has not.
                 Err(message) => {
                     if let Some(left_out) = repeated::left_out(&message) {
                         tracing::warn!(left_out, "{message}; using the previous TLS certificates");

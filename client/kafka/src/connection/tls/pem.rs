@@ -1,4 +1,4 @@
-//! PEM as it is found in files and in properties: with text between the blocks, on one line, with `\n` written out.
+//! A lenient PEM parser. It accepts text between blocks, blocks on a single line, and literal `\n` escapes.
 use base64::{
     Engine,
     alphabet::STANDARD,
@@ -10,14 +10,14 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// `-----BEGIN <label>-----`, and what it holds.
+/// The label and decoded content of a `-----BEGIN <label>-----` block.
 pub(super) struct Block<'a> {
     pub(super) label: &'a str,
     pub(super) der: Vec<u8>,
 }
 
 /// # Errors
-/// What is wrong, without a byte of it.
+/// A description of the malformed block that quotes none of its content.
 pub(super) fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
     let mut found = Vec::new();
     let mut parts = text.split("-----");

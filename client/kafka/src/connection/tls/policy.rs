@@ -14,18 +14,18 @@ const HIGHEST: &str = "ssl.protocol";
 /// Java's settings for TLS versions. librdkafka has none.
 pub(crate) const VERSIONS: [&str; 2] = [ENABLED, HIGHEST];
 
-/// The entries of a list as Java or OpenSSL writes it.
+/// Splits a list in Java's or OpenSSL's syntax.
 pub(crate) fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split([',', ':', ' ', '\t', '\n'])
         .filter(|entry| !entry.is_empty())
 }
 
-/// Whether an entry of a cipher list is more than the name of one suite, such as `HIGH` or `!aNULL`.
+/// Returns whether a cipher list entry is an OpenSSL expression, such as `HIGH` or `!aNULL`, instead of a suite name.
 pub(crate) fn is_expression(entry: &str) -> bool {
     entry.starts_with('-') || entry.contains(['!', '+', '@']) || !entry.contains(['-', '_'])
 }
 
-/// The name of a restriction that librdkafka cannot enforce.
+/// Returns the name of a restriction that librdkafka cannot enforce, if one is set.
 pub(crate) fn beyond_librdkafka(properties: &Properties) -> Option<&'static str> {
     let restricts = |name: &&str| ![&TLS12, &TLS13].iter().all(|version| allows(properties, name, version));
     let suites = list(properties, SUITES).is_some_and(has_iana_names);
@@ -71,7 +71,7 @@ pub(super) fn restrict(
                 supported.join(", ")
             ));
         }
-        // As in librdkafka, a list of OpenSSL names says nothing about TLS 1.3.
+        // As in librdkafka, a list of OpenSSL names does not restrict TLS 1.3.
         suites.retain(|suite| listed(suite) || suite.tls13().is_some() && !has_iana_names(list));
     }
     for name in VERSIONS {

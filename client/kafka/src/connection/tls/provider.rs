@@ -1,4 +1,4 @@
-//! The cryptography behind TLS: what the application has installed for rustls, else graviola, which needs no C compiler.
+//! Selects the rustls crypto provider.
 use std::sync::Arc;
 
 use millstream_cluster::{Result, codes::TLS};
@@ -6,10 +6,10 @@ use rustls::crypto::CryptoProvider;
 
 use crate::connection::errors::fatal;
 
-/// Chooses it.
+/// Returns the provider that the application has installed, or else graviola, which needs no C compiler.
 ///
 /// # Errors
-/// When there is none for this processor.
+/// `Fatal` if none is installed and graviola does not support this CPU.
 pub fn provider() -> Result<Arc<CryptoProvider>> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Ok(installed.clone());
@@ -22,7 +22,7 @@ pub fn provider() -> Result<Arc<CryptoProvider>> {
     })
 }
 
-/// It panics on processors without these instructions.
+/// Checks the CPU features first, because graviola panics without them.
 #[cfg(target_arch = "x86_64")]
 fn own() -> Option<Arc<CryptoProvider>> {
     let fits = is_x86_feature_detected!("aes")
@@ -36,7 +36,7 @@ fn own() -> Option<Arc<CryptoProvider>> {
     fits.then(|| Arc::new(rustls_graviola::default_provider()))
 }
 
-/// It panics on processors without these instructions.
+/// Checks the CPU features first, because graviola panics without them.
 #[cfg(target_arch = "aarch64")]
 fn own() -> Option<Arc<CryptoProvider>> {
     use std::arch::is_aarch64_feature_detected;

@@ -26,7 +26,7 @@ impl Revocation {
         })
     }
 
-    /// Reads the file again, because an application outlives the lists that it starts with.
+    /// Reloads the file, because revocation lists expire while the application runs.
     pub(super) fn verifier(&self) -> Arc<WebPkiServerVerifier> {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match load(&self.path, &self.roots, &self.provider) {

@@ -1,4 +1,4 @@
-//! Whether the certificate of a broker is to be believed.
+//! Verifies broker certificates.
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -14,18 +14,18 @@ use super::revocation::Revocation;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// The authority and the host name.
+    /// Verifies the certificate chain and the host name.
     Full,
-    /// The authority only (`ssl.endpoint.identification.algorithm=none`).
+    /// Verifies only the certificate chain (`ssl.endpoint.identification.algorithm=none`).
     Authority,
-    /// `enable.ssl.certificate.verification=false`
+    /// Verifies nothing (`enable.ssl.certificate.verification=false`).
     Nothing,
 }
 
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) roots: RootCertStore,
-    /// Certificates a user named one by one.
+    /// The certificates that the user configured explicitly.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) check: Check,
@@ -47,8 +47,8 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms) {
-            // `openssl req -x509` makes certificates that are their own authority. One that the user gave us itself needs no
-            // other; its dates have been looked at before its kind.
+            // `openssl req -x509` creates self-signed CA certificates. Accept one as a server certificate if the user
+            // trusts it explicitly. webpki checks the validity period before it reports this error.
             Err(error) if is_authority(&error) && self.trusted.iter().any(|own| own == certificate) => {}
             other => other?,
         }
@@ -58,7 +58,7 @@ impl ServerCertVerifier for Verifier {
                 .verifier()
                 .verify_server_cert(certificate, intermediates, name, &[], now)
             {
-                // rustls checks the name last. Whether it matters is decided below.
+                // rustls checks the name last, so the revocation check has passed. The name is handled below.
                 Ok(_) | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {}
                 Err(error) if is_authority(&error) => return Err(CertificateError::UnknownRevocationStatus.into()),
                 Err(error) => return Err(error),
@@ -93,12 +93,12 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// The certificate of an authority stands where that of a server should.
+/// Returns whether a CA certificate was presented as the server certificate.
 pub(super) fn is_authority(error: &Error) -> bool {
     matches!(reason(error), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-/// What rustls has no name for.
+/// Extracts a webpki error for which rustls has no variant.
 pub(super) fn reason(error: &Error) -> Option<&webpki::Error> {
     match error {
         Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref(),

@@ -1,8 +1,9 @@
-//! All records that are not acknowledged yet, and what may be sent when. Reads no clock and no socket.
+//! The sans-I/O buffer of unacknowledged records, which decides what to send and when.
 //!
-//! Records are gathered in a batch per partition until it is full or has waited for long enough. [`RecordAccumulator::next_request`]
-//! collects what may leave for one broker; [`RecordAccumulator::answered`] takes the answers, in whatever order they come. Every record
-//! that was accepted is acknowledged, once and in order, or part of the one failure that is reported.
+//! Each partition collects records in a batch until it is full or has lingered long enough.
+//! [`RecordAccumulator::next_request`] drains the ready batches for one broker, and
+//! [`RecordAccumulator::handle_response`] accepts responses in any order. Every accepted record is either acknowledged,
+//! once and in order, or covered by the single failure that is reported.
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -21,26 +22,26 @@ use crate::batch::{
     split::split,
 };
 
-/// How much and how long is gathered.
+/// Size and time limits for batching.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// A batch that has so many bytes is full.
+    /// The size at which a batch is full.
     pub(crate) batch_bytes: usize,
-    /// So long a batch waits for more records.
+    /// How long a batch waits for more records.
     pub(crate) linger: Duration,
-    /// Of one record; requests are not larger either, unless one batch is.
+    /// The maximum size of a record. It also limits a request, unless a single batch is larger.
     pub(crate) request_bytes: usize,
-    /// Of everything that is not acknowledged.
+    /// The maximum size of all unacknowledged records.
     pub(crate) memory_bytes: usize,
-    /// So long after it was accepted, a record counts as lost if it is not acknowledged.
+    /// The time within which an accepted record must be acknowledged.
     pub(crate) delivery: Duration,
     pub(crate) codec: Codec,
     pub(crate) level: Option<i32>,
 }
 
 impl Limits {
-    /// Bytes of the batches that share a request. A limit below Kafka's default usually is a service's limit for the
-    /// whole request, as on Event Hubs, so it leaves room for the headers.
+    /// Returns the maximum total size of the batches in one request. A limit below Kafka's default is usually a
+    /// service's limit for the whole request, as on Event Hubs, so this leaves room for the headers.
     fn combined_bytes(&self) -> usize {
         match self.request_bytes {
             bytes if bytes < 1 << 20 => bytes - bytes / 32,
@@ -49,24 +50,24 @@ impl Limits {
     }
 }
 
-/// What became of a record.
+/// The result of appending a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
     Taken,
-    /// Taken, and now there is a full batch: worth a look at what may be sent.
+    /// The record was accepted and closed a full batch, which may now be sent.
     Ripe,
     Full,
     NoSuchPartition,
-    /// With so many bytes it is larger than a request may be.
+    /// The record has this many bytes, which exceeds the request size limit.
     TooLarge(usize),
 }
 
-/// What a broker says of a batch.
+/// The broker's response for one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// Kafka's error code, and where the first record is if there is none.
+    /// Kafka's error code, and the base offset if the code is 0.
     Code(i16, i64),
-    /// Nobody knows whether it is written.
+    /// There was no response, so the batch may or may not have been written.
     Lost,
 }
 
@@ -76,15 +77,15 @@ pub(super) struct Failure {
     pub(super) topic: u32,
     pub(super) partition: i32,
     pub(super) code: i32,
-    /// Without an acknowledgement, those behind the first one included.
+    /// The number of unacknowledged records, including those in later batches.
     pub(super) records: u64,
-    /// Bytes of the one record that is too large for the topic.
+    /// The size of the single record that is too large for the topic.
     pub(super) record_bytes: Option<usize>,
-    /// What brokers said to the last attempt: Kafka's error code, 0 for a lost connection.
+    /// The result of the last attempt: Kafka's error code, or 0 for a lost connection.
     pub(super) refused: Option<i16>,
 }
 
-/// Batches for one broker, one of each partition; sorted by topic and partition.
+/// The batches for one broker: at most one per partition, sorted by topic and partition.
 pub(super) struct Request {
     pub(super) node: i32,
     pub(super) batches: Vec<(Flight, Bytes)>,
@@ -94,24 +95,24 @@ pub(super) struct RecordAccumulator {
     limits: Limits,
     transactional: bool,
     compressor: Compressor,
-    /// For the compressor to write into.
+    /// A scratch buffer for the compressor.
     spare: Vec<u8>,
-    /// By topic and partition.
+    /// Indexed by topic and partition.
     topics: Vec<Vec<Slot>>,
-    /// Partitions that have something to send or to wait for.
+    /// The partitions that have unacknowledged records.
     busy: Vec<(u32, i32)>,
-    /// Where the next request begins to look: nobody is always the last.
+    /// The index in `busy` at which the next request starts. It rotates so that no partition starves.
     turn: usize,
-    /// Requests without an answer, by broker.
+    /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
-    /// In batches that still grow, and in those that do not.
+    /// The size of the open batches; `waiting_bytes` is that of the closed ones.
     growing_bytes: usize,
     waiting_bytes: usize,
     identity: Option<ProducerIdentity>,
-    /// Nothing is sent before then.
+    /// Nothing is sent before this time.
     held_until: Option<Instant>,
-    /// A request got no answer, and not everything is acknowledged since.
+    /// Whether a response was lost and some records have been unacknowledged ever since.
     lost: bool,
     /// Some partition has an offset for `take_acknowledged`, which a commit calls for each task.
     has_acknowledged: bool,
@@ -157,7 +158,7 @@ impl RecordAccumulator {
         self.topics.get(topic as usize).map_or(0, Vec::len)
     }
 
-    /// Who leads the partitions of a topic. There may be more of them than before.
+    /// Updates the leaders of a topic's partitions, and adds any new partitions.
     pub(super) fn lead(&mut self, topic: u32, leaders: impl Iterator<Item = Option<i32>>) {
         let Some(slots) = self.topics.get_mut(topic as usize) else {
             return;
@@ -170,7 +171,7 @@ impl RecordAccumulator {
         }
     }
 
-    /// Under whom batches leave from here on. Their sequence numbers begin anew if it is another one.
+    /// Sets the producer ID and epoch for later batches. A different identity restarts the sequence numbers.
     pub(super) fn identify(&mut self, identity: ProducerIdentity) {
         self.lost &= self.identity == Some(identity);
         self.identity = Some(identity);
@@ -184,7 +185,7 @@ impl RecordAccumulator {
         self.held_until = Some(at);
     }
 
-    /// What time it is for the records that come now.
+    /// Sets the arrival time for the records that follow.
     pub(super) fn tick(&mut self, now: Instant) {
         self.now = now;
     }
@@ -217,7 +218,7 @@ impl RecordAccumulator {
         }
         let used = self.growing_bytes + self.waiting_bytes;
         if used > 0 && used + size > self.limits.memory_bytes {
-            // Whoever waits for room must not wait for more records as well.
+            // A caller that waits for memory must not also wait for the linger time.
             if self.waiting_bytes < used / 2 {
                 self.close_all();
             }
@@ -237,7 +238,7 @@ impl RecordAccumulator {
         if ripe { Pushed::Ripe } else { Pushed::Taken }
     }
 
-    /// The batch of a partition gets no more records. False: there is none.
+    /// Closes the open batch of a partition. Returns `false` if there is none.
     fn close(&mut self, topic: u32, partition: i32) -> bool {
         let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
             return false;
@@ -252,7 +253,7 @@ impl RecordAccumulator {
         true
     }
 
-    /// Nothing waits for more records.
+    /// Closes all open batches, so that they are sent without lingering.
     pub(super) fn close_all(&mut self) {
         if self.growing_bytes > 0 {
             for at in 0..self.busy.len() {
@@ -262,35 +263,35 @@ impl RecordAccumulator {
         }
     }
 
-    /// Everything that was accepted is acknowledged.
+    /// Returns whether every accepted record has been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
         self.growing_bytes + self.waiting_bytes == 0
     }
 
-    /// No request is without an answer, not even one that is nobody's any more.
+    /// Returns whether no request is in flight, including those with discarded batches.
     pub(super) fn is_quiet(&self) -> bool {
         self.in_flight.iter().all(|(_, requests)| *requests == 0)
     }
 
-    /// A request without an answer may still be carried out, with records that nobody waits for any more. What was acknowledged
-    /// since is known to its broker and not written again.
+    /// Returns whether a request whose response was lost may still write records that have been discarded. Batches that
+    /// were acknowledged since then are safe, because the broker deduplicates them.
     pub(super) fn may_be_written_late(&self) -> bool {
         self.lost
     }
 
-    /// Some broker that leads a partition with records.
+    /// Returns the leader of any partition that has records.
     pub(super) fn any_leader(&self) -> Option<i32> {
         self.busy
             .iter()
             .find_map(|&(topic, partition)| self.slot(topic, partition)?.leader)
     }
 
-    /// A topic has records without an acknowledgement.
+    /// Returns whether a topic has unacknowledged records.
     pub(super) fn waits_for(&self, topic: u32) -> bool {
         self.busy.iter().any(|(busy, _)| *busy == topic)
     }
 
-    /// Partitions with records that are not part of the transaction yet.
+    /// Returns the partitions that have records but have not been added to the transaction.
     pub(super) fn to_add(&self) -> Vec<(u32, i32)> {
         let missing = |&(topic, partition): &(u32, i32)| {
             self.slot(topic, partition)
@@ -307,13 +308,15 @@ impl RecordAccumulator {
         }
     }
 
-    /// The next transaction has no partitions yet.
+    /// Resets the added partitions for a new transaction.
     pub(super) fn forget_added(&mut self) {
         self.topics.iter_mut().flatten().for_each(|slot| slot.added = false);
     }
 
-    /// What may leave for one broker. Call until there is nothing. `added_only`: only partitions that were added to the
-    /// transaction. `reachable`: whether a request to a broker could leave at once.
+    /// Drains the ready batches for one broker. Call it until it returns `None`.
+    ///
+    /// `added_only` skips partitions that have not been added to the transaction. `reachable` returns whether a request
+    /// to a broker could be sent immediately.
     pub(super) fn next_request(
         &mut self,
         now: Instant,
@@ -384,7 +387,7 @@ impl RecordAccumulator {
         Some(request)
     }
 
-    /// What became of one batch of a request. Gives the verdict if it is more than this partition's business.
+    /// Applies the response for one batch. Returns the verdict if it affects more than this partition.
     pub(super) fn answered(&mut self, flight: Flight, reply: Reply, now: Instant) -> Option<Verdict> {
         self.lost |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
@@ -395,7 +398,7 @@ impl RecordAccumulator {
         slot.landed();
         let (verdict, code) = match reply {
             Reply::Lost => (Verdict::Again, 0),
-            // Refused because one before it was, or is still on its way over another connection.
+            // An earlier batch was rejected, or is still in flight on another connection.
             Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
                 (Verdict::Again, 0)
             }
@@ -410,7 +413,7 @@ impl RecordAccumulator {
                     self.lost &= !self.is_empty();
                 }
             }
-            // What is behind another batch is looked at when it is its turn.
+            // Only the first batch is handled. A later one fails again when it reaches the front.
             (Verdict::Split, _) if slot.is_front(flight) => self.too_large(flight),
             (Verdict::Failed(_), _) if slot.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
@@ -426,7 +429,8 @@ impl RecordAccumulator {
         matches!(verdict, Verdict::Elsewhere | Verdict::Ambiguous).then_some(verdict)
     }
 
-    /// A request has its answer, or never will have one; each of its batches was [`Self::answered`].
+    /// Completes a request, with or without a response, after [`Self::handle_response`] was called for each of its
+    /// batches.
     pub(super) fn landed(&mut self, node: i32) {
         if let Some((_, requests)) = self.in_flight.iter_mut().find(|(known, _)| *known == node) {
             *requests = requests.saturating_sub(1);
@@ -441,7 +445,7 @@ impl RecordAccumulator {
         });
     }
 
-    /// The first batch of a partition is larger than its topic allows.
+    /// Handles a first batch that exceeds the size limit of its topic.
     fn too_large(&mut self, flight: Flight) {
         let Flight { topic, partition, .. } = flight;
         let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
@@ -467,7 +471,7 @@ impl RecordAccumulator {
         {}
     }
 
-    /// Halves a queued batch. None: it cannot be split.
+    /// Halves a queued batch. Returns `None` if it cannot be split.
     fn split(&mut self, topic: u32, partition: i32, at: usize) -> Option<()> {
         let (identity, most) = (self.identity?, self.largest_batch());
         let slot = slot_of(&mut self.topics, topic, partition)?;
@@ -492,25 +496,25 @@ impl RecordAccumulator {
         });
     }
 
-    /// The first failure. Nothing more is sent after it.
+    /// Returns the first failure. Nothing is sent after it.
     pub(super) fn failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
     }
 
-    /// The batch the failure is about, if it is about one.
+    /// Returns the batch that caused the failure, if there is one.
     pub(super) fn failed_batch(&self) -> Option<&[u8]> {
         let failure = self.failure.as_ref()?;
         Some(self.slot(failure.topic, failure.partition)?.front()?.bytes())
     }
 
-    /// What a batch takes at most before it is compressed.
+    /// Returns an upper bound on the uncompressed size of a batch.
     pub(super) fn largest_batch(&self) -> usize {
         self.limits.batch_bytes.max(self.limits.request_bytes) * 2
     }
 
     fn recycle(&mut self, batch: Batch) {
         let length = batch.length();
-        // Buffers that are much too large would make many quiet partitions expensive.
+        // Reusing oversized buffers would waste memory on low-volume partitions.
         if let Some(buffer) = batch.into_buffer()
             && buffer.capacity() <= length.saturating_mul(4)
             && self.buffers.len() * self.limits.batch_bytes < self.limits.memory_bytes
@@ -519,7 +523,7 @@ impl RecordAccumulator {
         }
     }
 
-    /// Gives up on records that have waited for too long.
+    /// Fails a partition whose oldest record has exceeded the delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
         let late = self.busy.iter().copied().find(|&(topic, partition)| {
             let oldest = self.slot(topic, partition).and_then(Slot::oldest);
@@ -530,7 +534,7 @@ impl RecordAccumulator {
         }
     }
 
-    /// When something is to be done even though nothing arrives. What was due before waits for an answer.
+    /// Returns the next deadline after `now`. Work that was due earlier is waiting for a response.
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
         let times = self.busy.iter().flat_map(|&(topic, partition)| {
             self.slot(topic, partition).map_or([None; 3], |slot| {
@@ -543,7 +547,7 @@ impl RecordAccumulator {
         times.chain([held]).flatten().filter(|at| *at > now).min()
     }
 
-    /// Forgets everything that is not acknowledged, and the failure.
+    /// Discards all unacknowledged records and clears the failure.
     pub(super) fn discard(&mut self) {
         self.round = self.round.wrapping_add(1);
         for &(topic, partition) in &self.busy {
@@ -557,7 +561,7 @@ impl RecordAccumulator {
         self.failure = None;
     }
 
-    /// Highest acknowledged offset of each partition since the last call.
+    /// Calls `f` with the highest offset acknowledged in each partition since the last call.
     pub(super) fn take_acknowledged(&mut self, f: &mut dyn FnMut(u32, i32, i64)) {
         if !std::mem::take(&mut self.has_acknowledged) {
             return;
@@ -579,7 +583,7 @@ fn slot_of(topics: &mut [Vec<Slot>], topic: u32, partition: i32) -> Option<&mut 
         .get_mut(usize::try_from(partition).ok()?)
 }
 
-/// Whether a broker has as many requests as may be in flight.
+/// Returns whether a broker has the maximum number of requests in flight.
 fn is_full(in_flight: &[(i32, usize)], node: i32) -> bool {
     in_flight
         .iter()

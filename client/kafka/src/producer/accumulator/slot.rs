@@ -1,8 +1,7 @@
-//! The records of one partition that are not acknowledged yet: batches in their order, and how far they have been sent.
+//! The queue of unacknowledged batches of one partition.
 //!
-//! A partition has one way to try again, whatever went wrong: it waits until none of its requests is in flight, then goes back
-//! to the first batch without an acknowledgement and sends the same bytes again. The sequence numbers in them tell the broker
-//! what it has already.
+//! Every failure is retried in the same way: the partition waits until it has no request in flight, rewinds to the
+//! first unacknowledged batch, and resends the same bytes. The broker deduplicates them by sequence number.
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -15,9 +14,9 @@ use crate::{
     connection::backoff::exponential,
 };
 
-/// As many batches of a producer a broker recognises when they come again.
+/// Brokers detect duplicates among the last five batches of a producer.
 pub(super) const IN_FLIGHT: usize = 5;
-/// The first pause before a partition tries again, and the longest: it doubles with each failure in a row.
+/// The initial retry backoff of a partition. It doubles with each consecutive failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,12 +28,12 @@ enum Content {
 pub(super) struct Batch {
     content: Content,
     count: i32,
-    /// Of its first record; only a stamped batch has one.
+    /// The base sequence, which is set when the batch is stamped.
     sequence: i32,
-    /// When its first record came.
+    /// When its first record arrived.
     since: Instant,
     length: usize,
-    /// A broker may have it, and would recognise a repetition only in this form.
+    /// Whether a broker may have the batch. It would then recognize a retry only if the batch is unchanged.
     was_sent: bool,
 }
 
@@ -65,7 +64,7 @@ impl Batch {
         }
     }
 
-    /// Its memory, if nobody else looks at it.
+    /// Returns the buffer for reuse, unless it is still shared.
     pub(super) fn into_buffer(self) -> Option<Vec<u8>> {
         match self.content {
             Content::Unstamped(bytes) => Some(bytes),
@@ -74,45 +73,45 @@ impl Batch {
     }
 }
 
-/// A batch on its way.
+/// Identifies a batch in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::producer) struct Flight {
     pub(in crate::producer) topic: u32,
     pub(in crate::producer) partition: i32,
     pub(super) sequence: i32,
-    /// Nothing before it was unacknowledged when it left: a gap in front of it is real.
+    /// Whether all earlier batches were acknowledged when it was sent, so that a sequence gap is a real error.
     pub(super) first: bool,
-    /// What was sent before an abort is nobody's any more.
+    /// Increases with each abort, so that responses for discarded batches are ignored.
     pub(super) round: u32,
 }
 
 pub(super) struct Slot {
-    /// Gathers what is sent next, since then.
+    /// The batch that accepts records, and when it was opened.
     pub(super) open: Option<(Builder, Instant)>,
     /// The largest batch to send: half of the smallest one that the topic has rejected for its size.
     pub(super) size_limit: usize,
     queue: VecDeque<Batch>,
-    /// Batches at the front of the queue that have been sent.
+    /// The number of batches at the front of the queue that have been sent.
     sent: usize,
-    /// Requests without an answer.
+    /// The number of requests in flight.
     in_flight: usize,
-    /// Of the next batch that is stamped, under this identity.
+    /// The base sequence of the next batch to be stamped under `identity`.
     sequence: i32,
     identity: Option<ProducerIdentity>,
-    /// The partition has acknowledged something under this identity. Before that a broker takes any sequence number for the
-    /// first one, and what was sent before it could never be written any more.
+    /// Whether the broker has acknowledged a batch under this identity. Until then it accepts any sequence number as
+    /// the first, so a batch that overtook another would prevent the earlier one from ever being written.
     known: bool,
     going_back: bool,
     failures: u32,
-    /// Why it had to go back last: Kafka's error code, 0 for a lost connection.
+    /// The cause of the last retry: Kafka's error code, or 0 for a lost connection.
     pub(super) refused: Option<i16>,
     not_before: Option<Instant>,
     pub(super) leader: Option<i32>,
-    /// Of the highest record acknowledged since somebody asked.
+    /// The highest offset acknowledged since it was last taken.
     pub(super) acknowledged: Option<i64>,
-    /// The partition is in the list of those that have something to do.
+    /// Whether the partition is in the accumulator's `busy` list.
     pub(super) listed: bool,
-    /// It belongs to the open transaction, where that has to be said.
+    /// Whether the partition has been added to the open transaction with AddPartitionsToTxn.
     pub(super) added: bool,
 }
 
@@ -138,7 +137,7 @@ impl Slot {
         }
     }
 
-    /// Another leader need not be given time to recover.
+    /// Sets the leader. A new leader cancels the backoff.
     pub(super) fn lead(&mut self, leader: Option<i32>) {
         if self.leader != leader {
             self.leader = leader;
@@ -154,18 +153,19 @@ impl Slot {
         self.queue.push_back(batch);
     }
 
-    /// Length of the batch that is to leave next and may, if there is one: those still growing are the caller's.
+    /// Returns the size of the next closed batch to send. The caller handles the open batch.
     pub(super) fn next_length(&self) -> Option<usize> {
         Some(self.queue.get(self.sent)?.length)
     }
 
-    /// Whether another batch may leave.
+    /// Returns whether another batch may be sent.
     pub(super) fn may_send(&self, now: Instant) -> bool {
         let most = if self.known { IN_FLIGHT } else { 1 };
         !self.going_back && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
     }
 
-    /// The next batch, stamped, and its sequence number; whether it is the first without an acknowledgement.
+    /// Stamps the next batch and marks it as sent. Returns its bytes, its base sequence, and whether it is the first
+    /// unacknowledged one.
     pub(super) fn send(&mut self, identity: ProducerIdentity, transactional: bool) -> Option<(Bytes, i32, bool)> {
         if self.identity != Some(identity) {
             self.identity = Some(identity);
@@ -190,13 +190,15 @@ impl Slot {
         Some((bytes.clone(), batch.sequence, first))
     }
 
-    /// A request has its answer, whatever it says.
+    /// Counts a request as completed, whatever its result.
     pub(super) fn landed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
-    /// The batch is written, its first record at `offset` (None: the broker had it already and does not say where). Gives the
-    /// batch if it was the first of those without an acknowledgement; any other is asked about again.
+    /// Handles an acknowledgement with the base `offset`, which is `None` for a duplicate whose offset the broker
+    /// omits.
+    ///
+    /// Returns the batch if it was the first unacknowledged one. Any other batch is resent.
     pub(super) fn written(&mut self, flight: Flight, offset: Option<i64>) -> Option<Batch> {
         self.known = true;
         self.failures = 0;
@@ -217,7 +219,7 @@ impl Slot {
         Some(batch)
     }
 
-    /// Its batch is the oldest without an acknowledgement.
+    /// Returns whether `flight` is the oldest unacknowledged batch.
     pub(super) fn is_front(&self, flight: Flight) -> bool {
         self.sent > 0 && self.front().is_some_and(|batch| batch.sequence == flight.sequence)
     }
@@ -230,13 +232,13 @@ impl Slot {
         self.queue.get(at)
     }
 
-    /// The position of the next batch to send, if it should be split first.
+    /// Returns the position of the next batch to send, if it must be split first.
     pub(super) fn oversized(&self) -> Option<usize> {
         let next = self.queue.get(self.sent)?;
         (next.length > self.size_limit && next.count > 1 && !next.was_sent).then_some(self.sent)
     }
 
-    /// Smaller batches take the place of one, and of its sequence numbers if it has any.
+    /// Replaces a batch with its parts, which take over its sequence numbers if it was stamped.
     pub(super) fn replace(&mut self, at: usize, identity: ProducerIdentity, transactional: bool, parts: Vec<Sealed>) {
         let Some(whole) = self.queue.remove(at) else { return };
         let mut sequence = whole.sequence;
@@ -256,7 +258,7 @@ impl Slot {
         self.going_back = true;
     }
 
-    /// Once nothing is in flight any more, the way back is open.
+    /// Completes a pending rewind once no request is in flight, and starts the backoff.
     pub(super) fn turn(&mut self, now: Instant) {
         if self.going_back && self.in_flight == 0 {
             self.going_back = false;
@@ -267,27 +269,27 @@ impl Slot {
         }
     }
 
-    /// When the oldest record came that is not acknowledged.
+    /// Returns when the oldest unacknowledged record arrived.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let waiting = self.queue.front().map(|batch| batch.since);
         waiting.or(self.open.as_ref().map(|(_, since)| *since))
     }
 
-    /// When a pause ends after which there is something to send.
+    /// Returns the end of the backoff, if there is a batch to send then.
     pub(super) fn resumes_at(&self) -> Option<Instant> {
         self.not_before
             .filter(|_| !self.going_back && self.sent < self.queue.len())
     }
 
-    /// Records without an acknowledgement.
+    /// Returns the number of unacknowledged records.
     pub(super) fn records(&self) -> u64 {
         let open = self.open.as_ref().map_or(0, |(builder, _)| builder.count());
         let waiting = self.queue.iter().map(|batch| u64::from(batch.count.unsigned_abs()));
         waiting.sum::<u64>() + u64::from(open.unsigned_abs())
     }
 
-    /// Forgets everything that is not acknowledged. Answers that still come are for nobody. If any of it was sent, the next
-    /// batch must have another identity.
+    /// Discards all unacknowledged batches; their responses are ignored. If any was sent, the next batch needs a new
+    /// identity.
     pub(super) fn discard(&mut self) {
         self.open = None;
         self.queue.clear();
@@ -299,7 +301,7 @@ impl Slot {
     }
 }
 
-/// The sequence number behind `count` records: after the highest one comes 0.
+/// Returns the sequence number after `count` records. It wraps from `i32::MAX` to 0.
 fn after(sequence: i32, count: i32) -> i32 {
     sequence.wrapping_add(count) & i32::MAX
 }

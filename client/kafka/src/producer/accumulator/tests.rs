@@ -1,5 +1,6 @@
-//! A model: brokers that know a producer's last five batches, connections that break, leaders that move, all from a seed. Every
-//! accepted record must be in its partition once and in order, or there is a failure that says otherwise.
+//! A seeded model test of the accumulator, with deduplicating brokers, broken connections and leader changes.
+//!
+//! Every accepted record must reach its partition once and in order, unless a failure is reported.
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -43,17 +44,17 @@ impl Dice {
     }
 }
 
-/// A partition as the cluster has it. What is acknowledged is never lost.
+/// The broker's log of one partition. Acknowledged records are never lost.
 #[derive(Default)]
 struct Log {
     leader: i32,
     records: Vec<u64>,
-    /// First and last sequence number, and offset, of the producer's last batches.
+    /// The first and last sequence number and the base offset of the producer's latest batches.
     batches: VecDeque<(i32, i32, i64)>,
 }
 
 impl Log {
-    /// As brokers do it: a producer nobody knows may begin anywhere.
+    /// Appends a batch. As on a broker, an unknown producer may start at any sequence number.
     fn append(&mut self, batch: &Bytes, largest: usize) -> Reply {
         if batch.len() > largest {
             return Reply::Code(10, -1);
@@ -78,12 +79,12 @@ impl Log {
     }
 }
 
-/// One connection: requests arrive in their order, and so do answers.
+/// A connection, which delivers requests and responses in order.
 struct Connection {
     node: i32,
     requests: VecDeque<Vec<(Flight, Bytes)>>,
     answers: VecDeque<Vec<(Flight, Reply)>>,
-    /// The client has given it up; what it sent may still arrive.
+    /// Whether the client has closed it. Requests that were already sent may still arrive.
     broken: bool,
 }
 
@@ -163,7 +164,7 @@ impl World {
         }
     }
 
-    /// A broker takes the next request of a connection.
+    /// Delivers the next request of a connection to its broker.
     fn arrive(&mut self, at: usize) {
         let connection = &mut self.connections[at];
         let Some(request) = connection.requests.pop_front() else {
@@ -176,7 +177,7 @@ impl World {
             let reply = match fault {
                 _ if log.leader != connection.node => Reply::Code(6, -1),
                 0 => Reply::Code(19, -1),
-                // Written, but the replicas were late.
+                // The batch was written, but not replicated in time.
                 1 if matches!(log.append(&batch, self.largest), Reply::Code(0, _)) => Reply::Code(20, -1),
                 _ => log.append(&batch, self.largest),
             };
@@ -237,7 +238,7 @@ impl World {
                 let moved = self.dice.roll(PARTITIONS as u64) as usize;
                 self.logs[moved].leader = self.dice.roll(NODES as u64) as i32;
             }
-            // News of leaders come late.
+            // Metadata updates arrive late.
             2 | 3 => self.tell_leaders(),
             n if n % 2 == 0 => self.arrive(at),
             _ => self.answer(at),
@@ -247,7 +248,7 @@ impl World {
         }
     }
 
-    /// Without new faults everything comes to its end.
+    /// Runs without new faults until all records are acknowledged or have failed.
     fn settle(&mut self) {
         self.faults = false;
         for _ in 0..200_000 {
@@ -297,7 +298,7 @@ fn every_record_arrives_once_and_in_order_whatever_happens_on_the_way() {
 fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reported() {
     for seed in 0..100 {
         let mut world = World::new(seed);
-        // Every record fits alone.
+        // Each single record fits.
         world.largest = 61 + 140;
         for number in 0..100 {
             world.push(number);
@@ -362,7 +363,7 @@ fn memory_is_bounded_and_who_waits_for_room_does_not_wait_for_more_records() {
     }
     let taken: usize = world.pushed.iter().map(Vec::len).sum();
     assert!((40..120).contains(&taken), "{taken}");
-    // Not one of the batches has waited for `linger`.
+    // No batch has waited for `linger` yet.
     let mut sent = 0;
     while let Some(request) = world.accumulator.next_request(world.now, false, &mut |_| true) {
         sent += request.batches.len();

@@ -1,9 +1,11 @@
-//! A transaction from the coordinator's side: which request is due, and what its answer means. Reads no clock and no socket.
+//! The sans-I/O transaction state machine: chooses the next coordinator request and interprets its response.
 //!
-//! Where the cluster has finalized `transaction.version` 2, partitions and offsets become part of a transaction by being
-//! written, and each end brings a new epoch: a late copy of any request is refused, so whatever got no answer is simply asked
-//! again. Below that, partitions are added first, the epoch stays, and a late copy could take effect in the next transaction:
-//! what was asked again is remembered, for [`Transaction::is_settled`].
+//! With `transaction.version` 2, writing adds partitions and offsets to the transaction implicitly, and each EndTxn
+//! bumps the epoch. A late duplicate of any request is then rejected, so a request without a response is simply
+//! retried.
+//!
+//! In earlier versions, partitions are added explicitly and the epoch does not change, so a late duplicate could take
+//! effect in the next transaction. Retries are therefore recorded for [`Transaction::is_settled`].
 #[cfg(test)]
 mod tests;
 
@@ -17,24 +19,25 @@ use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 use super::errors::{Call, Verdict};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
-/// The coordinator finishes the previous transaction in a few milliseconds.
+/// The initial backoff. The coordinator completes the previous transaction within a few milliseconds.
 const PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// There is no identity.
+    /// The producer has no valid identity.
     New,
     Initialising,
     Ready,
     Open,
     Committing,
     Aborting,
-    /// A request was refused for its epoch: has the transaction timed out, or has somebody else our id?
+    /// A request was rejected for its epoch. An abort will show whether the transaction timed out or the producer was
+    /// fenced.
     Deciding,
 }
 
-/// How far a request is.
+/// The state of one kind of request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
     #[default]
@@ -54,55 +57,54 @@ impl Progress {
     }
 }
 
-/// What the transaction has to know about its records.
+/// The state of the accumulator, as far as the transaction depends on it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Records {
-    /// Some belong to partitions that are not part of the transaction.
+    /// Whether some records belong to partitions that have not been added to the transaction.
     pub(super) to_add: bool,
     pub(super) all_acknowledged: bool,
-    /// No request is without an answer.
+    /// Whether no request is in flight.
     pub(super) quiet: bool,
-    /// Of a request with records that are not acknowledged nobody knows whether it is still to be carried out.
+    /// Whether a request with unacknowledged records lost its response, and may still take effect.
     pub(super) lost: bool,
 }
 
-/// How something ended that the caller waits for.
+/// The result of the operation that the caller is polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
-    /// Initialised, committed or aborted, as was asked.
+    /// The initialization, commit or abort succeeded.
     AsAsked,
-    /// It was still ours, and has been aborted.
+    /// The transaction timed out and was aborted. The producer was not fenced.
     TimedOut,
     Failed(ErrorClass),
 }
 
-/// What came back of a request.
+/// The result of a coordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// With the identity to go on under, if the answer has one.
+    /// Holds the new producer identity, if the response has one.
     Yes(Option<ProducerIdentity>),
     No(Verdict),
-    /// Never sent.
     NotSent,
-    /// It may have been carried out, or still be.
+    /// There was no response. The request may have taken effect, or may still do so.
     Lost,
 }
 
 pub(super) struct Transaction {
     phase: Phase,
-    /// `transaction.version` is at least 2.
+    /// Whether `transaction.version` is at least 2.
     implicit: bool,
     identity: Option<ProducerIdentity>,
-    /// The coordinator may know of the transaction.
+    /// Whether the coordinator may know of the transaction.
     known: bool,
     asked_again: bool,
-    /// Counts transactions: answers to requests of an earlier one are nobody's.
+    /// Counts transactions, so that responses for an earlier one are ignored.
     round: u32,
     offsets: Option<(Arc<[OffsetToCommit]>, GroupIdentity)>,
     adding_partitions: Progress,
     adding_offsets: Progress,
     committing_offsets: Progress,
-    /// Of InitProducerId or EndTxn, whatever the phase ends with.
+    /// The state of InitProducerId or EndTxn, whichever ends the current phase.
     last: Progress,
     failures: u32,
 }
@@ -131,7 +133,7 @@ impl Transaction {
         }
     }
 
-    /// Known once the coordinator has been reached.
+    /// Sets the transaction protocol, which is known once the coordinator has been reached.
     pub(super) fn set_implicit(&mut self, implicit: bool) {
         self.implicit = implicit;
     }
@@ -156,12 +158,12 @@ impl Transaction {
         self.phase == Phase::Ready
     }
 
-    /// Records may be accepted.
+    /// Returns whether records may be accepted.
     pub(super) fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }
 
-    /// Records may be sent.
+    /// Returns whether batches may be sent.
     pub(super) fn may_send(&self) -> bool {
         matches!(self.phase, Phase::Open | Phase::Committing)
     }
@@ -170,7 +172,7 @@ impl Transaction {
         self.phase == Phase::Deciding
     }
 
-    /// No request of a transaction that has ended can still take effect.
+    /// Returns whether no request of a finished transaction can still take effect.
     pub(super) fn is_settled(&self) -> bool {
         !self.asked_again
     }
@@ -206,14 +208,14 @@ impl Transaction {
         }
     }
 
-    /// A record or an offset was refused for its epoch.
+    /// Handles a record or an offset that was rejected for its producer epoch.
     pub(super) fn decide(&mut self) {
         if self.may_send() {
             self.enter(Phase::Deciding);
         }
     }
 
-    /// A batch leaves: from here on the coordinator may know of the transaction.
+    /// Records that a batch was sent, after which the coordinator may know of the transaction.
     pub(super) fn sends(&mut self) {
         self.known = true;
     }
@@ -224,7 +226,7 @@ impl Transaction {
         self.failures = 0;
     }
 
-    /// The next request that can be asked without waiting for another one; [`Self::asked`] when it has left.
+    /// Returns the next request that does not have to wait for another. Call [`Self::request_sent`] after sending it.
     pub(super) fn due(&self, records: Records, now: Instant) -> Option<Call> {
         match self.phase {
             Phase::New | Phase::Ready => None,
@@ -238,7 +240,7 @@ impl Transaction {
                 }
                 self.due_of_commit(records, now)
             }
-            // A request that is still on its way could write behind the end.
+            // A Produce request still in flight could write after the transaction marker.
             Phase::Aborting | Phase::Deciding => {
                 (self.known && records.quiet && !self.cannot_end(records) && self.last.is_due(now)).then_some(Call::End)
             }
@@ -250,19 +252,22 @@ impl Transaction {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
             }
-            // Beside the last batches, not behind them.
+            // The offsets are sent concurrently with the last batches.
             return self.committing_offsets.is_due(now).then_some(Call::CommitOffsets);
         }
         (self.known && records.all_acknowledged && self.last.is_due(now)).then_some(Call::End)
     }
 
-    /// A late request would write behind the end, under the same epoch, and belong to the next transaction. The next producer's first
-    /// request ends this one under a new epoch in each of its partitions. EndTxn itself does so since `transaction.version` 2.
+    /// Returns whether ending the transaction is unsafe.
+    ///
+    /// A late Produce request would write after the marker under the same epoch, and become part of the next
+    /// transaction. The next producer's InitProducerId instead ends this one under a new epoch in every partition. With
+    /// `transaction.version` 2, EndTxn does so itself.
     fn cannot_end(&self, records: Records) -> bool {
         records.lost && !self.implicit
     }
 
-    /// Whether it is given up for the next producer to end.
+    /// Abandons the transaction if only the next producer can end it safely. Returns whether it did.
     pub(super) fn is_given_up(&mut self, records: Records) -> bool {
         let ends = matches!(self.phase, Phase::Aborting | Phase::Deciding) && self.known && records.quiet;
         let given_up = ends && self.cannot_end(records);
@@ -272,7 +277,7 @@ impl Transaction {
         given_up
     }
 
-    /// The coordinator knows of nothing that would have to be ended.
+    /// Ends the transaction without a request if the coordinator does not know of it. Returns whether it did.
     pub(super) fn ends_by_itself(&mut self, records: Records) -> bool {
         let done = match self.phase {
             Phase::Committing => records.all_acknowledged && self.offsets.is_none(),
@@ -286,7 +291,7 @@ impl Transaction {
         ends
     }
 
-    /// Whether the transaction is to be committed by EndTxn.
+    /// Returns whether EndTxn must commit instead of abort.
     pub(super) fn commits(&self) -> bool {
         self.phase == Phase::Committing
     }
@@ -305,11 +310,11 @@ impl Transaction {
         }
     }
 
-    /// What an answer means. Gives how it ended, if something has.
+    /// Applies the result of a request. Returns the result of the caller's operation if it has completed.
     pub(super) fn answered(&mut self, call: Call, round: u32, answer: Outcome, now: Instant) -> Option<Ended> {
         let ends = matches!(call, Call::Initialise | Call::End);
         if round != self.round || !ends && !self.may_send() {
-            // Of a transaction that was given up.
+            // The response belongs to a transaction that was aborted or has ended.
             return None;
         }
         match answer {
@@ -317,7 +322,7 @@ impl Transaction {
             Outcome::No(Verdict::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
                 if ends {
-                    // Nothing can be said about the transaction any more: the next producer ends it.
+                    // The state of the transaction is unknown, so the next producer must end it.
                     self.enter(Phase::New);
                 }
                 return Some(Ended::Failed(class));
@@ -343,19 +348,19 @@ impl Transaction {
                     self.identity = Some(identity);
                 }
                 if call == Call::Initialise {
-                    // A new epoch: nothing that is late counts any more.
+                    // The new epoch fences all late requests.
                     self.asked_again = false;
                 }
                 let timed_out = self.phase == Phase::Deciding;
                 if self.phase == Phase::Aborting && !self.implicit {
-                    // How many of the given up records were written is unknown, and with it the next sequence number.
+                    // It is unknown how many discarded records were written, so the sequence numbers need a new epoch.
                     self.enter(Phase::Initialising);
                     return None;
                 }
                 self.enter(Phase::Ready);
                 Some(if timed_out { Ended::TimedOut } else { Ended::AsAsked })
             }
-            // There may be more of them by now.
+            // More partitions may have received records meanwhile.
             Call::AddPartitions => {
                 self.adding_partitions = Progress::Due;
                 None
@@ -367,7 +372,7 @@ impl Transaction {
         }
     }
 
-    /// When a pause ends.
+    /// Returns when the earliest backoff ends.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let all = [
             self.adding_partitions,

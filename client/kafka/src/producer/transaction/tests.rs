@@ -1,4 +1,4 @@
-//! Do transactions go on as they must, whatever brokers answer?
+//! Tests the transaction state machine against each kind of coordinator response.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
@@ -22,7 +22,7 @@ const UNDER_WAY: Records = Records {
     lost: false,
 };
 
-/// A transaction and its coordinator's answers, at one moment after the other.
+/// Steps a transaction through requests and responses.
 struct Play {
     transaction: Transaction,
     now: Instant,
@@ -42,7 +42,7 @@ impl Play {
         play
     }
 
-    /// What is due leaves.
+    /// Sends the request that is due.
     fn ask(&mut self, records: Records) -> Option<Call> {
         let call = self.transaction.due(records, self.now);
         if let Some(call) = call {
@@ -133,7 +133,7 @@ fn a_refused_epoch_is_a_time_out_if_the_transaction_can_still_be_aborted_and_a_r
         assert_eq!(play.ask(UNDER_WAY), None, "records are still on their way");
         assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
         assert!(!play.transaction.commits());
-        // The rival's own transaction is being completed.
+        // The fencing producer's transaction is being completed.
         assert_eq!(play.code(Call::End, 51), None);
         assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
         let seen = match code {
@@ -171,7 +171,7 @@ fn older_clusters_are_told_of_partitions_and_groups_first() {
     assert_eq!(play.code(Call::AddPartitions, 51), None);
     assert_eq!(play.ask(to_add), Some(Call::AddPartitions));
     assert_eq!(play.yes(Call::AddPartitions, None), None);
-    // Another partition later on.
+    // Another partition receives records later.
     assert_eq!(play.ask(to_add), Some(Call::AddPartitions));
     assert_eq!(play.yes(Call::AddPartitions, None), None);
     play.commit(2);

@@ -1,11 +1,11 @@
-//! Who may commit offsets, and when.
+//! Validates offset commits in a classic group.
 use millstream_cluster::{GroupIdentity, Result, codes::ILLEGAL_GENERATION};
 
 use super::{ClassicGroup, State, rebalancing, unknown_member};
 use crate::errors::ToError;
 
 impl ClassicGroup {
-    /// The generation and the member id are the fence. A member may commit what another one owns.
+    /// Checks the generation and the member ID. As in Kafka, a member may commit partitions that it does not own.
     pub(crate) fn check_commit(&self, identity: &GroupIdentity, in_transaction: bool) -> Result<()> {
         let GroupIdentity {
             member_id,
@@ -22,14 +22,15 @@ impl ClassicGroup {
             let text = format!("Generation {generation} is not the current one, {}.", self.generation);
             return Err(ILLEGAL_GENERATION.error(text));
         }
-        // The leader is about to give these partitions to somebody, who will read the offsets. A transaction holds them up.
+        // The next owner of these partitions is about to read their offsets. A transactional commit is safe, because it
+        // blocks that read.
         if self.state == State::CompletingRebalance && !in_transaction {
             return Err(rebalancing());
         }
         Ok(())
     }
 
-    /// A commit is a sign of life.
+    /// Renews the session of a member that has committed.
     pub(crate) fn has_committed(&mut self, identity: &GroupIdentity, now_ms: i64) {
         if let Some(member) = self.members.get_mut(&identity.member_id) {
             member.renew_session(now_ms);

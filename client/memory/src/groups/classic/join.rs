@@ -1,4 +1,4 @@
-//! JoinGroup: who may come in, and what that means for the others.
+//! JoinGroup: admits members and starts rebalances.
 use millstream_cluster::{
     Result,
     classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
@@ -11,26 +11,26 @@ use super::{
 };
 use crate::{config::MemoryClusterConfig, errors::ToError};
 
-/// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` of a broker.
+/// The broker's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
 const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
 
-/// What an id is made of, and the settings that matter to who joins.
+/// The inputs for generating a member ID, and the settings that affect a join.
 pub(super) struct JoinContext<'a> {
     pub(super) client_id: &'a str,
-    /// No other id of this cluster has it.
+    /// Unique within the cluster.
     pub(super) number: u64,
     pub(super) config: &'a MemoryClusterConfig,
 }
 
 impl JoinContext<'_> {
-    /// A broker draws a random one. Here a run has to be the same each time.
+    /// Generates a member ID. Unlike a broker's, it is deterministic, so that runs are reproducible.
     fn member_id(&self, instance_id: Option<&str>) -> String {
         format!("{}-{:08}", instance_id.unwrap_or(self.client_id), self.number)
     }
 }
 
 impl ClassicGroup {
-    /// What is wrong with a request in any group.
+    /// Validates the parts of a request that do not depend on the group.
     pub(super) fn check_join(join: &JoinGroup) -> Result<()> {
         if !SESSION_TIMEOUTS_MS.contains(&join.session_timeout_ms) {
             let text = format!(
@@ -81,7 +81,7 @@ impl ClassicGroup {
         Ok(outcome)
     }
 
-    /// A full group takes in nobody; its members may join again.
+    /// Rejects a new member if the group is full. Existing members may rejoin.
     fn make_room(&mut self, member_id: &str, max_size: usize, now_ms: i64) -> Result<()> {
         if self.members.contains_key(member_id) || self.members.len() < max_size {
             return Ok(());
@@ -93,7 +93,7 @@ impl ClassicGroup {
         Err(GROUP_MAX_SIZE_REACHED.error(text))
     }
 
-    /// Does somebody offer a protocol that all members do?
+    /// Returns whether the request offers a protocol that all members support.
     fn understands(&self, join: &JoinGroup) -> bool {
         let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
         join.protocols.iter().any(|(name, _)| by_all(name))
@@ -120,14 +120,14 @@ impl ClassicGroup {
         None
     }
 
-    /// A member that the group knows under this id.
+    /// Handles a join by an existing member.
     fn join_again(&mut self, join: &JoinGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
         let same = self.member_mut(&join.identity)?.protocols == join.protocols;
         let stands = match self.state {
-            // It may not have heard the answer to its first request.
+            // The member may have missed the response to its first request.
             State::CompletingRebalance => same,
-            // The leader knows of things that are in no subscription.
+            // The leader may want a rebalance for a reason that no subscription shows.
             State::Stable => same && !self.is_leader(member_id),
             State::Empty | State::PreparingRebalance { .. } => false,
         };
@@ -139,8 +139,8 @@ impl ClassicGroup {
         Ok(None)
     }
 
-    /// The next life of an instance takes the place of the last one. In a stable group nobody else notices, as long as the protocol
-    /// stays, whatever the subscription says.
+    /// Replaces a static member with its new incarnation. A stable group does not rebalance unless the protocol
+    /// changes, even if the subscription does.
     fn replace(
         &mut self,
         old_id: &str,
@@ -177,7 +177,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The current generation, as a member is told of it.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(super) fn joined(&self, member_id: &str) -> JoinedGroup {
         let describe = |(member_id, member): (&String, &Member)| JoinedMember {
             member_id: member_id.clone(),

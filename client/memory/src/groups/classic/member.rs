@@ -1,4 +1,4 @@
-//! One member, as its coordinator knows it.
+//! The coordinator's state for one member of a classic group.
 use std::sync::Arc;
 
 use millstream_cluster::{
@@ -9,32 +9,32 @@ use millstream_cluster::{
 use super::{Answer, rebalancing};
 use crate::transport::NetworkError;
 
-/// How long somebody who has never been a member may wait to become one: nobody can tell whether he is still there.
+/// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, so it may be dead.
 const MOST_PATIENCE_MS: i64 = 300_000;
 
-/// What the member is to be told later.
+/// The delayed response that the member is waiting for.
 #[derive(Default)]
 pub(super) enum Waiting {
     #[default]
     No,
-    /// The next generation.
+    /// JoinGroup, which completes with the next generation.
     Join(Answer),
-    /// Its assignment.
+    /// SyncGroup, which completes with the assignment.
     Sync(Answer),
 }
 
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) instance_id: Option<String>,
-    /// Names and subscriptions, the best first.
+    /// Names and subscriptions, in order of preference.
     pub(super) protocols: Vec<(String, Vec<u8>)>,
     pub(super) rebalance_timeout_ms: i64,
     session_timeout_ms: i64,
     session_until_ms: i64,
     pub(super) waiting: Waiting,
-    /// Has been part of a generation.
+    /// Whether the member has been part of a generation.
     pub(super) established: bool,
-    /// Has asked for its assignment in this generation.
+    /// Whether the member has sent SyncGroup in this generation.
     pub(super) synced: bool,
     pub(super) assignment: Vec<u8>,
 }
@@ -56,12 +56,11 @@ impl Member {
         self.session_timeout_ms = i64::from(join.session_timeout_ms);
     }
 
-    /// Something was heard of it.
     pub(super) fn renew_session(&mut self, now_ms: i64) {
         self.session_until_ms = now_ms.saturating_add(self.session_timeout_ms);
     }
 
-    /// While it waits for an answer it counts as alive.
+    /// Returns the session deadline. An established member does not expire while it waits for a response.
     pub(super) fn session_until_ms(&self) -> i64 {
         match self.waiting {
             Waiting::Join(_) | Waiting::Sync(_) if self.established => i64::MAX,
@@ -78,7 +77,7 @@ impl Member {
         offered.map(|(_, subscription)| subscription)
     }
 
-    /// Answers what it waits for. Gives whom to wake.
+    /// Completes the pending request, if any, and returns the waker to call.
     pub(super) fn answer(&mut self, answer: Result<ClassicResponse>) -> Option<Arc<dyn Waker>> {
         match std::mem::take(&mut self.waiting) {
             Waiting::No => None,
@@ -86,8 +85,7 @@ impl Member {
         }
     }
 
-    /// From now on it waits for this. What it has waited for before is over: a broker forgets that request, and its sender hears
-    /// nothing until he gives up.
+    /// Replaces the pending request. A broker drops the earlier one, whose sender then times out.
     pub(super) fn wait(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
         let over = match self.waiting {
             Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),

@@ -1,6 +1,6 @@
-//! A classic group: its members agree on a generation, and the leader among them says who does what.
+//! The coordinator of a classic group: the members join a generation, and their leader computes the assignment.
 //!
-//! Everything follows Kafka's own coordinator, error codes and their order included.
+//! It follows Kafka's coordinator, including the error codes and the order in which they are checked.
 mod commit;
 mod join;
 mod member;
@@ -20,30 +20,30 @@ use millstream_cluster::{
 use self::member::{Member, Waiting};
 use crate::{errors::ToError, promise::Promise};
 
-/// The answer to a request of a member.
+/// The delayed response to a member's request.
 pub(crate) type Answer = Promise<ClassicResponse>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]
     Empty,
-    /// Members join; at this time the group goes on without the others.
+    /// Members are joining. At `until_ms` the rebalance completes without the rest.
     PreparingRebalance {
         until_ms: i64,
-        /// The group was empty before.
+        /// Set if the group was empty before.
         first: Option<FirstRebalance>,
     },
-    /// All have joined, and the leader works out what each has to do.
+    /// All members have joined, and the leader is computing the assignment.
     CompletingRebalance,
     Stable,
 }
 
-/// The first members of a group wait for others a while, and again when others have come.
+/// The initial rebalance delay, which is extended whenever another member has joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FirstRebalance {
-    /// How long the current wait is.
+    /// The length of the current delay.
     delay_ms: i64,
-    /// How long the wait may be prolonged altogether.
+    /// The remaining time by which the delay may be extended.
     left_ms: i64,
     somebody_came: bool,
 }
@@ -52,30 +52,30 @@ struct FirstRebalance {
 pub(super) struct ClassicGroup {
     state: State,
     generation: i32,
-    /// The one that all members of this generation understand.
+    /// The protocol of this generation, which all members support.
     protocol: String,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Ids that have been handed out and nobody has joined with yet, with the time at which they are forgotten.
+    /// Member IDs that have been issued but not used to join yet, with their expiry times.
     unused_ids: BTreeMap<String, i64>,
-    /// Until then each member has to ask for its assignment.
+    /// The deadline for each member's SyncGroup.
     sync_until_ms: i64,
-    /// Whose answers have come, to be woken once the cluster is unlocked.
+    /// The wakers of completed requests, to be called after the lock is released.
     to_wake: Vec<Arc<dyn Waker>>,
 }
 
 impl ClassicGroup {
-    /// Nobody is in it. Ids that were handed out do not count.
+    /// Returns whether the group has no members. Unused member IDs do not count.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// By member.
+    /// Returns the ID and assignment of each member.
     pub(super) fn assignments(&self) -> impl Iterator<Item = (&String, &[u8])> {
         self.members.iter().map(|(id, member)| (id, &*member.assignment))
     }
 
-    /// Nobody is in it, or about to be.
+    /// Returns whether the group has neither members nor unused member IDs.
     pub(super) fn is_idle(&self) -> bool {
         self.members.is_empty() && self.unused_ids.is_empty()
     }
@@ -98,7 +98,7 @@ impl ClassicGroup {
         found.map(|(member_id, _)| member_id)
     }
 
-    /// Is it a member? Whose place was taken by a later life of the same instance hears so, if it says which one it is.
+    /// Looks up a member. A replaced static member gets FENCED_INSTANCE_ID if it sends its instance ID.
     fn member_mut(&mut self, identity: &ClassicIdentity) -> Result<&mut Member> {
         if let Some(instance_id) = &identity.instance_id {
             match self.with_instance(instance_id) {
@@ -116,11 +116,11 @@ impl ClassicGroup {
             return Ok(());
         }
         let text = format!("Generation {generation} is not the current one, {}.", self.generation);
-        // The member keeps its id and joins again.
+        // The member keeps its ID and rejoins.
         Err(ILLEGAL_GENERATION.error(text).of_class(ErrorClass::Retry))
     }
 
-    /// Takes a member out; what it waits for is answered.
+    /// Removes a member and fails its pending request.
     fn remove(&mut self, member_id: &str) {
         let Some(mut member) = self.members.remove(member_id) else {
             return;

@@ -1,4 +1,4 @@
-//! From one generation to the next: members join, until all have or the time is over.
+//! Rebalances: the group waits until all members have joined or the timeout expires, then starts a new generation.
 use std::collections::BTreeMap;
 
 use millstream_cluster::classic::ClassicResponse;
@@ -6,13 +6,13 @@ use millstream_cluster::classic::ClassicResponse;
 use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalancing};
 
 impl ClassicGroup {
-    /// The largest of all members counts.
+    /// Returns the largest rebalance timeout of all members.
     fn rebalance_timeout_ms(&self) -> i64 {
         let timeouts = self.members.values().map(|m| m.rebalance_timeout_ms);
         timeouts.max().unwrap_or(0)
     }
 
-    /// Somebody joins a group that was empty.
+    /// Starts the first rebalance of an empty group.
     pub(super) fn prepare_first(&mut self, delay_ms: i64, now_ms: i64) {
         self.state = State::PreparingRebalance {
             until_ms: now_ms.saturating_add(delay_ms),
@@ -24,7 +24,7 @@ impl ClassicGroup {
         };
     }
 
-    /// All have to join again, unless they are about to do so already.
+    /// Starts a rebalance, unless one is already being prepared.
     pub(super) fn prepare(&mut self, now_ms: i64) {
         if !matches!(self.state, State::CompletingRebalance | State::Stable) {
             return;
@@ -47,7 +47,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Goes on to the next generation when it is time to.
+    /// Starts the next generation if the rebalance is complete.
     pub(super) fn settle(&mut self, now_ms: i64) {
         let State::PreparingRebalance { until_ms, first } = self.state else {
             return;
@@ -71,14 +71,14 @@ impl ClassicGroup {
         }
     }
 
-    /// Somebody who has got an id is expected, too.
+    /// A client that holds an unused member ID is also expected to join.
     fn have_all_joined(&self) -> bool {
         self.unused_ids.is_empty() && self.members.values().all(super::member::Member::has_joined)
     }
 
     fn begin_generation(&mut self, now_ms: i64) {
         let late = |m: &super::member::Member| !m.has_joined() && m.instance_id.is_none();
-        // A late instance keeps its place, with what it said last, until its session ends.
+        // A late static member stays in the group, with its last subscription, until its session expires.
         let late: Vec<String> = self
             .members
             .iter()
@@ -110,7 +110,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader stays if it has joined. False: nobody has, although there are members.
+    /// Elects a leader, keeping the current one if it has joined. Returns `false` if there are members but none has
+    /// joined.
     fn elect(&mut self) -> bool {
         let has_joined = |id: &String| self.members.get(id).is_some_and(super::member::Member::has_joined);
         if !self.leader.as_ref().is_some_and(has_joined) {
@@ -123,8 +124,7 @@ impl ClassicGroup {
         true
     }
 
-    /// Of the protocols that all members offer, the one that most of them like best; of two liked equally, the first by name, so that
-    /// a run is the same each time.
+    /// Selects the common protocol that most members prefer. Ties go to the first name, so that runs are reproducible.
     pub(super) fn best_protocol(&self) -> String {
         let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
         let mut votes = BTreeMap::<&str, usize>::new();

@@ -1,4 +1,4 @@
-//! A request of a member finds its group: the way in.
+//! Routes a member's request to its classic group.
 use millstream_cluster::{
     Result,
     classic::{ClassicRequest, ClassicResponse},
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Broker {
-    /// None: the request waits for other members, and the promise is kept later.
+    /// Handles a request. Returns `None` if it waits for other members, in which case the promise is fulfilled later.
     pub(crate) fn classic(
         &mut self,
         group_id: &str,
@@ -64,8 +64,8 @@ impl Groups {
         }
     }
 
-    /// The group somebody joins. Who has no id yet may begin a new one, or make a classic group of one of another kind that nobody
-    /// is in; its offsets stay.
+    /// Returns the group to join. A member without an ID may create it, or convert an empty group of another kind,
+    /// which keeps its offsets.
     fn classic_to_join(&mut self, group_id: &str, member_id: &str) -> Result<&mut ClassicGroup> {
         let found = self.by_id.get(group_id).map(|g| &g.membership);
         if let Some(Membership::Streams(group)) = found

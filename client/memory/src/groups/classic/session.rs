@@ -1,8 +1,8 @@
-//! What time does to a group: sessions, late members, unused ids.
+//! The timers of a classic group: sessions, rebalance and sync timeouts, and unused member IDs.
 use super::{ClassicGroup, State};
 
 impl ClassicGroup {
-    /// Does what has fallen due; gives how many members were removed for their silence.
+    /// Runs the timers that are due, and returns the number of members that timed out.
     pub(crate) fn run_timers(&mut self, now_ms: i64) -> u64 {
         self.unused_ids.retain(|_, until_ms| *until_ms > now_ms);
         let sync_is_over = self.sync_until_ms().is_some_and(|at| at <= now_ms);
@@ -19,7 +19,7 @@ impl ClassicGroup {
         gone.len() as u64
     }
 
-    /// Until when members may ask for their assignments, while some have not.
+    /// Returns the SyncGroup deadline, if some member has not synced yet.
     fn sync_until_ms(&self) -> Option<i64> {
         let in_generation = matches!(self.state, State::CompletingRebalance | State::Stable);
         let missing = in_generation && self.members.values().any(|m| !m.synced);

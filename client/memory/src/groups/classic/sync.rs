@@ -1,4 +1,4 @@
-//! Members of a generation: SyncGroup, Heartbeat, LeaveGroup.
+//! SyncGroup, Heartbeat and LeaveGroup.
 use millstream_cluster::{
     Result,
     classic::{ClassicIdentity, ClassicResponse, SyncGroup},
@@ -39,7 +39,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader has spoken. Whom it left out gets an assignment of no bytes, and no error.
+    /// Stores the leader's assignment. A member that it omits gets an empty assignment and no error.
     fn assign(&mut self, assignments: &[(String, Vec<u8>)], now_ms: i64) {
         for (member_id, member) in &mut self.members {
             let of_member = assignments.iter().find(|(id, _)| id == member_id);
@@ -64,7 +64,7 @@ impl ClassicGroup {
         }
     }
 
-    /// An instance may be taken out by its instance id alone.
+    /// Removes a member. A static member may be identified by its instance ID alone.
     pub(super) fn leave(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
         let by_instance = identity.instance_id.as_ref().filter(|_| identity.member_id.is_empty());
         let member_id = by_instance.and_then(|instance_id| self.with_instance(instance_id));

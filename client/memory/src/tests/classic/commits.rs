@@ -1,4 +1,4 @@
-//! Offsets are fenced by generation and member id, not by who owns the partition.
+//! Offset commits are fenced by generation and member ID, not by partition ownership.
 use millstream_cluster::ErrorClass;
 
 use super::{Peer, commit, joined, settle, world};

@@ -1,4 +1,4 @@
-//! Time-outs: of the first rebalance, of joins, of assignments, of sessions; and real time.
+//! The initial rebalance delay, and join, sync and session timeouts.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::Cluster;

@@ -1,4 +1,4 @@
-//! A group changes its kind only while nobody is in it, and keeps its offsets.
+//! A group can change its kind only while it is empty, and keeps its offsets.
 use super::{Peer, commit, joined, settle};
 use crate::{
     MemoryClusterConfig,

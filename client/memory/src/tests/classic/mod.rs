@@ -1,4 +1,4 @@
-//! Classic groups: what each request gets in each state.
+//! Tests the response to each classic group request in each group state.
 mod commits;
 mod delays;
 mod kinds;

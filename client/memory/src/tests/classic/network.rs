@@ -1,4 +1,4 @@
-//! Requests that wait, behind a network: an answer travels when there is one.
+//! Delayed responses over a simulated network.
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
@@ -10,7 +10,7 @@ use crate::{
     transport::{Connection, Delivery, Message, Network, NetworkError},
 };
 
-/// Holds every message until it is let go.
+/// Holds every message until the test releases it.
 #[derive(Default)]
 struct Held(Mutex<VecDeque<(Connection, Box<dyn Message>)>>);
 
@@ -41,7 +41,7 @@ impl Held {
         self.0.lock().unwrap().pop_front().expect("nothing is under way")
     }
 
-    /// There, and back.
+    /// Delivers the next request and its response.
     fn pass(&self) {
         let (_, mut message) = self.next();
         let _ = message.arrive();
@@ -53,7 +53,7 @@ impl Held {
     }
 }
 
-/// Sends something, and lets the message and its answer through.
+/// Sends a request, and delivers it and its response.
 fn through(network: &Held, peer: &mut Peer, ask: impl FnOnce(&mut Peer) -> Heard) -> Heard {
     assert_eq!(ask(peer), None);
     network.pass();

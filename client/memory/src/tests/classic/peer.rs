@@ -1,4 +1,4 @@
-//! Members of classic groups as their clients see them.
+//! A test client for members of classic groups.
 use millstream_cluster::{
     ClassicMember, Cluster, GroupIdentity, GroupRequest, OffsetToCommit,
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
@@ -9,10 +9,10 @@ use crate::{
     tests::{World, partition},
 };
 
-/// An answer; `Err` is Kafka's error code, `None`: the request waits.
+/// A response, Kafka's error code, or `None` while the request is waiting.
 pub(super) type Heard = Option<Result<ClassicResponse, i32>>;
 
-/// A member as its client sees it.
+/// A member and its client.
 pub(super) struct Peer {
     pub(super) client: Box<dyn ClassicMember>,
     pub(super) identity: ClassicIdentity,
@@ -50,7 +50,7 @@ impl Peer {
         self.hear()
     }
 
-    /// Takes over what it hears of itself.
+    /// Polls for a response, and adopts the member ID and generation in it.
     pub(super) fn hear(&mut self) -> Heard {
         let answer = self.client.poll()?.map_err(|e| e.code);
         match &answer {
@@ -73,7 +73,7 @@ impl Peer {
         }))
     }
 
-    /// Gets an id, unless it is an instance or has one.
+    /// Obtains a member ID, unless the member is static or has one.
     pub(super) fn name(&mut self) {
         if self.identity.instance_id.is_none() && self.identity.member_id.is_empty() {
             assert!(matches!(self.join(), Some(Ok(ClassicResponse::Named(_)))));
@@ -84,7 +84,7 @@ impl Peer {
         joined(self.hear())
     }
 
-    /// As a follower does, or a leader that assigns nothing.
+    /// Syncs as a follower, or as a leader that assigns nothing.
     pub(super) fn sync(&mut self) -> Heard {
         self.sync_as("p", Vec::new())
     }
@@ -109,7 +109,7 @@ impl Peer {
         self.identity.member_id.clone()
     }
 
-    /// Error codes of a commit outside of transactions, and of one inside; 0: accepted.
+    /// Returns the error codes of a non-transactional and a transactional commit; 0 means accepted.
     pub(super) fn commit(&self, world: &World) -> (i32, i32) {
         commit(world, &self.identity.member_id, self.identity.generation)
     }
@@ -168,7 +168,7 @@ pub(super) fn world() -> World {
     World::with_topic(1, &[])
 }
 
-/// All are in one generation, and nobody has asked for an assignment. The first leads.
+/// Joins all peers to one generation without syncing. The first is the leader.
 pub(super) fn gather(peers: &mut [&mut Peer]) {
     let (first, rest) = peers.split_first_mut().unwrap();
     first.name();
@@ -188,7 +188,7 @@ pub(super) fn gather(peers: &mut [&mut Peer]) {
     }
 }
 
-/// The same, with assignments `a`, `b` and so on.
+/// Joins and syncs all peers, with the assignments `a`, `b` and so on.
 pub(super) fn settle(peers: &mut [&mut Peer]) {
     gather(peers);
     let assignments = peers.iter().zip(b'a'..).map(|(peer, byte)| (peer.id(), vec![byte]));

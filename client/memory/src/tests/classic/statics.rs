@@ -1,4 +1,4 @@
-//! Static members: the next life of an instance takes the place of the last one.
+//! Static membership: a restarted instance replaces its previous incarnation.
 use super::{BEATEN, LEFT, Peer, commit, joined, offers, settle, synced, world};
 
 #[test]

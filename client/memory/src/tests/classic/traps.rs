@@ -1,4 +1,4 @@
-//! What costs real applications minutes: connections shared, ids not used, members that are gone.
+//! Cases that stall real applications: shared connections, unused member IDs and dead members.
 use millstream_cluster::classic::{ClassicRequest, ClassicResponse, JoinGroup};
 
 use super::{BEATEN, LEFT, Peer, gather, joined, settle, synced, world};
@@ -22,7 +22,7 @@ fn two_members_on_one_connection_block_each_other() {
         other => panic!("{other:?}"),
     };
     let (first, second) = (named(), named());
-    // The first of an empty group does not wait. From then on each waits for the other.
+    // The first member of an empty group does not wait. After that, each waits for the other.
     joined(shared.ask(join(&first)));
     shared.client.send(join(&second));
     shared.client.send(join(&first));

@@ -24,7 +24,7 @@ pub(super) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(super) const METHOD: &str = "sasl.oauthbearer.method";
 pub(super) const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 pub(super) const MSK_IAM: &str = "aws_msk_iam";
-/// Begins the error of a token source that retrying is unlikely to fix.
+/// The prefix of a token source error that a retry is unlikely to fix.
 pub(super) const REJECTED: &str = "the token request was rejected";
 /// How long a token is cached if it comes from a file or has no known expiry.
 const SHORT_LIFE: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ use crate::connection::{
     token::{SaslToken, SaslTokens},
 };
 
-/// After a failure, every connection asks for a new token. Within this time they share one result.
+/// After a failure, every connection requests a new token. Requests within this interval share one result.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Endpoint {

@@ -1,4 +1,4 @@
-//! Token sources. The token endpoint is on loopback, and AWS is a mock that opens no socket.
+//! Tests the token sources. The token endpoint is on loopback, and AWS is a mock that opens no socket.
 use proptest::prelude::*;
 
 use super::*;
