@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 
 /// The length of the prefix of a file that is truncated and corrupted at every byte.
-const CLOSELY: usize = 2_048;
+const MUTATED_PREFIX: usize = 2_048;
 
 /// Runs the decoder on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. It must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     let root = package();
-    let places = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
-    let folder = places
+    let candidates = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
+    let folder = candidates
         .iter()
         .find(|place| place.is_dir())
         .unwrap_or_else(|| panic!("there is no corpus {target}"));
@@ -21,7 +21,7 @@ pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let bytes = std::fs::read(entry.unwrap().path()).unwrap();
         files += 1;
-        damaged(&bytes, &decode);
+        decode_mutations(&bytes, &decode);
     }
     assert!(files > 0, "the corpus {target} is empty");
     proptest!(ProptestConfig::with_cases(2_000), |(bytes in proptest::collection::vec(any::<u8>(), 0..160))| {
@@ -34,17 +34,17 @@ fn package() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }
 
-fn damaged(bytes: &[u8], decode: &impl Fn(&[u8])) {
+fn decode_mutations(bytes: &[u8], decode: &impl Fn(&[u8])) {
     decode(bytes);
-    let closely = bytes.len().min(CLOSELY);
-    for cut in 0..closely {
+    let prefix = bytes.len().min(MUTATED_PREFIX);
+    for cut in 0..prefix {
         decode(&bytes[..cut]);
         decode(&bytes[cut..]);
     }
     let mut copy = bytes.to_vec();
-    for at in 0..closely {
-        for damage in [0x00, 0x01, 0x7f, 0x80, 0xff, bytes[at] ^ 1, bytes[at] ^ 0x80] {
-            copy[at] = damage;
+    for at in 0..prefix {
+        for byte in [0x00, 0x01, 0x7f, 0x80, 0xff, bytes[at] ^ 1, bytes[at] ^ 0x80] {
+            copy[at] = byte;
             decode(&copy);
         }
         copy[at] = bytes[at];

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_from_what_is_derived_is_declared() {
+    fn only_counts_that_differ_from_the_derived_ones_are_declared() {
         assert_eq!(declared(&[("in", 2)]), [0, 0]);
         assert_eq!(declared(&[("in", 2), ("a", 2), ("b", 2)]), [0, 0]);
         // The input has grown. The first topic keeps its count, and the second derives its count from the first.

@@ -37,7 +37,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn the_variable_is_a_name_and_a_count_from_one() {
+    fn parses_name_and_positive_count() {
         assert_eq!(parse("commit.answered:3"), Some(("commit.answered".into(), 3)));
         for bad in ["", "x", "x:", "x:0", "x:y"] {
             assert_eq!(parse(bad), None, "{bad}");

@@ -16,7 +16,7 @@ mod group_admin;
 pub mod layout;
 mod read_failures;
 mod record_size;
-mod refused;
+mod rejected;
 #[doc(hidden)]
 pub mod repeated;
 
@@ -31,7 +31,7 @@ pub use read_failures::UnreadablePartition;
 #[doc(hidden)]
 pub use read_failures::{REPORT_INTERVAL, ReadFailures};
 pub use record_size::RecordSize;
-pub use refused::{RecordPrint, RefusedRecord};
+pub use rejected::{RecordPrint, RefusedRecord};
 
 use crate::codes::UNSUPPORTED_VERSION;
 

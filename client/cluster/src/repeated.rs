@@ -10,9 +10,9 @@ use std::{
 };
 
 /// The minimum time between two occurrences of a message in the log.
-const ONCE_IN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of messages to track. Further messages are not throttled.
-const REMEMBERED: usize = 256;
+const MAX_TRACKED: usize = 256;
 
 /// Returns `None` if the message must be suppressed, or else the number of suppressions since it was last logged.
 ///
@@ -35,18 +35,19 @@ impl Repetitions {
         let mut hasher = DefaultHasher::new();
         words(line).for_each(|word| word.hash(&mut hasher));
         let line = hasher.finish();
-        if let Some((told, left_out)) = self.0.get_mut(&line) {
-            if now.duration_since(*told) < ONCE_IN {
+        if let Some((logged_at, left_out)) = self.0.get_mut(&line) {
+            if now.duration_since(*logged_at) < LOG_INTERVAL {
                 *left_out += 1;
                 return None;
             }
-            *told = now;
+            *logged_at = now;
             return Some(std::mem::take(left_out));
         }
-        if self.0.len() >= REMEMBERED {
-            self.0.retain(|_, (told, _)| now.duration_since(*told) < ONCE_IN);
+        if self.0.len() >= MAX_TRACKED {
+            self.0
+                .retain(|_, (logged_at, _)| now.duration_since(*logged_at) < LOG_INTERVAL);
         }
-        if self.0.len() < REMEMBERED {
+        if self.0.len() < MAX_TRACKED {
             self.0.insert(line, (now, 0));
         }
         Some(0)
@@ -69,19 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_repeats_is_told_once_in_a_while_with_its_number() {
+    fn repeated_message_is_logged_once_per_interval_with_its_count() {
         let (mut lines, start) = (Repetitions::default(), Instant::now());
         assert_eq!(lines.left_out("trying again", start), Some(0));
         for tenth in 1..100 {
-            assert_eq!(lines.left_out("trying again", start + ONCE_IN / 100 * tenth), None);
+            assert_eq!(lines.left_out("trying again", start + LOG_INTERVAL / 100 * tenth), None);
         }
         assert_eq!(lines.left_out("something else", start), Some(0));
-        assert_eq!(lines.left_out("trying again", start + ONCE_IN), Some(99));
-        assert_eq!(lines.left_out("trying again", start + ONCE_IN * 2), Some(0));
+        assert_eq!(lines.left_out("trying again", start + LOG_INTERVAL), Some(99));
+        assert_eq!(lines.left_out("trying again", start + LOG_INTERVAL * 2), Some(0));
     }
 
     #[test]
-    fn counts_and_durations_make_no_new_line_but_addresses_do() {
+    fn messages_differ_by_address_but_not_by_count_or_duration() {
         let (mut lines, now) = (Repetitions::default(), Instant::now());
         let refused = |address: &str, ms: u32, times: u32| {
             format!(
@@ -94,13 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_all_different_are_all_told_and_not_kept() {
+    fn distinct_messages_are_all_logged_with_bounded_memory() {
         let (mut lines, start) = (Repetitions::default(), Instant::now());
-        for number in 0..10 * REMEMBERED {
+        for number in 0..10 * MAX_TRACKED {
             assert_eq!(lines.left_out(&format!("line no{number}"), start), Some(0));
         }
-        assert_eq!(lines.0.len(), REMEMBERED);
-        assert_eq!(lines.left_out("later", start + ONCE_IN), Some(0));
+        assert_eq!(lines.0.len(), MAX_TRACKED);
+        assert_eq!(lines.left_out("later", start + LOG_INTERVAL), Some(0));
         assert_eq!(lines.0.len(), 1);
     }
 }

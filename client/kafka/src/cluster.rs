@@ -125,9 +125,9 @@ fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> 
 enum Records {
     Native {
         consumers: Arc<Shared>,
-        reading: consumer::Settings,
+        consumer_settings: consumer::Settings,
         producers: Arc<Shared>,
-        writing: producer::Settings,
+        producer_settings: producer::Settings,
     },
     #[cfg(feature = "rdkafka")]
     Rdkafka(Librdkafka),
@@ -195,13 +195,13 @@ impl KafkaCluster {
             #[cfg(feature = "rdkafka")]
             Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, for_librdkafka(&properties)?.pairs())?),
             _ => {
-                let reading = consumer::Settings::from_properties(&properties)?;
+                let consumer_settings = consumer::Settings::from_properties(&properties)?;
                 let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);
                 Records::Native {
-                    consumers: shared.with_request_timeout(timeout("consumer.")? + reading.max_wait()),
-                    reading,
+                    consumers: shared.with_request_timeout(timeout("consumer.")? + consumer_settings.max_wait()),
+                    consumer_settings,
                     producers: shared.with_request_timeout(timeout("producer.")?),
-                    writing: producer::Settings::from_properties(&properties)?,
+                    producer_settings: producer::Settings::from_properties(&properties)?,
                 }
             }
         };
@@ -244,10 +244,14 @@ impl Cluster for KafkaCluster {
         match &self.records {
             #[cfg(feature = "rdkafka")]
             Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, &self.wire, waker),
-            Records::Native { consumers, reading, .. } => Ok(Box::new(NativeConsumer::new(
+            Records::Native {
+                consumers,
+                consumer_settings,
+                ..
+            } => Ok(Box::new(NativeConsumer::new(
                 consumers.clone(),
                 config,
-                reading.clone(),
+                consumer_settings.clone(),
                 waker,
             ))),
         }
@@ -257,9 +261,16 @@ impl Cluster for KafkaCluster {
         match &self.records {
             #[cfg(feature = "rdkafka")]
             Records::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
-            Records::Native { producers, writing, .. } => {
-                Ok(Box::new(NativeProducer::new(producers.clone(), config, writing, waker)))
-            }
+            Records::Native {
+                producers,
+                producer_settings,
+                ..
+            } => Ok(Box::new(NativeProducer::new(
+                producers.clone(),
+                config,
+                producer_settings,
+                waker,
+            ))),
         }
     }
 
@@ -311,7 +322,7 @@ mod tests {
         let producer = |bootstrap, size: Option<&str>| {
             let properties = Vec::from_iter(size.map(|size| ("max.request.size".into(), size.into())));
             match KafkaCluster::connect(bootstrap, &properties).unwrap().records {
-                Records::Native { writing, .. } => format!("{writing:?}"),
+                Records::Native { producer_settings, .. } => format!("{producer_settings:?}"),
                 #[cfg(feature = "rdkafka")]
                 Records::Rdkafka(_) => unreachable!(),
             }
@@ -322,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_the_one_that_was_chosen_or_says_why_not() {
+    fn chosen_client_is_used_or_rejected_with_a_reason() {
         let chosen = connect(Some(Client::Native), "client.rack", "a");
         assert_eq!(chosen, Ok(Client::Native));
         let message = connect(Some(Client::Native), "ssl.cipher.suites", "AES").unwrap_err();

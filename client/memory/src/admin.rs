@@ -17,20 +17,20 @@ impl MemoryAdmin {
         MemoryAdmin { cluster }
     }
 
-    fn ask<T>(&self, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
-        ask(&self.cluster, work)
+    fn admin_request<T>(&self, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
+        admin_request(&self.cluster, work)
     }
 }
 
 /// Runs `work` on the broker as one admin request.
-pub(crate) fn ask<T>(cluster: &MemoryCluster, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
+pub(crate) fn admin_request<T>(cluster: &MemoryCluster, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
     cluster.dispatch(AdminRequest(work))
 }
 
 struct AdminRequest<F>(F);
 
 impl<T, F: FnOnce(&mut Broker) -> Result<T>> Request for AdminRequest<F> {
-    type Answer = T;
+    type Response = T;
     const KIND: RequestKind = RequestKind::Admin;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<T> {
@@ -44,30 +44,30 @@ impl Admin for MemoryAdmin {
     }
 
     fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
-        self.ask(|broker| Ok(topics.iter().map(|name| broker.topics.id(name)).collect()))
+        self.admin_request(|broker| Ok(topics.iter().map(|name| broker.topics.id(name)).collect()))
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             let setting = |topic: &String| broker.topics.get(topic)?.config.raw.get(name).cloned();
             Ok(topics.iter().map(setting).collect())
         })
     }
 
     fn partition_counts(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<(String, i32)>> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             let count = |name: &String| Some((name.clone(), broker.topics.get(name)?.partitions.len() as i32));
             Ok(topics.iter().filter_map(count).collect())
         })
     }
 
     fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        self.ask(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
+        self.admin_request(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
     }
 
     /// Tries every topic, and reports the first failure.
     fn create_topics(&mut self, topics: &[TopicInfo], _timeout: Duration) -> Result<()> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             let default = broker.config.default_partitions;
             let outcomes: Vec<Result<()>> = topics.iter().map(|info| broker.topics.create(info, default)).collect();
             outcomes.into_iter().collect()
@@ -76,7 +76,7 @@ impl Admin for MemoryAdmin {
 
     /// Tries every topic, and reports the first failure.
     fn delete_topics(&mut self, topics: &[String], _timeout: Duration) -> Result<()> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             let outcomes: Vec<Result<()>> = topics.iter().map(|name| broker.topics.delete(name)).collect();
             outcomes.into_iter().collect()
         })
@@ -88,7 +88,7 @@ impl Admin for MemoryAdmin {
         isolation: Isolation,
         _timeout: Duration,
     ) -> Result<Vec<(i64, i64)>> {
-        self.ask(|broker| partitions.iter().map(|p| broker.offsets(p, isolation)).collect())
+        self.admin_request(|broker| partitions.iter().map(|p| broker.offsets(p, isolation)).collect())
     }
 
     fn offsets_since(
@@ -97,18 +97,18 @@ impl Admin for MemoryAdmin {
         since_ms: i64,
         _timeout: Duration,
     ) -> Result<Vec<Option<i64>>> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             let find = |partition| Ok(broker.topics.log(partition)?.first_since(since_ms));
             partitions.iter().map(find).collect()
         })
     }
 
     fn set_topic_configs(&mut self, topic: &str, configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        self.ask(|broker| broker.topics.configure(topic, configs))
+        self.admin_request(|broker| broker.topics.configure(topic, configs))
     }
 
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], _timeout: Duration) -> Result<()> {
-        self.ask(|broker| {
+        self.admin_request(|broker| {
             for (partition, offset) in below {
                 let (log, _) = broker.topics.log_mut(partition)?;
                 log.delete_below(*offset).map_err(|mut error| {

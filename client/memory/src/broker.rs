@@ -29,7 +29,7 @@ pub(crate) struct Broker {
     /// The number of requests of each kind.
     pub(crate) requests: FxHashMap<RequestKind, u64>,
     /// Whether the timer thread is running.
-    pub(crate) is_timed: bool,
+    pub(crate) has_timer_thread: bool,
     next_client: u64,
     next_cleanup_ms: i64,
 }
@@ -45,7 +45,7 @@ impl Broker {
             watchers: FxHashMap::default(),
             to_wake: Vec::new(),
             requests: FxHashMap::default(),
-            is_timed: false,
+            has_timer_thread: false,
             next_client: 0,
         }
     }

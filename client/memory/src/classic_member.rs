@@ -17,16 +17,16 @@ pub(crate) struct MemoryClassicMember {
     link: Link,
     client_id: Arc<str>,
     group_id: Arc<str>,
-    under_way: Option<PendingRequest>,
+    pending: Option<PendingRequest>,
     /// The queued requests. A broker reads the next request of a connection only after it has responded to the previous
     /// one.
-    behind: VecDeque<ClassicRequest>,
+    queued: VecDeque<ClassicRequest>,
 }
 
 struct PendingRequest {
     /// The message in flight, or `None` while the coordinator waits for other members.
     call: Option<Call<Option<ClassicResponse>>>,
-    answer: Promise<ClassicResponse>,
+    promise: Promise<ClassicResponse>,
 }
 
 impl MemoryClassicMember {
@@ -35,30 +35,30 @@ impl MemoryClassicMember {
             link: Link::new(cluster, waker),
             client_id: client_id.into(),
             group_id: group_id.into(),
-            under_way: None,
-            behind: VecDeque::new(),
+            pending: None,
+            queued: VecDeque::new(),
         }
     }
 
     fn start_next(&mut self) {
-        if self.under_way.is_some() {
+        if self.pending.is_some() {
             return;
         }
-        let Some(request) = self.behind.pop_front() else {
+        let Some(request) = self.queued.pop_front() else {
             return;
         };
-        let answer = Promise::new(self.link.waker.clone());
+        let promise = Promise::new(self.link.waker.clone());
         let call = self.link.call(MemberRequest {
             client_id: self.client_id.clone(),
             group_id: self.group_id.clone(),
             request: request.into(),
-            answer: answer.clone(),
+            promise: promise.clone(),
         });
         let call = Some(call);
-        self.under_way = Some(PendingRequest { call, answer });
+        self.pending = Some(PendingRequest { call, promise });
         if self.link.cluster.network().is_none() {
             self.link.waker.wake();
-            self.link.cluster.keep_time();
+            self.link.cluster.start_timer_thread();
         }
     }
 }
@@ -68,21 +68,21 @@ impl PendingRequest {
         loop {
             if let Some(call) = &mut self.call {
                 match call.poll()? {
-                    Reply::Answer(Ok(None)) => self.call = None,
-                    Reply::Answer(answer) => return answer.transpose(),
-                    Reply::Lost(trouble) => {
+                    Reply::Response(Ok(None)) => self.call = None,
+                    Reply::Response(response) => return response.transpose(),
+                    Reply::Lost(cause) => {
                         link.lost(call);
-                        return Some(Err(trouble.error(ErrorClass::Retry)));
+                        return Some(Err(cause.error(ErrorClass::Retry)));
                     }
                 }
             }
             if link.cluster.network().is_some() {
-                let answer = self.answer.take()?;
-                self.call = Some(link.call(Deliver(answer)));
+                let response = self.promise.take()?;
+                self.call = Some(link.call(Deliver(response)));
             } else {
                 // The clock may have advanced since any client's last request.
                 link.cluster.run_timers();
-                return self.answer.take();
+                return self.promise.take();
             }
         }
     }
@@ -91,19 +91,19 @@ impl PendingRequest {
 impl ClassicMember for MemoryClassicMember {
     fn send(&mut self, request: ClassicRequest) {
         if matches!(request, ClassicRequest::Leave(_)) {
-            self.under_way = None;
-            self.behind.clear();
+            self.pending = None;
+            self.queued.clear();
             self.link.reconnect();
         }
-        self.behind.push_back(request);
+        self.queued.push_back(request);
         self.start_next();
     }
 
     fn poll(&mut self) -> Option<Result<ClassicResponse>> {
-        let answer = self.under_way.as_mut()?.poll(&mut self.link)?;
-        self.under_way = None;
+        let response = self.pending.as_mut()?.poll(&mut self.link)?;
+        self.pending = None;
         self.start_next();
-        Some(answer)
+        Some(response)
     }
 }
 
@@ -113,19 +113,19 @@ struct MemberRequest {
     client_id: Arc<str>,
     group_id: Arc<str>,
     request: Arc<ClassicRequest>,
-    answer: Promise<ClassicResponse>,
+    promise: Promise<ClassicResponse>,
 }
 
 impl Request for MemberRequest {
-    type Answer = Option<ClassicResponse>;
+    type Response = Option<ClassicResponse>;
     const KIND: RequestKind = RequestKind::Heartbeat;
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Option<ClassicResponse>> {
-        let outcome = broker.classic(&self.group_id, &self.client_id, &self.request, &self.answer, now_ms)?;
+        let outcome = broker.classic(&self.group_id, &self.client_id, &self.request, &self.promise, now_ms)?;
         match outcome {
             Some(response) => Ok(Some(response)),
             // The request may have completed the rebalance itself.
-            None => self.answer.take().transpose(),
+            None => self.promise.take().transpose(),
         }
     }
 
@@ -152,7 +152,7 @@ impl Request for MemberRequest {
 struct Deliver(Result<ClassicResponse>);
 
 impl Request for Deliver {
-    type Answer = Option<ClassicResponse>;
+    type Response = Option<ClassicResponse>;
     const KIND: RequestKind = RequestKind::Heartbeat;
 
     fn apply(self, _broker: &mut Broker, _now_ms: i64) -> Result<Option<ClassicResponse>> {

@@ -8,7 +8,7 @@ use millstream_cluster::{
 use rustc_hash::FxHashMap;
 
 use crate::{
-    admin::ask,
+    admin::admin_request,
     broker::Broker,
     dispatch::{MemoryCluster, Request, RequestKind},
     errors::ToError,
@@ -78,7 +78,7 @@ struct Watch<'a> {
 }
 
 impl Request for Watch<'_> {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::Fetch;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
@@ -94,7 +94,7 @@ struct Unwatch<'a> {
 }
 
 impl Request for Unwatch<'_> {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::Fetch;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
@@ -115,7 +115,7 @@ struct Fetch<'a> {
 }
 
 impl Request for Fetch<'_> {
-    type Answer = Read;
+    type Response = Read;
     const KIND: RequestKind = RequestKind::Fetch;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Read> {
@@ -254,7 +254,7 @@ impl Consumer for MemoryConsumer {
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        ask(&self.cluster, |broker| {
+        admin_request(&self.cluster, |broker| {
             broker.offsets(partition, Isolation::ReadUncommitted)
         })
         .map(Some)

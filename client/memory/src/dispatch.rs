@@ -66,9 +66,9 @@ pub enum RequestKind {
 
 /// A request, which is applied to the cluster atomically.
 pub(crate) trait Request {
-    type Answer;
+    type Response;
     const KIND: RequestKind;
-    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Self::Answer>;
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Self::Response>;
     /// Describes the request for traces, without payloads.
     fn describe(&self) -> String {
         String::new()
@@ -115,7 +115,7 @@ impl MemoryCluster {
     }
 
     /// Sends a blocking request. Requests that can stay in flight use [`Link::call`](crate::transport::Link::call).
-    pub(crate) fn dispatch<R: Request>(&self, request: R) -> Result<R::Answer> {
+    pub(crate) fn dispatch<R: Request>(&self, request: R) -> Result<R::Response> {
         match self.network.as_ref().map_or(Delivery::Answered, |n| n.fate(R::KIND)) {
             Delivery::Answered => self.apply(request),
             Delivery::RequestLost => Err(NetworkError::TimedOut.error(ErrorClass::Retry)),
@@ -127,7 +127,7 @@ impl MemoryCluster {
 
     /// Applies a request that has arrived, after running the timers that are due. Wakers are called after the lock is
     /// released, so that they may call the cluster.
-    pub(crate) fn apply<R: Request>(&self, request: R) -> Result<R::Answer> {
+    pub(crate) fn apply<R: Request>(&self, request: R) -> Result<R::Response> {
         let now_ms = self.shared.clock.now_ms();
         self.with_broker(|broker| {
             *broker.requests.entry(R::KIND).or_default() += 1;
@@ -137,17 +137,17 @@ impl MemoryCluster {
     }
 
     pub(crate) fn with_broker<T>(&self, work: impl FnOnce(&mut Broker) -> T) -> T {
-        let (answer, to_wake) = {
+        let (response, to_wake) = {
             // Only a violated internal invariant panics under the lock, and the state stays readable.
             let lock: std::result::Result<_, PoisonError<_>> = self.shared.broker.lock();
             let mut broker: MutexGuard<'_, Broker> = lock.unwrap_or_else(PoisonError::into_inner);
-            let answer = work(&mut broker);
-            (answer, std::mem::take(&mut broker.to_wake))
+            let response = work(&mut broker);
+            (response, std::mem::take(&mut broker.to_wake))
         };
         for waker in to_wake {
             waker.wake();
         }
-        answer
+        response
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

@@ -6,7 +6,7 @@ use millstream_cluster::{
     codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP},
 };
 
-use crate::{admin::ask, dispatch::MemoryCluster};
+use crate::{admin::admin_request, dispatch::MemoryCluster};
 
 pub(crate) struct MemoryGroupAdmin {
     cluster: MemoryCluster,
@@ -20,29 +20,29 @@ impl MemoryGroupAdmin {
 
 impl GroupAdmin for MemoryGroupAdmin {
     fn describe(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupDescription>> {
-        ask(&self.cluster, |broker| Ok(broker.groups.describe(group)))
+        admin_request(&self.cluster, |broker| Ok(broker.groups.describe(group)))
     }
 
     fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
-        ask(&self.cluster, |broker| Ok(broker.groups.who_is_in(group)))
+        admin_request(&self.cluster, |broker| Ok(broker.groups.members_of(group)))
     }
 
     fn committed(&mut self, group: &str, _timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        ask(&self.cluster, |broker| broker.groups.all_committed(group))
+        admin_request(&self.cluster, |broker| broker.groups.all_committed(group))
     }
 
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], _timeout: Duration) -> Result<()> {
-        ask(&self.cluster, |broker| {
+        admin_request(&self.cluster, |broker| {
             broker.commit_offsets(&GroupIdentity::nobody(group), offsets)
         })
     }
 
     fn set_configs(&mut self, group: &str, configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        ask(&self.cluster, |broker| broker.groups.configure(group, configs))
+        admin_request(&self.cluster, |broker| broker.groups.configure(group, configs))
     }
 
     fn delete(&mut self, group: &str, _timeout: Duration) -> Result<()> {
-        ask(&self.cluster, |broker| match broker.groups.delete(group) {
+        admin_request(&self.cluster, |broker| match broker.groups.delete(group) {
             Err(e) if e.code == GROUP_ID_NOT_FOUND => Ok(()),
             Err(e) if e.code == NON_EMPTY_GROUP => Err(e.of_class(ErrorClass::Migrated)),
             other => other,

@@ -63,16 +63,16 @@ impl MemoryGroupClient {
 }
 
 /// Polls a call. A lost response completes it with `Retry`, which the caller handles.
-fn answer<A>(
+fn poll_call<A>(
     link: &mut Link,
     call: &mut Call<A>,
     wrap: impl FnOnce(A) -> GroupResponse,
 ) -> Option<Result<GroupResponse>> {
     Some(match call.poll()? {
-        Reply::Answer(answer) => answer.map(wrap),
-        Reply::Lost(trouble) => {
+        Reply::Response(response) => response.map(wrap),
+        Reply::Lost(cause) => {
             link.lost(call);
-            Err(trouble.error(ErrorClass::Retry))
+            Err(cause.error(ErrorClass::Retry))
         }
     })
 }
@@ -91,22 +91,22 @@ impl GroupClient for MemoryGroupClient {
 
     fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)> {
         let (link, endpoints) = (&mut self.link, &mut self.endpoints);
-        let (at, answer) = self.waiting.iter_mut().enumerate().find_map(|(at, (_, waiting))| {
-            let answer = match waiting {
-                Waiting::Heartbeat(call) => answer(link, call, |(response, news)| {
-                    if news.is_some() {
-                        *endpoints = news;
+        let (at, response) = self.waiting.iter_mut().enumerate().find_map(|(at, (_, waiting))| {
+            let response = match waiting {
+                Waiting::Heartbeat(call) => poll_call(link, call, |(response, changed)| {
+                    if changed.is_some() {
+                        *endpoints = changed;
                     }
                     GroupResponse::Heartbeat(response)
                 }),
-                Waiting::CommitOffsets(call) => answer(link, call, |()| GroupResponse::CommitOffsets),
-                Waiting::FetchOffsets(call) => answer(link, call, GroupResponse::FetchOffsets),
-                Waiting::DescribeMember(call) => answer(link, call, GroupResponse::Member),
+                Waiting::CommitOffsets(call) => poll_call(link, call, |()| GroupResponse::CommitOffsets),
+                Waiting::FetchOffsets(call) => poll_call(link, call, GroupResponse::FetchOffsets),
+                Waiting::DescribeMember(call) => poll_call(link, call, GroupResponse::Member),
             };
-            Some((at, answer?))
+            Some((at, response?))
         })?;
         let (id, _) = self.waiting.remove(at)?;
-        Some((id, answer))
+        Some((id, response))
     }
 
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
@@ -124,13 +124,13 @@ struct Heartbeat {
 }
 
 impl Request for Heartbeat {
-    type Answer = HeartbeatResult;
+    type Response = HeartbeatResult;
     const KIND: RequestKind = RequestKind::Heartbeat;
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<HeartbeatResult> {
         let response = broker.heartbeat(&self.group_id, &self.request, now_ms)?;
-        let has_news = response.endpoint_epoch != self.request.endpoint_epoch;
-        let endpoints = has_news.then(|| broker.endpoints(&self.group_id));
+        let has_changed = response.endpoint_epoch != self.request.endpoint_epoch;
+        let endpoints = has_changed.then(|| broker.endpoints(&self.group_id));
         Ok((response, endpoints))
     }
 
@@ -162,7 +162,7 @@ struct CommitOffsets {
 }
 
 impl Request for CommitOffsets {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::CommitOffsets;
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
@@ -181,7 +181,7 @@ struct FetchOffsets {
 }
 
 impl Request for FetchOffsets {
-    type Answer = Vec<OffsetToCommit>;
+    type Response = Vec<OffsetToCommit>;
     const KIND: RequestKind = RequestKind::FetchOffsets;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Vec<OffsetToCommit>> {
@@ -204,7 +204,7 @@ struct DescribeMember {
 }
 
 impl Request for DescribeMember {
-    type Answer = Option<MemberDescription>;
+    type Response = Option<MemberDescription>;
     const KIND: RequestKind = RequestKind::DescribeMember;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Option<MemberDescription>> {

@@ -35,7 +35,7 @@ pub(crate) struct MemoryProducer {
     /// The current step of a commit or abort.
     ending: Option<Ending>,
     /// Whether a transaction request was retried after a lost response, so that the original may still arrive.
-    asked_again: bool,
+    may_have_duplicate: bool,
     /// The error that made this producer unusable.
     failed: Option<ClusterError>,
     refused: Vec<RefusedRecord>,
@@ -62,7 +62,7 @@ struct Partition {
 enum Added {
     #[default]
     No,
-    Asked(Call<()>),
+    InFlight(Call<()>),
     Yes,
 }
 
@@ -85,7 +85,7 @@ impl MemoryProducer {
             in_transaction: false,
             known: false,
             ending: None,
-            asked_again: false,
+            may_have_duplicate: false,
             failed: None,
             refused: Vec::new(),
         }
@@ -102,10 +102,10 @@ impl MemoryProducer {
                 self.initialising = Some(self.link.call(request));
                 continue;
             };
-            match answered(&mut self.link, call)? {
-                Answered::Yes(identity) => self.identity = Some(identity),
-                Answered::NotYet => return Ok(Step::Pending),
-                Answered::Lost(_) => self.initialising = None,
+            match poll_call(&mut self.link, call)? {
+                CallState::Done(identity) => self.identity = Some(identity),
+                CallState::Pending => return Ok(Step::Pending),
+                CallState::Lost(_) => self.initialising = None,
             }
         }
         self.initialising = None;
@@ -179,30 +179,30 @@ impl MemoryProducer {
         while !slot.is_quiet() {
             if let Some((batch, call)) = &mut slot.sending {
                 let count = batch.len() as i64;
-                let answer = answered(link, call).inspect_err(|e| self.refused.extend(refused(batch, &target(), e)));
-                match answer? {
-                    Answered::NotYet => return Ok(false),
-                    Answered::Yes(base_offset) => {
+                let response = poll_call(link, call).inspect_err(|e| self.refused.extend(refused(batch, &target(), e)));
+                match response? {
+                    CallState::Pending => return Ok(false),
+                    CallState::Done(base_offset) => {
                         slot.sequence = advance(slot.sequence, count);
                         slot.acknowledged = Some(base_offset + count - 1);
                         slot.sending = None;
                         continue;
                     }
-                    Answered::Lost(_) => {}
+                    CallState::Lost(_) => {}
                 }
             } else if let (Some(id), Added::No) = (&self.transactional_id, &slot.added) {
                 self.known = true;
-                slot.added = Added::Asked(link.call(AddPartition {
+                slot.added = Added::InFlight(link.call(AddPartition {
                     transactional_id: id.clone(),
                     producer: identity,
                     partition: target(),
                 }));
             }
-            if let Added::Asked(call) = &mut slot.added {
-                slot.added = match answered(link, call)? {
-                    Answered::NotYet => return Ok(false),
-                    Answered::Yes(()) => Added::Yes,
-                    Answered::Lost(_) => Added::No,
+            if let Added::InFlight(call) = &mut slot.added {
+                slot.added = match poll_call(link, call)? {
+                    CallState::Pending => return Ok(false),
+                    CallState::Done(()) => Added::Yes,
+                    CallState::Lost(_) => Added::No,
                 };
                 continue;
             }
@@ -249,34 +249,34 @@ impl MemoryProducer {
                         Some(Ending::Offsets(offsets, group, call))
                     }
                 }
-                Some(Ending::Offsets(offsets, group, mut call)) => match answered(&mut self.link, &mut call)? {
-                    Answered::NotYet => {
+                Some(Ending::Offsets(offsets, group, mut call)) => match poll_call(&mut self.link, &mut call)? {
+                    CallState::Pending => {
                         self.ending = Some(Ending::Offsets(offsets, group, call));
                         return Ok(Step::Pending);
                     }
-                    Answered::Yes(()) => self.end(transactional_id.clone(), producer, commit),
-                    Answered::Lost(None) => Some(Ending::Flush(offsets, group)),
-                    Answered::Lost(Some(_)) if self.asks_again(RequestKind::AddOffsets) => {
-                        self.asked_again = true;
+                    CallState::Done(()) => self.end(transactional_id.clone(), producer, commit),
+                    CallState::Lost(None) => Some(Ending::Flush(offsets, group)),
+                    CallState::Lost(Some(_)) if self.retries(RequestKind::AddOffsets) => {
+                        self.may_have_duplicate = true;
                         Some(Ending::Flush(offsets, group))
                     }
                     // After a retry, the original request could add these offsets to a later transaction.
-                    Answered::Lost(Some(trouble)) => return Err(trouble.error(ErrorClass::AbortTransaction)),
+                    CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::AbortTransaction)),
                 },
-                Some(Ending::End(mut call)) => match answered(&mut self.link, &mut call)? {
-                    Answered::NotYet => {
+                Some(Ending::End(mut call)) => match poll_call(&mut self.link, &mut call)? {
+                    CallState::Pending => {
                         self.ending = Some(Ending::End(call));
                         return Ok(Step::Pending);
                     }
-                    Answered::Yes(()) => None,
+                    CallState::Done(()) => None,
                     // Retry only after an error response. A request without a response may still take effect, so after
                     // a retry the original could end a later transaction.
-                    Answered::Lost(None) => self.end(transactional_id.clone(), producer, commit),
-                    Answered::Lost(Some(_)) if self.asks_again(RequestKind::EndTransaction) => {
-                        self.asked_again = true;
+                    CallState::Lost(None) => self.end(transactional_id.clone(), producer, commit),
+                    CallState::Lost(Some(_)) if self.retries(RequestKind::EndTransaction) => {
+                        self.may_have_duplicate = true;
                         self.end(transactional_id.clone(), producer, commit)
                     }
-                    Answered::Lost(Some(trouble)) => return Err(trouble.error(ErrorClass::Unknown)),
+                    CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::Unknown)),
                 },
             };
             self.ending = next;
@@ -288,16 +288,16 @@ impl MemoryProducer {
 
     /// Discards the buffered records and waits for the batches in flight. One that arrived after the marker would
     /// become part of the next transaction.
-    fn give_records_up(&mut self) -> Result<Step<()>> {
+    fn discard_records(&mut self) -> Result<Step<()>> {
         let mut step = Step::Done(());
         for slot in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             slot.batch = Batch::default();
             let Some((_, call)) = &mut slot.sending else { continue };
-            match answered(&mut self.link, call) {
-                Ok(Answered::NotYet) => step = Step::Pending,
+            match poll_call(&mut self.link, call) {
+                Ok(CallState::Pending) => step = Step::Pending,
                 // The next producer ends the transaction under a new epoch, which fences the late records.
-                Ok(Answered::Lost(Some(trouble))) => return Err(trouble.error(ErrorClass::Unknown)),
-                Ok(Answered::Yes(_) | Answered::Lost(None)) | Err(_) => slot.sending = None,
+                Ok(CallState::Lost(Some(cause))) => return Err(cause.error(ErrorClass::Unknown)),
+                Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => slot.sending = None,
             }
         }
         Ok(step)
@@ -313,7 +313,7 @@ impl MemoryProducer {
         self.known.then(|| Ending::End(self.link.call(request)))
     }
 
-    fn asks_again(&self, kind: RequestKind) -> bool {
+    fn retries(&self, kind: RequestKind) -> bool {
         self.link.cluster.network().is_some_and(|n| n.clients_ask_again(kind))
     }
 
@@ -443,7 +443,7 @@ impl Producer for MemoryProducer {
     }
 
     fn is_settled(&self) -> bool {
-        !self.asked_again
+        !self.may_have_duplicate
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
@@ -455,7 +455,7 @@ impl Producer for MemoryProducer {
         }
         let (id, producer) = self.open_transaction()?;
         if !matches!(self.ending, Some(Ending::End(_))) {
-            if let Step::Pending = self.give_records_up()? {
+            if let Step::Pending = self.discard_records()? {
                 return Ok(Step::Pending);
             }
             self.ending = self.end(id, producer, false);
@@ -511,23 +511,23 @@ fn refused(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> V
     (0..batch.len()).map(refused).collect()
 }
 
-enum Answered<A> {
-    Yes(A),
-    NotYet,
+enum CallState<A> {
+    Done(A),
+    Pending,
     /// The request must be retried. Holds the network error, or `None` after a retriable error response.
     Lost(Option<NetworkError>),
 }
 
 /// Polls a call. Retriable errors are reported as `Lost`.
-fn answered<A>(link: &mut Link, call: &mut Call<A>) -> Result<Answered<A>> {
+fn poll_call<A>(link: &mut Link, call: &mut Call<A>) -> Result<CallState<A>> {
     match call.poll() {
-        None => Ok(Answered::NotYet),
-        Some(Reply::Answer(Ok(answer))) => Ok(Answered::Yes(answer)),
-        Some(Reply::Answer(Err(error))) if error.class == ErrorClass::Retry => Ok(Answered::Lost(None)),
-        Some(Reply::Answer(Err(error))) => Err(error),
-        Some(Reply::Lost(trouble)) => {
+        None => Ok(CallState::Pending),
+        Some(Reply::Response(Ok(response))) => Ok(CallState::Done(response)),
+        Some(Reply::Response(Err(error))) if error.class == ErrorClass::Retry => Ok(CallState::Lost(None)),
+        Some(Reply::Response(Err(error))) => Err(error),
+        Some(Reply::Lost(cause)) => {
             link.lost(call);
-            Ok(Answered::Lost(Some(trouble)))
+            Ok(CallState::Lost(Some(cause)))
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct InitProducer {
 }
 
 impl Request for InitProducer {
-    type Answer = ProducerIdentity;
+    type Response = ProducerIdentity;
     const KIND: RequestKind = RequestKind::InitProducerId;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<ProducerIdentity> {
@@ -39,7 +39,7 @@ pub(crate) struct PartitionCount<'a> {
 }
 
 impl Request for PartitionCount<'_> {
-    type Answer = usize;
+    type Response = usize;
     const KIND: RequestKind = RequestKind::Admin;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<usize> {
@@ -58,7 +58,7 @@ pub(crate) struct AddPartition {
 }
 
 impl Request for AddPartition {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::AddPartition;
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
@@ -83,7 +83,7 @@ pub(crate) struct Produce {
 }
 
 impl Request for Produce {
-    type Answer = i64;
+    type Response = i64;
     const KIND: RequestKind = RequestKind::Produce;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<i64> {
@@ -94,9 +94,9 @@ impl Request for Produce {
                 format!("a record without key in the compacted topic {}", self.partition.topic),
             ));
         }
-        let most = config.max_message_bytes;
-        if most != i64::MAX && self.batch.largest_record() as i64 > most {
-            let message = format!("a record is larger than the {most} bytes of `max.message.bytes`");
+        let limit = config.max_message_bytes;
+        if limit != i64::MAX && self.batch.largest_record() as i64 > limit {
+            let message = format!("a record is larger than the {limit} bytes of `max.message.bytes`");
             return Err(MESSAGE_TOO_LARGE.on(&self.partition, message));
         }
         let base_offset = log
@@ -130,7 +130,7 @@ pub(crate) struct AddOffsets {
 }
 
 impl Request for AddOffsets {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::AddOffsets;
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
@@ -166,7 +166,7 @@ pub(crate) struct EndTransaction {
 }
 
 impl Request for EndTransaction {
-    type Answer = ();
+    type Response = ();
     const KIND: RequestKind = RequestKind::EndTransaction;
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {

@@ -5,14 +5,14 @@ use millstream_cluster::{Result, Waker};
 
 /// A one-shot response slot, shared by the cluster and the waiting client.
 pub(crate) struct Promise<A> {
-    answer: Arc<Mutex<Option<Result<A>>>>,
+    response: Arc<Mutex<Option<Result<A>>>>,
     waker: Arc<dyn Waker>,
 }
 
 impl<A> Clone for Promise<A> {
     fn clone(&self) -> Self {
         Promise {
-            answer: self.answer.clone(),
+            response: self.response.clone(),
             waker: self.waker.clone(),
         }
     }
@@ -21,20 +21,20 @@ impl<A> Clone for Promise<A> {
 impl<A> Promise<A> {
     pub(crate) fn new(waker: Arc<dyn Waker>) -> Self {
         Promise {
-            answer: Arc::default(),
+            response: Arc::default(),
             waker,
         }
     }
 
     /// Stores the response and returns the waker. Call that only after releasing the lock, because it may call the
     /// cluster.
-    pub(crate) fn keep(self, answer: Result<A>) -> Arc<dyn Waker> {
-        *self.answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
+    pub(crate) fn fulfil(self, response: Result<A>) -> Arc<dyn Waker> {
+        *self.response.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
         self.waker
     }
 
     /// Takes the response, if it has arrived.
     pub(crate) fn take(&self) -> Option<Result<A>> {
-        self.answer.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.response.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }

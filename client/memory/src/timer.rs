@@ -7,17 +7,17 @@ use std::time::Duration;
 use crate::dispatch::MemoryCluster;
 
 /// Bounds the sleep, because a new request may add an earlier timeout.
-const LONGEST_SLEEP_MS: i64 = 20;
+const MAX_SLEEP_MS: i64 = 20;
 
 impl MemoryCluster {
     /// Starts the timer thread if a request is waiting. The thread stops when no request is waiting.
-    pub(crate) fn keep_time(&self) {
+    pub(crate) fn start_timer_thread(&self) {
         if !self.is_in_real_time() {
             return;
         }
         let is_needed = self.with_broker(|broker| {
-            let is_needed = !broker.is_timed && broker.groups.somebody_waits();
-            broker.is_timed |= is_needed;
+            let is_needed = !broker.has_timer_thread && broker.groups.has_waiting_member();
+            broker.has_timer_thread |= is_needed;
             is_needed
         });
         if !is_needed {
@@ -33,7 +33,7 @@ impl MemoryCluster {
             });
         if started.is_err() {
             // Requests and polls still run the timers.
-            self.with_broker(|broker| broker.is_timed = false);
+            self.with_broker(|broker| broker.has_timer_thread = false);
         }
     }
 
@@ -41,10 +41,10 @@ impl MemoryCluster {
     fn tick(&self) -> Option<Duration> {
         self.run_timers();
         let next_ms = self.with_broker(|broker| {
-            broker.is_timed = broker.groups.somebody_waits();
-            broker.is_timed.then(|| broker.next_timer_ms())
+            broker.has_timer_thread = broker.groups.has_waiting_member();
+            broker.has_timer_thread.then(|| broker.next_timer_ms())
         })?;
-        let sleep_ms = next_ms.saturating_sub(self.now_ms()).clamp(1, LONGEST_SLEEP_MS);
+        let sleep_ms = next_ms.saturating_sub(self.now_ms()).clamp(1, MAX_SLEEP_MS);
         Some(Duration::from_millis(sleep_ms.unsigned_abs()))
     }
 }

@@ -75,12 +75,12 @@ pub trait Message: Send {
     /// Delivers the response to the client, if it is still waiting.
     fn answer(&mut self);
     /// Fails the call at the client. The request may still arrive.
-    fn lose(&mut self, trouble: NetworkError);
+    fn lose(&mut self, cause: NetworkError);
 }
 
 /// The result of a request, as the client sees it.
 pub(crate) enum Reply<A> {
-    Answer(Result<A>),
+    Response(Result<A>),
     Lost(NetworkError),
 }
 
@@ -105,13 +105,13 @@ impl<A> Call<A> {
 struct InFlight<R: Request> {
     cluster: MemoryCluster,
     request: R,
-    slot: Slot<R::Answer>,
-    answer: Option<Result<R::Answer>>,
+    slot: Slot<R::Response>,
+    response: Option<Result<R::Response>>,
     waker: Arc<dyn Waker>,
 }
 
 impl<R: Request> InFlight<R> {
-    fn settle(&mut self, reply: Reply<R::Answer>) {
+    fn settle(&mut self, reply: Reply<R::Response>) {
         self.slot
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -123,7 +123,7 @@ impl<R: Request> InFlight<R> {
 impl<R> Message for InFlight<R>
 where
     R: Request + Clone + Send,
-    R::Answer: Send,
+    R::Response: Send,
 {
     fn kind(&self) -> RequestKind {
         R::KIND
@@ -134,24 +134,24 @@ where
     }
 
     fn arrive(&mut self) -> std::result::Result<(), ClusterError> {
-        let answer = self.cluster.apply(self.request.clone());
-        let outcome = answer.as_ref().map(|_| ()).map_err(Clone::clone);
-        self.answer = Some(answer);
+        let response = self.cluster.apply(self.request.clone());
+        let outcome = response.as_ref().map(|_| ()).map_err(Clone::clone);
+        self.response = Some(response);
         outcome
     }
 
     fn refuse(&mut self, error: ClusterError) {
-        self.answer = Some(Err(error));
+        self.response = Some(Err(error));
     }
 
     fn answer(&mut self) {
-        if let Some(answer) = self.answer.take() {
-            self.settle(Reply::Answer(answer));
+        if let Some(response) = self.response.take() {
+            self.settle(Reply::Response(response));
         }
     }
 
-    fn lose(&mut self, trouble: NetworkError) {
-        self.settle(Reply::Lost(trouble));
+    fn lose(&mut self, cause: NetworkError) {
+        self.settle(Reply::Lost(cause));
     }
 }
 
@@ -172,20 +172,20 @@ impl Link {
         }
     }
 
-    pub(crate) fn call<R>(&self, request: R) -> Call<R::Answer>
+    pub(crate) fn call<R>(&self, request: R) -> Call<R::Response>
     where
         R: Request + Clone + Send + 'static,
-        R::Answer: Send,
+        R::Response: Send,
     {
         let Some(network) = self.cluster.network() else {
-            return Call::Ready(Some(Reply::Answer(self.cluster.apply(request))));
+            return Call::Ready(Some(Reply::Response(self.cluster.apply(request))));
         };
         let slot = Slot::default();
         let message = InFlight {
             cluster: self.cluster.clone(),
             request,
             slot: slot.clone(),
-            answer: None,
+            response: None,
             waker: self.waker.clone(),
         };
         network.send(self.connection, Box::new(message));

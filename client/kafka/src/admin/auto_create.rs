@@ -18,7 +18,9 @@ pub(super) async fn request(pool: &mut Pool, mut missing: Vec<String>) -> Result
         }
         tokio::time::sleep(BACKOFF * attempt).await;
         let request = metadata::request(missing.iter().map(String::as_str));
-        let response = pool.ask_metadata(request.with_allow_auto_topic_creation(true)).await?;
+        let response = pool
+            .request_metadata(request.with_allow_auto_topic_creation(true))
+            .await?;
         for found in response.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
             missing.retain(|name| found.name != Some(topic_name(name)));
         }

@@ -27,17 +27,20 @@ const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
 
 /// Describes a streams group. Returns `None` if there is no streams group with this ID.
-pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Result<Option<describe::Group>> {
+pub(crate) async fn describe_streams_group(
+    connection: &mut Connection,
+    group_id: &str,
+) -> Result<Option<describe::Group>> {
     if connection.api_versions.version(describe::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not support StreamsGroupDescribe"));
     }
-    let mut answer = connection
+    let mut response = connection
         .exchange(describe::FRAME, |body| {
             describe::encode_request(group_id, body);
             Ok(())
         })
         .await?;
-    let groups = describe::decode_response(&mut answer).map_err(|_| malformed("StreamsGroupDescribe"))?;
+    let groups = describe::decode_response(&mut response).map_err(|_| malformed("StreamsGroupDescribe"))?;
     let group = groups
         .into_iter()
         .next()
@@ -59,7 +62,7 @@ pub(crate) async fn described(connection: &mut Connection, group_id: &str) -> Re
 
 async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescription>> {
     let address = find_coordinator(pool, group_id).await?;
-    let group = described(pool.at(&address).await?, group_id).await;
+    let group = describe_streams_group(pool.at(&address).await?, group_id).await;
     let group = group.inspect_err(|_| pool.forget(&address))?;
     Ok(group.map(|group| GroupDescription {
         members: group.members.len(),
@@ -69,12 +72,12 @@ async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescrip
 
 async fn members(pool: &mut Pool, group_id: &str) -> Result<Option<GroupMembers>> {
     let address = find_coordinator(pool, group_id).await?;
-    let members = who_is_in(pool.at(&address).await?, group_id).await;
+    let members = describe_members(pool.at(&address).await?, group_id).await;
     members.inspect_err(|_| pool.forget(&address))
 }
 
-async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option<GroupMembers>> {
-    match described(connection, group_id).await {
+async fn describe_members(connection: &mut Connection, group_id: &str) -> Result<Option<GroupMembers>> {
+    match describe_streams_group(connection, group_id).await {
         Ok(Some(group)) => {
             let member = |member: describe::Member| GroupMember {
                 id: member.id,
@@ -94,8 +97,8 @@ async fn who_is_in(connection: &mut Connection, group_id: &str) -> Result<Option
     }
     let name = GroupId(StrBytes::from_string(group_id.to_owned()));
     let request = DescribeGroupsRequest::default().with_groups(vec![name]);
-    let answer = connection.request(&request, DESCRIBE_GROUPS).await?;
-    let group = answer.groups.into_iter().next();
+    let response = connection.request(&request, DESCRIBE_GROUPS).await?;
+    let group = response.groups.into_iter().next();
     let group = group.ok_or_else(|| malformed("DescribeGroups"))?;
     match i32::from(group.error_code) {
         // Older brokers report a missing group as `Dead`.
@@ -130,8 +133,8 @@ pub(crate) async fn committed(
 ) -> Result<Vec<OffsetToCommit>> {
     let version = connection.version::<OffsetFetchRequest>(offsets::VERSIONS)?;
     let request = offsets::fetch_request(version, group_id, identity, partitions, require_stable);
-    let answer = connection.request(&request, (version, version)).await?;
-    offsets::fetch_response(version, group_id, answer)
+    let response = connection.request(&request, (version, version)).await?;
+    offsets::fetch_response(version, group_id, response)
 }
 
 async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCommit>> {
@@ -143,17 +146,17 @@ async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCo
 async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let request = offsets::commit_request(&GroupIdentity::nobody(group_id), offsets);
-    let answer = pool.at(&address).await?.request(&request, offsets::VERSIONS).await;
-    offsets::commit_response(group_id, &answer.inspect_err(|_| pool.forget(&address))?)
+    let response = pool.at(&address).await?.request(&request, offsets::VERSIONS).await;
+    offsets::commit_response(group_id, &response.inspect_err(|_| pool.forget(&address))?)
 }
 
 async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let name = GroupId(StrBytes::from_string(group_id.to_owned()));
     let request = DeleteGroupsRequest::default().with_groups_names(vec![name]);
-    let answer = pool.at(&address).await?.request(&request, DELETE_GROUPS).await;
-    let answer = answer.inspect_err(|_| pool.forget(&address))?;
-    let result = answer.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
+    let response = pool.at(&address).await?.request(&request, DELETE_GROUPS).await;
+    let response = response.inspect_err(|_| pool.forget(&address))?;
+    let result = response.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
     match i32::from(result.error_code) {
         0 | GROUP_ID_NOT_FOUND => Ok(()),
         code => {
@@ -195,7 +198,7 @@ impl GroupAdmin for WireAdmin {
     fn set_configs(&mut self, group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
         let (group, configs) = (group.to_owned(), configs.to_vec());
         self.run(timeout, (group, configs), move |pool, (group, configs)| {
-            topic_configs::set_of_group(pool, group, configs).boxed()
+            topic_configs::set_for_group(pool, group, configs).boxed()
         })
     }
 

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartition, Waker};
 use tokio::sync::{Mutex, oneshot};
 
-use super::{ask, by_leader, topic_ids};
+use super::{by_leader, send_to, topic_ids};
 use crate::{
     connection::{Shared, errors::malformed, metadata::topic_name},
     pool::{
@@ -179,7 +179,7 @@ async fn request_end(
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
                 .with_topics(vec![topic.with_partitions(vec![wanted.with_timestamp(-1)])]);
-            let response = ask(pool, &address, &request, LIST_OFFSETS).await?;
+            let response = send_to(pool, &address, &request, LIST_OFFSETS).await?;
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             Ok(found.map(|found| (found.error_code, found.offset)))
         }
@@ -189,7 +189,7 @@ async fn request_end(
             let request = OffsetForLeaderEpochRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_topics(vec![topic.with_partitions(vec![wanted.with_leader_epoch(epoch)])]);
-            let response = ask(pool, &address, &request, OFFSET_FOR_LEADER_EPOCH).await?;
+            let response = send_to(pool, &address, &request, OFFSET_FOR_LEADER_EPOCH).await?;
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             Ok(found.map(|found| (found.error_code, found.end_offset)))
         }

@@ -51,7 +51,7 @@ const DELETE_RECORDS: (i16, i16) = (1, 2);
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) struct WireAdmin {
     pool: Arc<Mutex<Pool>>,
@@ -78,23 +78,23 @@ impl WireAdmin {
         let deadline = Instant::now() + limit;
         self.shared.spawn(async move {
             let mut pool = pool.lock().await;
-            let answer = loop {
+            let response = loop {
                 match operation(&mut pool, &arguments).await {
-                    Err(error) if error.class == ErrorClass::Retry && Instant::now() + PAUSE < deadline => {
+                    Err(error) if error.class == ErrorClass::Retry && Instant::now() + RETRY_BACKOFF < deadline => {
                         if error.code == UNKNOWN_SERVER_ERROR {
                             warn_of_retry(&error.message);
                         }
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(RETRY_BACKOFF).await;
                     }
-                    answer => break answer,
+                    response => break response,
                 }
             };
             // The caller may have timed out.
-            let _ = sender.send(answer);
+            let _ = sender.send(response);
         });
         // The grace period lets the operation report its own error, which is more specific than a timeout.
         match receiver.recv_timeout(limit + Duration::from_millis(200)) {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => Err(retry(
                 TIMED_OUT,
                 format!("the cluster did not respond within {limit:?}"),
@@ -104,19 +104,19 @@ impl WireAdmin {
 }
 
 /// Sends a request that any broker can serve.
-pub(crate) async fn ask_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
+pub(crate) async fn send_to_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
     let address = pool.any().await?;
-    ask(pool, &address, request, versions).await
+    send_to(pool, &address, request, versions).await
 }
 
-pub(crate) async fn ask<R: Request>(
+pub(crate) async fn send_to<R: Request>(
     pool: &mut Pool,
     at: &Address,
     request: &R,
     versions: (i16, i16),
 ) -> Result<R::Response> {
-    let answer = pool.at(at).await?.request(request, versions).await;
-    answer.inspect_err(|_| pool.forget(at))
+    let response = pool.at(at).await?.request(request, versions).await;
+    response.inspect_err(|_| pool.forget(at))
 }
 
 async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(String, i32)>> {
@@ -143,16 +143,16 @@ async fn single_replicas(pool: &mut Pool, topics: &[String]) -> Result<Vec<Strin
     if metadata.brokers.len() < 2 {
         return Ok(Vec::new());
     }
-    let alone = metadata
+    let unreplicated = metadata
         .topics
         .iter()
         .filter(|topic| topic.partitions.iter().any(|p| p.replica_nodes.len() == 1));
-    Ok(alone
+    Ok(unreplicated
         .filter_map(|t| t.name.as_ref().map(|name| name.to_string()))
         .collect())
 }
 
-fn creation(topics: &[TopicInfo], limit: Duration) -> CreateTopicsRequest {
+fn create_topics_request(topics: &[TopicInfo], limit: Duration) -> CreateTopicsRequest {
     let topics = topics.iter().map(|topic| {
         let configs = topic.configs.iter().map(|(name, value)| {
             CreatableTopicConfig::default()
@@ -171,7 +171,7 @@ fn creation(topics: &[TopicInfo], limit: Duration) -> CreateTopicsRequest {
         .with_timeout_ms(millis(limit))
 }
 
-fn deletion(version: i16, topics: &[String], limit: Duration) -> DeleteTopicsRequest {
+fn delete_topics_request(version: i16, topics: &[String], limit: Duration) -> DeleteTopicsRequest {
     let request = DeleteTopicsRequest::default().with_timeout_ms(millis(limit));
     let names = topics.iter().map(|name| topic_name(name));
     if version < WITH_STATES {
@@ -258,8 +258,8 @@ async fn list_offsets(
             .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
             .with_topics(topics.collect());
         let address = pool.broker(leader)?;
-        let answer = ask(pool, &address, &request, LIST_OFFSETS).await?;
-        for topic in &answer.topics {
+        let response = send_to(pool, &address, &request, LIST_OFFSETS).await?;
+        for topic in &response.topics {
             for partition in &topic.partitions {
                 if partition.error_code != 0 {
                     let error = broker_error(Call::ListOffsets, partition.error_code, "listing offsets", None);
@@ -294,8 +294,8 @@ async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, 
             .with_topics(topics.collect())
             .with_timeout_ms(millis(limit));
         let address = pool.broker(leader)?;
-        let answer = ask(pool, &address, &request, DELETE_RECORDS).await?;
-        for topic in &answer.topics {
+        let response = send_to(pool, &address, &request, DELETE_RECORDS).await?;
+        for topic in &response.topics {
             if let Some(partition) = topic.partitions.iter().find(|partition| partition.error_code != 0) {
                 let error = broker_error(Call::DeleteRecords, partition.error_code, "deleting records", None);
                 return Err(with_partition(error, &topic.name, partition.partition_index));
@@ -365,12 +365,12 @@ impl Admin for WireAdmin {
     /// Leaves existing topics unchanged. Returns once every topic appears in the metadata.
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let request = (creation(topics, timeout), names);
+        let request = (create_topics_request(topics, timeout), names);
         self.run(timeout, request, move |pool, request| {
             async move {
                 let controller = pool.controller().await?;
-                let answer = ask(pool, &controller, &request.0, CREATE_TOPICS).await?;
-                if let Some(topic) = answer
+                let response = send_to(pool, &controller, &request.0, CREATE_TOPICS).await?;
+                if let Some(topic) = response
                     .topics
                     .iter()
                     .find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code.into()))
@@ -418,9 +418,9 @@ impl Admin for WireAdmin {
             async move {
                 let address = pool.controller().await?;
                 let version = pool.at(&address).await?.version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
-                let request = deletion(version, topics, timeout);
-                let answer = ask(pool, &address, &request, (version, version)).await?;
-                if let Some(topic) = answer
+                let request = delete_topics_request(version, topics, timeout);
+                let response = send_to(pool, &address, &request, (version, version)).await?;
+                if let Some(topic) = response
                     .responses
                     .iter()
                     .find(|topic| ![0, UNKNOWN_TOPIC_OR_PARTITION].contains(&topic.error_code.into()))

@@ -9,7 +9,7 @@ use kafka_protocol::{
 };
 use millstream_cluster::Result;
 
-use super::ask_any;
+use super::send_to_any;
 use crate::pool::{
     Pool,
     errors::{Call, broker_error},
@@ -30,7 +30,7 @@ pub(crate) async fn set(pool: &mut Pool, topic: &str, configs: &[(String, String
 }
 
 /// Changes the given settings of a group and keeps the others.
-pub(crate) async fn set_of_group(pool: &mut Pool, group: &str, configs: &[(String, String)]) -> Result<()> {
+pub(crate) async fn set_for_group(pool: &mut Pool, group: &str, configs: &[(String, String)]) -> Result<()> {
     alter(pool, (GROUP, "group", group), configs).await
 }
 
@@ -48,8 +48,8 @@ async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String
         .with_resource_name(text(name))
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = ask_any(pool, &request, ALTER_CONFIGS).await?;
-    match answer.responses.iter().find(|r| r.error_code != 0) {
+    let response = send_to_any(pool, &request, ALTER_CONFIGS).await?;
+    match response.responses.iter().find(|r| r.error_code != 0) {
         Some(r) => {
             let what = format!("changing the settings of {kind_name} {name}");
             Err(broker_error(
@@ -72,15 +72,18 @@ pub(crate) async fn one(pool: &mut Pool, topics: &[String], name: &str) -> Resul
             .with_configuration_keys(Some(vec![StrBytes::from_string(name.to_owned())]))
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    let answer = ask_any(pool, &request, DESCRIBE_CONFIGS).await?;
+    let response = send_to_any(pool, &request, DESCRIBE_CONFIGS).await?;
     let failed = |code: &i16| *code != 0 && !UNKNOWN.contains(code);
-    if let Some(result) = answer.results.iter().find(|result| failed(&result.error_code)) {
+    if let Some(result) = response.results.iter().find(|result| failed(&result.error_code)) {
         let what = format!("the settings of topic {}", result.resource_name);
         let message = result.error_message.as_deref();
         return Err(broker_error(Call::DescribeTopics, result.error_code, &what, message));
     }
     let setting = |topic: &String| {
-        let of_topic = answer.results.iter().find(|result| *result.resource_name == **topic)?;
+        let of_topic = response
+            .results
+            .iter()
+            .find(|result| *result.resource_name == **topic)?;
         let found = of_topic.configs.iter().find(|config| &*config.name == name)?;
         found.value.as_ref().map(|value| value.to_string())
     };

@@ -5,7 +5,7 @@ use millstream_record::{HeaderSource, Headers};
 /// The length of a null key or value, and the header index of a record without headers.
 pub(crate) const NULL: u32 = u32::MAX;
 /// The minimum size of an encoded record in bytes.
-pub(super) const SHORTEST_RECORD: usize = 7;
+pub(super) const MIN_RECORD_BYTES: usize = 7;
 
 /// The location of a record's fields in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) struct Slot {
 
 /// A parsed record, with its timestamp and offset relative to its batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ParsedRecord {
     pub(crate) timestamp_delta: i64,
     pub(super) offset_delta: i64,
     pub(crate) key: (u32, u32),
@@ -64,7 +64,7 @@ fn long_varint(from: &mut &[u8]) -> Option<u64> {
 
 /// Reads a key or value, and returns its position and length. `end` is the buffer position at which `from` ends.
 #[inline(always)]
-fn part(from: &mut &[u8], end: usize) -> Option<(u32, u32)> {
+fn nullable_bytes(from: &mut &[u8], end: usize) -> Option<(u32, u32)> {
     let length = varint(from)?;
     let at = (end - from.len()) as u32;
     if length < 0 {
@@ -76,7 +76,7 @@ fn part(from: &mut &[u8], end: usize) -> Option<(u32, u32)> {
 
 /// Parses the record at `at`, and returns it with the position of the next one. Returns `None` if it is malformed.
 #[inline(always)]
-pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
+pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(ParsedRecord, usize)> {
     let mut rest = buffer.get(at..)?;
     let length = usize::try_from(varint(&mut rest)?).ok()?;
     let end = buffer.len() - rest.len() + length;
@@ -85,8 +85,8 @@ pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
     body = body.get(1..)?;
     let timestamp_delta = varint(&mut body)?;
     let offset_delta = varint(&mut body)?;
-    let key = part(&mut body, end)?;
-    let value = part(&mut body, end)?;
+    let key = nullable_bytes(&mut body, end)?;
+    let value = nullable_bytes(&mut body, end)?;
     let headers = match varint(&mut body)? {
         0 => None,
         count => {
@@ -99,14 +99,14 @@ pub(crate) fn record(buffer: &[u8], at: usize) -> Option<(Place, usize)> {
             Some((begin..end, count))
         }
     };
-    let place = Place {
+    let parsed = ParsedRecord {
         timestamp_delta,
         offset_delta,
         key,
         value,
         headers,
     };
-    body.is_empty().then_some((place, end))
+    body.is_empty().then_some((parsed, end))
 }
 
 /// Reads the name and value of one header.

@@ -74,19 +74,19 @@ impl Builder {
     /// Appends a record. The caller limits keys and values to well below 2 GiB.
     #[inline]
     pub(crate) fn push(&mut self, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>, headers: Option<&Headers>) {
-        let (time, place) = self.begin(timestamp);
+        let (timestamp_delta, offset_delta) = self.begin(timestamp);
         let length = 1
-            + length_of(time)
-            + length_of(place)
+            + varint_length(timestamp_delta)
+            + varint_length(offset_delta)
             + nullable_length(key)
             + nullable_length(value)
             + headers.map_or(1, headers_length);
         let out = &mut self.bytes;
         out.reserve(length + 5);
-        put(out, zigzag(length as i64));
+        put_varint(out, zigzag(length as i64));
         out.push(0);
-        put(out, time);
-        put(out, place);
+        put_varint(out, timestamp_delta);
+        put_varint(out, offset_delta);
         put_nullable(out, key);
         put_nullable(out, value);
         match headers {
@@ -97,13 +97,13 @@ impl Builder {
 
     /// Appends a record from another batch. `rest` is its encoding from the key onwards.
     pub(super) fn push_encoded(&mut self, timestamp: i64, rest: &[u8]) {
-        let (time, place) = self.begin(timestamp);
-        let length = 1 + length_of(time) + length_of(place) + rest.len();
+        let (timestamp_delta, offset_delta) = self.begin(timestamp);
+        let length = 1 + varint_length(timestamp_delta) + varint_length(offset_delta) + rest.len();
         let out = &mut self.bytes;
-        put(out, zigzag(length as i64));
+        put_varint(out, zigzag(length as i64));
         out.push(0);
-        put(out, time);
-        put(out, place);
+        put_varint(out, timestamp_delta);
+        put_varint(out, offset_delta);
         out.extend_from_slice(rest);
     }
 
@@ -115,9 +115,9 @@ impl Builder {
             self.max_timestamp = timestamp;
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
-        let place = zigzag(i64::from(self.count));
+        let offset_delta = zigzag(i64::from(self.count));
         self.count += 1;
-        (zigzag(timestamp.wrapping_sub(self.first_timestamp)), place)
+        (zigzag(timestamp.wrapping_sub(self.first_timestamp)), offset_delta)
     }
 
     /// Compresses the records if that makes them smaller, and fills in the header. `spare` is a scratch buffer.
@@ -159,8 +159,8 @@ pub(crate) fn stamp(batch: &mut [u8], producer: ProducerIdentity, sequence: i32,
 }
 
 fn set(batch: &mut [u8], at: usize, field: &[u8]) {
-    if let Some(place) = batch.get_mut(at..at + field.len()) {
-        place.copy_from_slice(field);
+    if let Some(target) = batch.get_mut(at..at + field.len()) {
+        target.copy_from_slice(field);
     }
 }
 
@@ -171,12 +171,12 @@ fn zigzag(value: i64) -> u64 {
 
 /// Returns the size of a varint, which holds seven bits per byte.
 #[inline]
-fn length_of(value: u64) -> usize {
+fn varint_length(value: u64) -> usize {
     (70 - (value | 1).leading_zeros() as usize) / 7
 }
 
 #[inline]
-fn put(out: &mut Vec<u8>, mut value: u64) {
+fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -186,7 +186,7 @@ fn put(out: &mut Vec<u8>, mut value: u64) {
 
 #[inline]
 fn nullable_length(bytes: Option<&[u8]>) -> usize {
-    bytes.map_or(1, |bytes| length_of(zigzag(bytes.len() as i64)) + bytes.len())
+    bytes.map_or(1, |bytes| varint_length(zigzag(bytes.len() as i64)) + bytes.len())
 }
 
 #[inline]
@@ -195,7 +195,7 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
         // -1 in zigzag encoding.
         None => out.push(1),
         Some(bytes) => {
-            put(out, zigzag(bytes.len() as i64));
+            put_varint(out, zigzag(bytes.len() as i64));
             out.extend_from_slice(bytes);
         }
     }
@@ -203,13 +203,13 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
 
 /// Returns the encoded size of a record's headers, including their count.
 pub(crate) fn headers_length(headers: &Headers) -> usize {
-    let mut length = length_of(zigzag(headers.len() as i64));
+    let mut length = varint_length(zigzag(headers.len() as i64));
     headers.for_each(|name, value| length += nullable_length(Some(name.as_bytes())) + nullable_length(value));
     length
 }
 
 fn put_headers(out: &mut Vec<u8>, headers: &Headers) {
-    put(out, zigzag(headers.len() as i64));
+    put_varint(out, zigzag(headers.len() as i64));
     headers.for_each(|name, value| {
         put_nullable(out, Some(name.as_bytes()));
         put_nullable(out, value);

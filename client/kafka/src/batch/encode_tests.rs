@@ -35,7 +35,7 @@ fn contents(record: &Record) -> (i64, Option<&[u8]>, Option<&[u8]>) {
 }
 
 #[test]
-fn another_decoder_reads_what_was_written() {
+fn kafka_protocol_decodes_encoded_batches() {
     let long = vec![b'x'; 70_000];
     let records = [
         (1_700_000_000_000, Some(&b"key"[..]), Some(&b"value"[..])),
@@ -72,7 +72,7 @@ fn another_decoder_reads_what_was_written() {
 }
 
 #[test]
-fn headers_are_written_in_order_also_without_value() {
+fn headers_keep_their_order_and_null_values() {
     let headers = Headers::new();
     headers.add("trace", Some(b"42"));
     headers.add("null", None);
@@ -95,7 +95,7 @@ fn headers_are_written_in_order_also_without_value() {
 }
 
 #[test]
-fn a_batch_is_split_into_smaller_ones_with_the_same_records_down_to_single_ones() {
+fn splitting_preserves_records_down_to_single_ones() {
     let value = |n: i64| vec![n as u8; 100 + n as usize];
     for codec in [Codec::None, Codec::Lz4] {
         let mut builder = Builder::new(Vec::new());

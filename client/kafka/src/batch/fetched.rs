@@ -7,8 +7,8 @@ use millstream_record::{RawHeaders, RawRecord};
 
 use super::{
     Corruption,
-    compression::{Codec, Decompressor, Unreadable},
-    decode::{NULL, RecordHeaders, SHORTEST_RECORD, Slot, record},
+    compression::{Codec, DecompressError, Decompressor},
+    decode::{MIN_RECORD_BYTES, NULL, RecordHeaders, Slot, record},
     header::{CHECKED_FROM, HEADER_BYTES, Header},
 };
 use crate::leader_epochs::LeaderEpochs;
@@ -56,13 +56,13 @@ impl Transactions {
 }
 
 /// A batch with records left to take.
-struct Open {
+struct OpenBatch {
     header: Header,
     buffer: Bytes,
     /// The start of the next record in `buffer`; `end` is the end of the last one.
     at: usize,
     end: usize,
-    left: usize,
+    remaining: usize,
 }
 
 /// The raw batches of one partition from one fetch response.
@@ -70,7 +70,7 @@ pub(crate) struct Chunk {
     batches: Bytes,
     /// The start of the first unopened batch.
     at: usize,
-    open: Option<Open>,
+    open: Option<OpenBatch>,
     /// The fetch offset. Brokers send whole batches, so earlier records must be skipped.
     from: i64,
     transactions: Transactions,
@@ -84,7 +84,7 @@ pub(crate) struct Extent {
     pub(crate) next: Option<i64>,
     pub(crate) leader_epoch: i32,
     /// Whether a corrupt header follows the complete batches.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupt: bool,
 }
 
 /// Scans the batch headers, so that the next fetch can be sent before any record is decoded.
@@ -92,7 +92,7 @@ pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
     let mut extent = Extent {
         next: None,
         leader_epoch: -1,
-        is_damaged: false,
+        is_corrupt: false,
     };
     loop {
         match Header::read(bytes) {
@@ -103,7 +103,7 @@ pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
             }
             Ok(None) => return extent,
             Err(_) => {
-                extent.is_damaged = true;
+                extent.is_corrupt = true;
                 return extent;
             }
         }
@@ -150,13 +150,13 @@ impl Chunk {
             .open
             .as_mut()
             .filter(|open| std::ptr::eq(&*open.buffer, &*self.batches));
-        let gone = open.as_ref().map_or(self.at, |open| open.at);
-        self.batches = Bytes::copy_from_slice(self.batches.get(gone..).unwrap_or_default());
-        self.at -= gone;
+        let consumed = open.as_ref().map_or(self.at, |open| open.at);
+        self.batches = Bytes::copy_from_slice(self.batches.get(consumed..).unwrap_or_default());
+        self.at -= consumed;
         if let Some(open) = open {
             open.buffer = self.batches.clone();
-            open.at -= gone;
-            open.end -= gone;
+            open.at -= consumed;
+            open.end -= consumed;
         }
     }
 
@@ -179,12 +179,12 @@ impl Chunk {
                 Ok(None) => return Ok(records),
                 // Deliver the records before the corruption first.
                 Err(_) if taken > 0 => return Ok(records),
-                Err(damage) => return Err(damage),
+                Err(corruption) => return Err(corruption),
             };
             if taken == 0 {
                 records = Some(Records::begin(&open, max));
             }
-            let Some(piece) = records.as_mut().filter(|piece| piece.holds(&open)) else {
+            let Some(piece) = records.as_mut().filter(|piece| piece.can_append(&open)) else {
                 self.open = Some(open);
                 return Ok(records);
             };
@@ -192,10 +192,10 @@ impl Chunk {
             if piece.slots.is_empty() {
                 records = None;
             }
-            if open.left > 0 {
+            if open.remaining > 0 {
                 self.open = Some(open);
                 return match filled {
-                    Err(damage) if records.is_none() => Err(damage),
+                    Err(corruption) if records.is_none() => Err(corruption),
                     _ => Ok(records),
                 };
             }
@@ -203,7 +203,7 @@ impl Chunk {
     }
 
     /// Opens the next batch that has visible records.
-    fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<Open>, Corruption> {
+    fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<OpenBatch>, Corruption> {
         while let Some(header) = Header::read(self.batches.get(self.at..).unwrap_or_default())? {
             self.transactions.reached(&header);
             let ignored = self.transactions.ignores(&header);
@@ -221,8 +221,8 @@ impl Chunk {
         Ok(None)
     }
 
-    fn open(&self, header: Header, decompressor: &mut Decompressor) -> Result<Open, Corruption> {
-        let damage = |reason| Corruption {
+    fn open(&self, header: Header, decompressor: &mut Decompressor) -> Result<OpenBatch, Corruption> {
+        let corruption = |reason| Corruption {
             offset: header.base_offset,
             reason,
             is_final: false,
@@ -230,34 +230,34 @@ impl Chunk {
         let end = self.at + header.bytes;
         let checked = self.batches.get(self.at + CHECKED_FROM..end).unwrap_or_default();
         if crc32c::crc32c(checked) != header.checksum {
-            return Err(damage("its checksum is wrong"));
+            return Err(corruption("its checksum is wrong"));
         }
         let at = self.at + HEADER_BYTES;
         let (buffer, at, end) = match header.codec() {
-            None => return Err(damage("its compression is unknown")),
+            None => return Err(corruption("its compression is unknown")),
             Some(Codec::None) => (self.batches.clone(), at, end),
             Some(codec) => {
                 let mut records = Vec::new();
                 let compressed = self.batches.get(at..end).unwrap_or_default();
                 let done = decompressor.decompress(codec, compressed, MAX_BATCH_BYTES, &mut records);
                 done.map_err(|error| match error {
-                    Unreadable::Damaged => damage("it cannot be decompressed"),
-                    Unreadable::TooLarge => damage("it holds more than 256 MiB"),
+                    DecompressError::Corrupt => corruption("it cannot be decompressed"),
+                    DecompressError::TooLarge => corruption("it holds more than 256 MiB"),
                 })?;
                 let end = records.len();
                 (records.into(), 0, end)
             }
         };
-        let left = header.records as usize;
-        if left > (end - at) / SHORTEST_RECORD {
-            return Err(damage("it claims more records than it has room for"));
+        let remaining = header.records as usize;
+        if remaining > (end - at) / MIN_RECORD_BYTES {
+            return Err(corruption("it claims more records than it has room for"));
         }
-        Ok(Open {
+        Ok(OpenBatch {
             header,
             buffer,
             at,
             end,
-            left,
+            remaining,
         })
     }
 }
@@ -271,26 +271,26 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    fn begin(open: &Open, max: usize) -> Self {
+    fn begin(open: &OpenBatch, max: usize) -> Self {
         Self {
             buffer: open.buffer.clone(),
             base_offset: open.header.base_offset,
-            slots: Vec::with_capacity(max.min(open.left)),
+            slots: Vec::with_capacity(max.min(open.remaining)),
             headers: Vec::new(),
         }
     }
 
     /// Returns whether the records of a batch can be added to these. A decompressed batch cannot, because it has its
     /// own buffer.
-    fn holds(&self, open: &Open) -> bool {
+    fn can_append(&self, open: &OpenBatch) -> bool {
         let reach = open.header.next_offset().checked_sub(self.base_offset);
         std::ptr::eq(&*self.buffer, &*open.buffer) && reach.is_some_and(|reach| (0..i64::from(NULL)).contains(&reach))
     }
 
     /// Adds records until there are `max`. After an error, the batch is positioned at the malformed record.
-    fn fill(&mut self, open: &mut Open, from: i64, max: usize) -> Result<(), Corruption> {
+    fn fill(&mut self, open: &mut OpenBatch, from: i64, max: usize) -> Result<(), Corruption> {
         let header = open.header;
-        let damage = |reason| Corruption {
+        let corruption = |reason| Corruption {
             offset: header.base_offset,
             reason,
             is_final: true,
@@ -298,17 +298,18 @@ impl Records {
         let before = header.base_offset - self.base_offset;
         let append_time = header.append_time();
         let buffer = open.buffer.get(..open.end).unwrap_or_default();
-        while open.left > 0 && self.slots.len() < max {
-            let (place, next) = record(buffer, open.at).ok_or_else(|| damage("one of its records is malformed"))?;
-            if !(0..=header.last_offset_delta()).contains(&place.offset_delta) {
-                return Err(damage("one of its records has an offset outside of it"));
+        while open.remaining > 0 && self.slots.len() < max {
+            let (parsed, next) =
+                record(buffer, open.at).ok_or_else(|| corruption("one of its records is malformed"))?;
+            if !(0..=header.last_offset_delta()).contains(&parsed.offset_delta) {
+                return Err(corruption("one of its records has an offset outside of it"));
             }
             open.at = next;
-            open.left -= 1;
-            if header.base_offset + place.offset_delta < from {
+            open.remaining -= 1;
+            if header.base_offset + parsed.offset_delta < from {
                 continue;
             }
-            let headers = match place.headers {
+            let headers = match parsed.headers {
                 None => NULL,
                 Some((range, count)) => {
                     let bytes = open.buffer.slice(range);
@@ -317,12 +318,12 @@ impl Records {
                 }
             };
             self.slots.push(Slot {
-                timestamp: append_time.unwrap_or_else(|| header.base_timestamp.wrapping_add(place.timestamp_delta)),
-                offset_delta: (before + place.offset_delta) as u32,
-                key_at: place.key.0,
-                key_len: place.key.1,
-                value_at: place.value.0,
-                value_len: place.value.1,
+                timestamp: append_time.unwrap_or_else(|| header.base_timestamp.wrapping_add(parsed.timestamp_delta)),
+                offset_delta: (before + parsed.offset_delta) as u32,
+                key_at: parsed.key.0,
+                key_len: parsed.key.1,
+                value_at: parsed.value.0,
+                value_len: parsed.value.1,
                 headers,
             });
         }

@@ -5,7 +5,7 @@ pub(crate) const HEADER_BYTES: usize = 61;
 /// The position of the first byte that the checksum covers.
 pub(crate) const CHECKED_FROM: usize = 21;
 /// The size of the base offset and length fields, which the length excludes.
-const BEHIND_LENGTH: usize = 12;
+const LOG_OVERHEAD: usize = 12;
 
 const APPEND_TIME: i16 = 8;
 const TRANSACTIONAL: i16 = 16;
@@ -39,7 +39,7 @@ impl Header {
             return Ok(None);
         };
         let base_offset = i64::from_be_bytes(offset);
-        let damage = |reason, is_final| Corruption {
+        let corruption = |reason, is_final| Corruption {
             offset: base_offset,
             reason,
             is_final,
@@ -49,23 +49,24 @@ impl Header {
             Some(2) => {}
             Some(0 | 1) => {
                 let reason = "it is in a format from before Kafka 0.11, which only Client::Rdkafka reads";
-                return Err(damage(reason, true));
+                return Err(corruption(reason, true));
             }
-            Some(_) => return Err(damage("its format is unknown", false)),
+            Some(_) => return Err(corruption("its format is unknown", false)),
             None => return Ok(None),
         }
         let length =
-            usize::try_from(i32::from_be_bytes(length)).map_err(|_| damage("its length is negative", false))?;
-        let whole = length + BEHIND_LENGTH;
+            usize::try_from(i32::from_be_bytes(length)).map_err(|_| corruption("its length is negative", false))?;
+        let whole = length + LOG_OVERHEAD;
         if whole < HEADER_BYTES {
-            return Err(damage("it is shorter than its header", false));
+            return Err(corruption("it is shorter than its header", false));
         }
         if bytes.len() < whole {
             return Ok(None);
         }
-        let header = Self::fields(bytes, base_offset, whole).ok_or_else(|| damage("its header is truncated", false))?;
+        let header =
+            Self::fields(bytes, base_offset, whole).ok_or_else(|| corruption("its header is truncated", false))?;
         if header.last_offset_delta < 0 || header.records < 0 || base_offset < 0 || header.next_offset() < 0 {
-            return Err(damage("its header contradicts itself", false));
+            return Err(corruption("its header contradicts itself", false));
         }
         Ok(Some(header))
     }

@@ -18,8 +18,8 @@ pub(crate) fn split(batch: &[u8], limit: usize, compressor: &mut Compressor) -> 
     let mut rest = records.as_slice();
     while !rest.is_empty() {
         let length = usize::try_from(varint(&mut rest)?).ok()?;
-        let (mut record, behind) = rest.split_at_checked(length)?;
-        rest = behind;
+        let (mut record, tail) = rest.split_at_checked(length)?;
+        rest = tail;
         record = record.get(1..)?;
         let timestamp = header.base_timestamp.wrapping_add(varint(&mut record)?);
         varint(&mut record)?;

@@ -136,7 +136,7 @@ fn read(mut chunk: Chunk, max: usize) -> (Vec<String>, usize) {
 }
 
 #[test]
-fn records_of_several_batches_come_in_pieces_of_the_size_asked_for() {
+fn take_spans_batches_up_to_the_requested_count() {
     let batches = [batch(10, &["a", "b", "c"]), batch(13, &["d"]), batch(20, &["e", "f"])];
     let expected = [
         "10@1000:a",
@@ -159,7 +159,7 @@ fn records_of_several_batches_come_in_pieces_of_the_size_asked_for() {
 }
 
 #[test]
-fn a_chunk_can_be_taken_out_of_its_answer_at_any_moment() {
+fn compacting_a_chunk_preserves_its_records() {
     let batches = [batch(10, &["a", "b", "c"]), batch(13, &["d"])];
     for before in 0..4 {
         let mut chunk = chunk(&batches, 0, &[]);
@@ -203,7 +203,7 @@ fn every_compression_gives_the_same_records() {
 }
 
 #[test]
-fn nulls_headers_and_the_time_of_appending_are_kept() {
+fn nulls_headers_and_log_append_time_are_decoded() {
     let mut one = batch(0, &[]);
     one.records = vec![(0, Some("k"), None, Some("v")), (2, None, Some(String::new()), None)];
     one.covers = 3;
@@ -225,7 +225,7 @@ fn nulls_headers_and_the_time_of_appending_are_kept() {
 }
 
 #[test]
-fn aborted_transactions_and_markers_are_left_out() {
+fn aborted_transactions_and_markers_are_skipped() {
     let of = |base, producer, values: &[&str]| Batch {
         attributes: 16,
         producer,
@@ -261,7 +261,7 @@ fn aborted_transactions_and_markers_are_left_out() {
     let bytes: Vec<u8> = batches.iter().flat_map(Batch::bytes).collect();
     let reach = extent(&bytes);
     assert_eq!(
-        (reach.next, reach.leader_epoch, reach.is_damaged),
+        (reach.next, reach.leader_epoch, reach.is_corrupt),
         (Some(8), 5, false),
         "markers have offsets, too"
     );
@@ -273,7 +273,7 @@ fn aborted_transactions_and_markers_are_left_out() {
 }
 
 #[test]
-fn damage_is_told_with_its_offset_after_what_is_in_front_of_it() {
+fn corruption_is_reported_with_its_offset_after_earlier_records() {
     let whole = [batch(0, &["a", "b"]), batch(2, &["c"])];
     let mut bytes: Vec<u8> = whole.iter().flat_map(Batch::bytes).collect();
     *bytes.last_mut().unwrap() ^= 1;
@@ -285,9 +285,9 @@ fn damage_is_told_with_its_offset_after_what_is_in_front_of_it() {
     };
     assert_eq!(take().unwrap(), Some(2));
     for _ in 0..2 {
-        let damage = take().unwrap_err();
+        let corruption = take().unwrap_err();
         assert_eq!(
-            (damage.offset, damage.reason, damage.is_final),
+            (corruption.offset, corruption.reason, corruption.is_final),
             (2, "its checksum is wrong", false)
         );
     }
@@ -301,15 +301,15 @@ fn damage_is_told_with_its_offset_after_what_is_in_front_of_it() {
     assert!(chunk.take(10, &mut Decompressor::default()).err().unwrap().is_final);
     let mut old = batch(0, &["a"]).bytes();
     old[16] = 1;
-    let damage = Chunk::new(old.into(), 0, Vec::new())
+    let corruption = Chunk::new(old.into(), 0, Vec::new())
         .take(1, &mut Decompressor::default())
         .err()
         .unwrap();
-    assert!(damage.to_string().contains("before Kafka 0.11"), "{damage}");
+    assert!(corruption.to_string().contains("before Kafka 0.11"), "{corruption}");
 }
 
 #[test]
-fn the_decoder_of_batches_survives_everything() {
+fn batch_decoder_never_panics() {
     decode_everything("record-batches", |bytes| {
         let mut repaired = bytes.to_vec();
         checked(&mut repaired);
@@ -331,7 +331,7 @@ fn the_decoder_of_batches_survives_everything() {
 /// Each file holds batches from the Java producer: six records with headers, a tombstone, and a record without key or
 /// value.
 #[test]
-fn what_java_wrote_is_the_same_in_every_compression() {
+fn decodes_java_batches_in_every_compression() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let file = std::path::Path::new("../../fuzz/corpus/record-batches").join(codec);
         let mut chunk = Chunk::new(std::fs::read(&file).unwrap().into(), 0, Vec::new());

@@ -40,10 +40,10 @@ impl Backoff {
 
     /// Counts a failure and returns a random delay between half and all of the full delay.
     pub(crate) fn failed(&mut self) -> Duration {
-        let pause = self.next_delay();
+        let delay = self.next_delay();
         // Each `RandomState` has different keys, which makes the hash a random number.
-        let chance = RandomState::new().hash_one(self.failures) as u32;
-        pause / 2 + (pause / 2).mul_f64(f64::from(chance) / f64::from(u32::MAX))
+        let random = RandomState::new().hash_one(self.failures) as u32;
+        delay / 2 + (delay / 2).mul_f64(f64::from(random) / f64::from(u32::MAX))
     }
 }
 
@@ -54,18 +54,18 @@ mod tests {
     use super::Backoff;
 
     #[test]
-    fn pauses_double_up_to_their_limit_and_begin_anew_after_a_success() {
+    fn delay_doubles_up_to_the_limit_and_resets_after_success() {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(50), ms(300));
         for full in [50, 100, 200, 300, 300] {
-            let pause = backoff.failed();
-            assert!(ms(full) / 2 <= pause && pause <= ms(full), "{pause:?} of {full} ms");
+            let delay = backoff.failed();
+            assert!(ms(full) / 2 <= delay && delay <= ms(full), "{delay:?} of {full} ms");
         }
         backoff.succeeded();
         assert!(backoff.failed() <= ms(50));
-        let pauses: std::collections::BTreeSet<_> = (0..20).map(|_| Backoff::new(ms(50), ms(300)).failed()).collect();
+        let delays: std::collections::BTreeSet<_> = (0..20).map(|_| Backoff::new(ms(50), ms(300)).failed()).collect();
         assert!(
-            pauses.len() > 1,
+            delays.len() > 1,
             "clients that failed together do not come back together"
         );
     }

@@ -7,7 +7,7 @@ use futures::{FutureExt, future::BoxFuture};
 use super::{Connection, Settings, Transport, counted::Counted, sasl, transport::dial};
 
 /// Returns whether the listener responds without TLS.
-pub(super) async fn speaks_plain_text(settings: &Settings, host: &str, port: u16) -> bool {
+pub(super) async fn accepts_plaintext(settings: &Settings, host: &str, port: u16) -> bool {
     let Ok(stream) = dial(settings, host, port).await else {
         return false;
     };
@@ -16,7 +16,11 @@ pub(super) async fn speaks_plain_text(settings: &Settings, host: &str, port: u16
 }
 
 /// Returns the SASL mechanisms of the listener, or `None` if it requires none or the probe fails.
-pub(super) fn wants_sasl<'a>(settings: &'a Settings, host: &'a str, port: u16) -> BoxFuture<'a, Option<String>> {
+pub(super) fn required_sasl_mechanisms<'a>(
+    settings: &'a Settings,
+    host: &'a str,
+    port: u16,
+) -> BoxFuture<'a, Option<String>> {
     async move {
         let transport = Transport::connect(settings, host, port).await.ok()?;
         let mut connection = Connection::over(transport, settings, "", host, port);

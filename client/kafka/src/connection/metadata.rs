@@ -74,23 +74,23 @@ impl Metadata {
         }
     }
 
-    pub(crate) fn learn_nodes(&mut self, answer: &MetadataResponse) {
-        if !answer.brokers.is_empty() {
+    pub(crate) fn learn_nodes(&mut self, response: &MetadataResponse) {
+        if !response.brokers.is_empty() {
             self.nodes.clear();
         }
-        for broker in &answer.brokers {
+        for broker in &response.brokers {
             self.learn_node(broker.node_id.0, &broker.host, broker.port);
         }
     }
 
     /// Applies a Metadata response. Returns `false` if it is incomplete and must be refreshed soon.
-    pub(crate) fn learn(&mut self, answer: &MetadataResponse, now: Instant) -> bool {
-        self.learn_nodes(answer);
-        let mut complete = !answer.brokers.is_empty();
-        for described in &answer.topics {
+    pub(crate) fn learn(&mut self, response: &MetadataResponse, now: Instant) -> bool {
+        self.learn_nodes(response);
+        let mut complete = !response.brokers.is_empty();
+        for described in &response.topics {
             let Some(name) = &described.name else { continue };
-            let former = self.topics.get(&***name);
-            let topic = topic(described, former, now);
+            let previous = self.topics.get(&***name);
+            let topic = topic(described, previous, now);
             complete &= topic.is_complete();
             self.topics.insert((&***name).into(), topic);
         }
@@ -98,19 +98,19 @@ impl Metadata {
     }
 }
 
-fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant) -> Topic {
+fn topic(described: &MetadataResponseTopic, previous: Option<&Topic>, now: Instant) -> Topic {
     let unknown = i32::from(described.error_code) == UNKNOWN_TOPIC_OR_PARTITION;
-    let unknown_since = unknown.then(|| former.and_then(|former| former.unknown_since).unwrap_or(now));
-    if let (Some(former), true) = (former, described.partitions.is_empty() && described.error_code != 0) {
+    let unknown_since = unknown.then(|| previous.and_then(|previous| previous.unknown_since).unwrap_or(now));
+    if let (Some(previous), true) = (previous, described.partitions.is_empty() && described.error_code != 0) {
         return Topic {
             error: described.error_code,
             unknown_since,
-            ..former.clone()
+            ..previous.clone()
         };
     }
-    let former = former.filter(|former| former.id == described.topic_id);
-    let nobody = Leader { node: None, epoch: -1 };
-    let mut leaders = vec![nobody; described.partitions.len()];
+    let previous = previous.filter(|previous| previous.id == described.topic_id);
+    let no_leader = Leader { node: None, epoch: -1 };
+    let mut leaders = vec![no_leader; described.partitions.len()];
     for partition in &described.partitions {
         let at = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
         let Some(leader) = leaders.get_mut(at) else { continue };
@@ -119,7 +119,7 @@ fn topic(described: &MetadataResponseTopic, former: Option<&Topic>, now: Instant
             epoch: partition.leader_epoch,
         };
         // This broker's metadata may be older than that of the broker that responded before.
-        if let Some(newer) = former.and_then(|former| former.leaders.get(at))
+        if let Some(newer) = previous.and_then(|previous| previous.leaders.get(at))
             && newer.epoch > leader.epoch
         {
             *leader = *newer;
@@ -160,7 +160,7 @@ mod tests {
 
     use super::{Leader, Metadata};
 
-    fn answer(id: u128, leaders: &[(i32, i32)], error: i16) -> MetadataResponse {
+    fn response(id: u128, leaders: &[(i32, i32)], error: i16) -> MetadataResponse {
         let partitions = leaders.iter().enumerate().map(|(index, (node, epoch))| {
             MetadataResponsePartition::default()
                 .with_partition_index(index as i32)
@@ -186,17 +186,17 @@ mod tests {
     }
 
     #[test]
-    fn an_older_leader_is_not_believed_unless_the_topic_is_another_one() {
+    fn stale_leader_is_ignored_unless_the_topic_id_changed() {
         let now = Instant::now();
         let mut metadata = Metadata::default();
-        assert!(metadata.learn(&answer(7, &[(1, 5)], 0), now));
-        assert!(metadata.learn(&answer(7, &[(2, 4)], 0), now));
+        assert!(metadata.learn(&response(7, &[(1, 5)], 0), now));
+        assert!(metadata.learn(&response(7, &[(2, 4)], 0), now));
         let first = Leader {
             node: Some(1),
             epoch: 5,
         };
         assert_eq!(leader(&metadata), first);
-        assert!(metadata.learn(&answer(8, &[(2, 0)], 0), now));
+        assert!(metadata.learn(&response(8, &[(2, 0)], 0), now));
         assert_eq!(
             leader(&metadata),
             Leader {
@@ -205,21 +205,21 @@ mod tests {
             }
         );
         assert!(
-            !metadata.learn(&answer(8, &[(-1, 1)], 0), now),
+            !metadata.learn(&response(8, &[(-1, 1)], 0), now),
             "asked again until there is a leader"
         );
         assert_eq!(leader(&metadata), Leader { node: None, epoch: 1 });
     }
 
     #[test]
-    fn a_topic_is_unknown_since_the_first_broker_said_so() {
+    fn unknown_since_keeps_the_time_of_the_first_report() {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
         let mut metadata = Metadata::default();
-        assert!(!metadata.learn(&answer(0, &[], 3), now));
-        assert!(!metadata.learn(&answer(0, &[], 3), later));
+        assert!(!metadata.learn(&response(0, &[], 3), now));
+        assert!(!metadata.learn(&response(0, &[], 3), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, Some(now));
-        assert!(metadata.learn(&answer(1, &[(1, 0)], 0), later));
+        assert!(metadata.learn(&response(1, &[(1, 0)], 0), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, None);
     }
 }

@@ -32,9 +32,9 @@ const MAX_FRAME_BYTES: usize = 64 << 20;
 const TLS_ALERT: [u8; 2] = [21, 3];
 /// The APIs whose responses do not start with a throttle time: ApiVersions, SaslHandshake and SaslAuthenticate.
 const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
-const LONGEST_SILENCE: Duration = Duration::from_secs(60);
+const MAX_THROTTLE: Duration = Duration::from_secs(60);
 /// How long before its SASL session expires a connection is retired, up to a quarter of the session.
-const BEFORE_THE_END: Duration = Duration::from_secs(30);
+const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
 /// A connection that is ready for requests.
 ///
@@ -51,11 +51,11 @@ pub(crate) struct Connection {
     /// The generation of the directory in which it was opened.
     generation: u64,
     /// Whether the broker has served a request that requires authentication.
-    is_proven: bool,
+    is_accepted: bool,
     last_used: Instant,
     /// The end of the broker's quota throttling.
-    silent_until: Option<Instant>,
-    fresh_until: Option<Instant>,
+    throttled_until: Option<Instant>,
+    reusable_until: Option<Instant>,
     session_end: Option<Instant>,
     pub(crate) api_versions: ApiVersions,
 }
@@ -93,7 +93,7 @@ impl Connection {
 
     async fn establish(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
         // The semaphore is never closed, so this cannot fail.
-        let _turn = settings.turns.acquire().await;
+        let _permit = settings.connect_permits.acquire().await;
         let transport = Transport::connect(settings, host, port).await?;
         let mut connection = Self::over(transport, settings, client_id, host, port);
         // A failure during the handshake means that the caller's request was never sent.
@@ -118,10 +118,10 @@ impl Connection {
             correlation: 0,
             settings: settings.clone(),
             generation: settings.directory.generation(),
-            is_proven: true,
+            is_accepted: true,
             last_used: Instant::now(),
-            silent_until: None,
-            fresh_until: None,
+            throttled_until: None,
+            reusable_until: None,
             session_end: None,
             api_versions: ApiVersions::default(),
         }
@@ -130,13 +130,13 @@ impl Connection {
     async fn prepare(&mut self) -> Result<()> {
         self.negotiate().await?;
         let Some(mechanism) = self.settings.sasl.clone() else {
-            self.is_proven = false;
+            self.is_accepted = false;
             return Ok(());
         };
         if let Some(session) = sasl::authenticate(self, &mechanism).await? {
             let now = Instant::now();
             self.session_end = Some(now + session);
-            self.fresh_until = Some(now + (session - BEFORE_THE_END.min(session / 4)));
+            self.reusable_until = Some(now + (session - SESSION_EXPIRY_MARGIN.min(session / 4)));
         }
         Ok(())
     }
@@ -147,21 +147,21 @@ impl Connection {
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         // The connect timeout applies, because a peer that accepts but never responds is just as unavailable.
         let limit = self.settings.connect_timeout;
-        let mut answer = self
+        let mut bytes = self
             .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {
                 encode(&request, body, 3)
             })
             .await?;
         // A broker that does not support this version responds in version 0, which starts with the error code.
-        let too_new = answer.len() >= 2 && i32::from((&answer[..2]).get_i16()) == UNSUPPORTED_VERSION;
+        let too_new = bytes.len() >= 2 && i32::from((&bytes[..2]).get_i16()) == UNSUPPORTED_VERSION;
         let response = if too_new {
             let request = ApiVersionsRequest::default();
-            let mut answer = self
+            let mut bytes = self
                 .exchange(Frame::of::<ApiVersionsRequest>(0), |body| encode(&request, body, 0))
                 .await?;
-            ApiVersionsResponse::decode(&mut answer, 0)
+            ApiVersionsResponse::decode(&mut bytes, 0)
         } else {
-            ApiVersionsResponse::decode(&mut answer, 3)
+            ApiVersionsResponse::decode(&mut bytes, 3)
         };
         let response = response.map_err(|_| malformed("ApiVersions"))?;
         if codes::is_transient(response.error_code) {
@@ -199,8 +199,8 @@ impl Connection {
     /// Returns whether the connection is reusable: it has not been idle too long, its SASL session is valid, and the
     /// broker has not closed it.
     pub(crate) fn is_fresh(&mut self) -> bool {
-        self.last_used.elapsed() < self.settings.longest_idle
-            && self.fresh_until.is_none_or(|until| Instant::now() < until)
+        self.last_used.elapsed() < self.settings.max_idle
+            && self.reusable_until.is_none_or(|until| Instant::now() < until)
             && self.generation == self.settings.directory.generation()
             && self.transport.is_quiet()
     }
@@ -236,10 +236,10 @@ impl Connection {
     ) -> Result<R::Response> {
         let version = self.version::<R>(ours)?;
         debug_assert!(R::VERSIONS.min <= version && version <= R::VERSIONS.max);
-        let mut answer = self
+        let mut response = self
             .exchange_within(limit, Frame::of::<R>(version), |body| encode(request, body, version))
             .await?;
-        R::Response::decode(&mut answer, version).map_err(|_| malformed(&format!("API {}", R::KEY)))
+        R::Response::decode(&mut response, version).map_err(|_| malformed(&format!("API {}", R::KEY)))
     }
 
     /// Sends one request and returns the response body.
@@ -257,28 +257,28 @@ impl Connection {
         frame: Frame,
         body: impl FnOnce(&mut BytesMut) -> Result<()>,
     ) -> Result<Bytes> {
-        if let Some(until) = self.silent_until.take() {
+        if let Some(until) = self.throttled_until.take() {
             sleep_until(until.into()).await;
         }
         self.correlation = self.correlation.wrapping_add(1);
         let out = framed(frame, self.correlation, &self.client_id, body)?;
-        let mut answer = match self.round_trip(&out, limit).await {
-            Ok(answer) => answer,
+        let mut response = match self.round_trip(&out, limit).await {
+            Ok(response) => response,
             Err(error) => {
                 self.settings.directory.failed((self.host.clone(), self.port));
                 return Err(self.explained(error).await);
             }
         };
-        let header = ResponseHeader::decode(&mut answer, frame.response_header).map_err(|_| malformed("header"))?;
+        let header = ResponseHeader::decode(&mut response, frame.response_header).map_err(|_| malformed("header"))?;
         if header.correlation_id != self.correlation {
             return Err(malformed("correlation id"));
         }
         self.last_used = Instant::now();
         if !WITHOUT_THROTTLE.contains(&frame.key) {
-            self.is_proven = true;
-            self.silent_until = throttle(&answer).map(|pause| self.last_used + pause);
+            self.is_accepted = true;
+            self.throttled_until = throttle(&response).map(|pause| self.last_used + pause);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// `limit` bounds the time to the start of the response, and then each gap within it.
@@ -289,14 +289,14 @@ impl Connection {
             Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
             None => retry(LOST, format!("connection to {address} lost: {error}")),
         };
-        let late = |_| retry(TIMED_OUT, format!("{address} did not answer within {limit:?}"));
+        let timed_out = |_| retry(TIMED_OUT, format!("{address} did not answer within {limit:?}"));
         let mut length = [0; 4];
         let start = async {
             self.transport.write_all(out).await?;
             self.transport.flush().await?;
             self.transport.read_exact(&mut length).await
         };
-        timeout(limit, start).await.map_err(late)?.map_err(lost)?;
+        timeout(limit, start).await.map_err(timed_out)?.map_err(lost)?;
         if length.starts_with(&TLS_ALERT) {
             let message = format!(
                 "the broker at {address} speaks TLS there: set security.protocol to SSL or SASL_SSL, or use its port for plain text"
@@ -309,23 +309,23 @@ impl Connection {
             retry(LOST, message)
         })?;
         // Allocate as bytes arrive, instead of trusting the declared length.
-        let mut answer = Vec::with_capacity(length.min(64 << 10));
+        let mut response = Vec::with_capacity(length.min(64 << 10));
         let mut rest = (&mut self.transport).take(length as u64);
-        while answer.len() < length {
-            let read = timeout(limit, rest.read_buf(&mut answer)).await.map_err(late)?;
+        while response.len() < length {
+            let read = timeout(limit, rest.read_buf(&mut response)).await.map_err(timed_out)?;
             if read.map_err(lost)? == 0 {
                 return Err(lost(std::io::ErrorKind::UnexpectedEof.into()));
             }
         }
-        Ok(answer.into())
+        Ok(response.into())
     }
 
     /// Detects missing SASL settings: the broker closes an unauthenticated connection at its first real request.
     async fn explained(&self, error: ClusterError) -> ClusterError {
-        if self.is_proven || error.code != LOST {
+        if self.is_accepted || error.code != LOST {
             return error;
         }
-        match diagnosis::wants_sasl(&self.settings, &self.host, self.port).await {
+        match diagnosis::required_sasl_mechanisms(&self.settings, &self.host, self.port).await {
             None => error,
             Some(offers) => {
                 let protocol = match self.settings.tls {
@@ -343,8 +343,8 @@ impl Connection {
 }
 
 /// Returns the throttle time at the start of a response.
-fn throttle(answer: &[u8]) -> Option<Duration> {
-    let millis = i32::from_be_bytes(*answer.first_chunk()?);
+fn throttle(response: &[u8]) -> Option<Duration> {
+    let millis = i32::from_be_bytes(*response.first_chunk()?);
     let millis = u64::try_from(millis).ok().filter(|&millis| millis > 0)?;
-    Some(Duration::from_millis(millis).min(LONGEST_SILENCE))
+    Some(Duration::from_millis(millis).min(MAX_THROTTLE))
 }

@@ -154,7 +154,7 @@ impl std::fmt::Debug for Properties {
 type Pairs = Vec<(String, String)>;
 
 fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
-    let as_it_is = |name: &str, value: &str| Ok(vec![(name.to_owned(), value.to_owned())]);
+    let single_pair = |name: &str, value: &str| Ok(vec![(name.to_owned(), value.to_owned())]);
     let row = find(name).ok_or_else(|| match closest(name) {
         Some(meant) => format!("is not known; did you mean {meant}?"),
         None => "is not known; see librdkafka's list of properties".into(),
@@ -165,23 +165,25 @@ fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
             .map(|own| (own.to_owned(), value.to_owned()))
             .into()),
         "buffer.memory" => match value.trim().parse::<u64>() {
-            Ok(bytes) => as_it_is("queue.buffering.max.kbytes", &bytes.div_ceil(1024).to_string()),
+            Ok(bytes) => single_pair("queue.buffering.max.kbytes", &bytes.div_ceil(1024).to_string()),
             Err(_) => Err("is not a number of bytes".into()),
         },
         // In Java, an empty value disables hostname verification.
-        "ssl.endpoint.identification.algorithm" if value.trim().is_empty() => as_it_is(name, "none"),
+        "ssl.endpoint.identification.algorithm" if value.trim().is_empty() => single_pair(name, "none"),
         "sasl.jaas.config" => java::login(value),
         "sasl.mechanism" | "sasl.mechanisms" => Ok(java::mechanism(value)),
         "sasl.login.callback.handler.class"
         | "sasl.client.callback.handler.class"
         | "sasl.oauthbearer.jwt.retriever.class" => java::handler(value),
         // Unlike other Java providers, FIPS providers restrict the algorithms.
-        "ssl.provider" | "security.providers" if value.to_ascii_lowercase().contains("fips") => as_it_is(name, value),
-        _ if !row.aliases.is_empty() => as_it_is(row.names, value),
+        "ssl.provider" | "security.providers" if value.to_ascii_lowercase().contains("fips") => {
+            single_pair(name, value)
+        }
+        _ if !row.aliases.is_empty() => single_pair(row.names, value),
         _ => match row.effect {
             Effect::JavaOnly => Ok(Vec::new()),
             Effect::Tuning(instead) | Effect::Unsupported(instead) => Err(format!("use {instead}")),
-            _ => as_it_is(name, value),
+            _ => single_pair(name, value),
         },
     }
 }
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn both_families_of_names_mean_the_same() {
+    fn java_names_are_translated() {
         let java = read(&[
             ("ssl.truststore.location", "/ca.pem"),
             ("ssl.truststore.type", "PEM"),
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn kerberos_is_understood_as_java_has_it() {
+    fn kerberos_jaas_options_are_translated() {
         let jaas = r#"com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true
             keyTab="/etc/ada.keytab" principal="ada@EXAMPLE.COM";"#;
         let read = read(&[("sasl.jaas.config", jaas), ("sasl.kerberos.service.name", "streams")]).expect("legal");
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn all_unusable_names_are_told_at_once_with_what_to_use_and_without_values() {
+    fn error_lists_all_invalid_names_with_alternatives_and_no_values() {
         let message = read(&[
             ("sasl.pasword", "canary"),
             ("sasl.client.callback.handler.class", "canary"),
@@ -265,7 +267,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
         #[test]
-        fn any_property_is_survived_and_its_value_never_told(name in "[a-z.]{0,30}|sasl.jaas.config|buffer.memory|\\PC{0,9}", value in "canary\\PC{0,20}") {
+        fn arbitrary_property_never_panics_or_leaks_its_value(name in "[a-z.]{0,30}|sasl.jaas.config|buffer.memory|\\PC{0,9}", value in "canary\\PC{0,20}") {
             if let Err(message) = read(&[(&name, &value)]) {
                 prop_assert!(!message.contains("canary"));
             }

@@ -5,19 +5,19 @@ use super::table::{Effect, effect};
 
 /// Rejects reserved properties, listing all of them in one error.
 pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for (name, _) in properties {
         let bare = bare_name(name);
         if let Some(Effect::Reserved(reason)) = effect(bare) {
-            refused.push(format!("{name} ({reason})"));
+            rejected.push(format!("{name} ({reason})"));
         }
     }
-    if refused.is_empty() {
+    if rejected.is_empty() {
         return Ok(());
     }
     let message = format!(
         "properties that Millstream manages were set; remove them: {}",
-        refused.join(", ")
+        rejected.join(", ")
     );
     Err(ClusterError::new(ErrorClass::Fatal, 0, message))
 }
@@ -32,7 +32,7 @@ pub(crate) fn bare_name(name: &str) -> &str {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_reserved_property_is_refused_by_name_with_its_reason_and_without_values() {
+    fn error_lists_reserved_names_with_reasons_and_no_values() {
         let set = [
             ("sasl.password", "hunter2"),
             ("consumer.isolation.level", "hunter3"),

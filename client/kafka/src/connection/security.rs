@@ -6,7 +6,7 @@ use millstream_cluster::Result;
 use super::{Properties, errors::fatal, names_of, reserved::bare_name, tls::policy};
 
 /// Name prefixes that show the intent to use TLS.
-const OF_TLS: [&str; 9] = [
+const TLS_PREFIXES: [&str; 9] = [
     "ssl.ca.",
     "ssl.certificate.",
     "ssl.key.location",
@@ -18,7 +18,7 @@ const OF_TLS: [&str; 9] = [
     "ssl.enabled.",
 ];
 /// Names that show the intent to use SASL.
-const OF_SASL: [&str; 5] = [
+const SASL_CREDENTIALS: [&str; 5] = [
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.username",
     "sasl.password",
@@ -46,7 +46,7 @@ pub fn is_security(name: &str) -> bool {
 /// Whether a property gives consumers or producers an identity of their own, which librdkafka supports.
 pub(crate) fn is_prefixed_credential(name: &str) -> bool {
     let bare = bare_name(name);
-    bare != name && (OF_SASL.contains(&bare) || starts_with_any(bare, &["ssl.certificate.", "ssl.key."]))
+    bare != name && (SASL_CREDENTIALS.contains(&bare) || starts_with_any(bare, &["ssl.certificate.", "ssl.key."]))
 }
 
 fn starts_with_any(name: &str, starts: &[&str]) -> bool {
@@ -75,7 +75,8 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
             }
             continue;
         }
-        let unused = !encrypted && starts_with_any(name, &OF_TLS) || !authenticated && OF_SASL.contains(&name);
+        let unused =
+            !encrypted && starts_with_any(name, &TLS_PREFIXES) || !authenticated && SASL_CREDENTIALS.contains(&name);
         if unused && !value.trim().is_empty() && properties.get("security.protocol").is_none() {
             wrong.push(format!(
                 "{shown} has no effect because security.protocol is not set: set it"
@@ -131,7 +132,7 @@ pub(super) fn spellings(name: &str) -> String {
     let prefix = name.strip_suffix(bare).unwrap_or_default();
     match bare {
         "ssl.certificate.location" | "ssl.key.location" => format!("{name} ({prefix}ssl.keystore.location)"),
-        _ if OF_SASL.contains(&bare) => format!("{name} ({prefix}sasl.jaas.config)"),
+        _ if SASL_CREDENTIALS.contains(&bare) => format!("{name} ({prefix}sasl.jaas.config)"),
         _ => format!("{prefix}{}", names_of(bare).replace('(', &format!("({prefix}"))),
     }
 }

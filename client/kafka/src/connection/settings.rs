@@ -22,9 +22,9 @@ use super::{
 
 /// The maximum number of concurrent connection attempts per cluster. After an outage all clients reconnect together,
 /// and handshakes are expensive for brokers.
-const OPENED_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_CONNECTS: usize = 16;
 /// Brokers close connections that have been idle for 10 minutes.
-const LONGEST_IDLE: Duration = Duration::from_secs(540);
+const MAX_IDLE: Duration = Duration::from_secs(540);
 /// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Its default for other requests: a lost response must be retried well within a session and within `startup_timeout`.
@@ -40,8 +40,8 @@ pub struct Settings {
     pub(super) connect_timeout: Duration,
     pub(super) request_timeout: Duration,
     pub(crate) produce_timeout: Duration,
-    pub(super) longest_idle: Duration,
-    pub(super) turns: Arc<Semaphore>,
+    pub(super) max_idle: Duration,
+    pub(super) connect_permits: Arc<Semaphore>,
     pub(super) rejections: Arc<Mutex<Rejections>>,
 }
 
@@ -85,8 +85,8 @@ impl Settings {
         }
         security::warn_of_unused(properties);
         let idle = millis(properties, "connections.max.idle.ms")?;
-        if idle.is_some_and(|idle| idle.is_zero() || idle > LONGEST_IDLE) {
-            tracing::warn!("connections.max.idle.ms is limited to {}", LONGEST_IDLE.as_millis());
+        if idle.is_some_and(|idle| idle.is_zero() || idle > MAX_IDLE) {
+            tracing::warn!("connections.max.idle.ms is limited to {}", MAX_IDLE.as_millis());
         }
         let idle = idle.filter(|idle| !idle.is_zero());
         let rebootstraps = !properties.is_switched("metadata.recovery.strategy", "rebootstrap", "none");
@@ -100,8 +100,8 @@ impl Settings {
                 .unwrap_or(Duration::from_secs(5)),
             request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),
             produce_timeout: request_timeout(properties, "producer.")?.unwrap_or(RECORDS_TIMEOUT),
-            longest_idle: idle.unwrap_or(LONGEST_IDLE).min(LONGEST_IDLE),
-            turns: Arc::new(Semaphore::new(OPENED_AT_ONCE)),
+            max_idle: idle.unwrap_or(MAX_IDLE).min(MAX_IDLE),
+            connect_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_CONNECTS)),
         })
     }
 
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn security_that_lacks_a_part_says_which() {
+    fn incomplete_security_settings_name_the_missing_part() {
         let sasl = ("security.protocol", "sasl_plaintext");
         for (properties, part) in [
             (&[("security.protocol", "TLS")][..], "none of PLAINTEXT, SSL"),
@@ -273,7 +273,7 @@ mod tests {
 
     #[cfg(feature = "kerberos")]
     #[test]
-    fn kerberos_looks_for_keytabs_itself() {
+    fn keytab_must_be_set_in_the_environment() {
         let sasl = [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "gssapi")];
         let shown = format!("{:?}", settings("a:1", &sasl).expect("legal"));
         assert!(shown.contains("GSSAPI"), "{shown}");

@@ -9,7 +9,7 @@ pub(super) fn closest(name: &str) -> Option<&'static str> {
 
 /// Returns the most similar of `names`, if one is close enough.
 pub fn closest_of<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    if name.len() > LONGEST {
+    if name.len() > MAX_NAME_LENGTH {
         return None;
     }
     let candidates = names.map(|known| (distance(name, known), known));
@@ -18,14 +18,14 @@ pub fn closest_of<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Optio
 }
 
 /// A longer name cannot be a misspelling of a known one.
-const LONGEST: usize = 100;
+const MAX_NAME_LENGTH: usize = 100;
 
 /// Compares names, ignoring case and the kind of separator, because environment variables use `_`.
 pub fn same(a: &str, b: &str) -> bool {
-    a.len() == b.len() && a.bytes().zip(b.bytes()).all(|(x, y)| plain(x) == plain(y))
+    a.len() == b.len() && a.bytes().zip(b.bytes()).all(|(x, y)| normalize(x) == normalize(y))
 }
 
-fn plain(letter: u8) -> u8 {
+fn normalize(letter: u8) -> u8 {
     match letter {
         b'.' | b'-' => b'_',
         letter => letter.to_ascii_lowercase(),
@@ -34,7 +34,7 @@ fn plain(letter: u8) -> u8 {
 
 /// Returns the Levenshtein distance between the normalized names.
 fn distance(a: &str, b: &str) -> usize {
-    let [a, b] = [a, b].map(|name| name.bytes().map(plain).collect::<Vec<_>>());
+    let [a, b] = [a, b].map(|name| name.bytes().map(normalize).collect::<Vec<_>>());
     strsim::generic_levenshtein(&a, &b)
 }
 
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_and_upper_case_make_no_other_name() {
+    fn comparison_ignores_case_and_separators() {
         assert!(same("SASL_MECHANISM", "sasl.mechanism") && same("log-level", "log_level"));
         assert!(!same("sasl.mechanism", "sasl.mechanisms") && !same("acks", "ackz"));
     }

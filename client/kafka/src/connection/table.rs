@@ -189,11 +189,7 @@ mod tests {
         let set = [("compression.codec", codec), (name, value)];
         let properties = Properties::read(&set.map(|(name, value)| (name.into(), value.into())))?;
         let common = Settings::new("127.0.0.1:1", &properties, None)?;
-        let common = (
-            common.connect_timeout,
-            common.longest_idle,
-            common.directory.rebootstraps,
-        );
+        let common = (common.connect_timeout, common.max_idle, common.directory.rebootstraps);
         let timeout = Settings::request_timeout_of(&properties, "consumer.")?;
         let consumer = crate::consumer::Settings::from_properties(&properties)?;
         let producer = crate::producer::Settings::from_properties(&properties)?;

@@ -37,8 +37,8 @@ impl fmt::Debug for SaslToken {
     }
 }
 
-type Answer = Result<SaslToken, Box<dyn Error + Send + Sync>>;
-type Provider = dyn Fn() -> BoxFuture<'static, Answer> + Send + Sync;
+type TokenResult = Result<SaslToken, Box<dyn Error + Send + Sync>>;
+type Provider = dyn Fn() -> BoxFuture<'static, TokenResult> + Send + Sync;
 
 /// A token provider, called whenever the current token is about to expire. Cheap to clone.
 #[derive(Clone)]
@@ -49,12 +49,12 @@ impl SaslTokens {
     pub fn new<F, Answered>(provide: F) -> Self
     where
         F: Fn() -> Answered + Send + Sync + 'static,
-        Answered: Future<Output = Answer> + Send + 'static,
+        Answered: Future<Output = TokenResult> + Send + 'static,
     {
         Self(Arc::new(move || Box::pin(provide())))
     }
 
-    pub(crate) fn ask(&self) -> BoxFuture<'static, Answer> {
+    pub(crate) fn provide(&self) -> BoxFuture<'static, TokenResult> {
         (self.0)()
     }
 }

@@ -26,8 +26,8 @@ use super::{
 };
 
 /// TCP keepalive detects a dead peer after this idle time and three probes.
-const QUIET: Duration = Duration::from_secs(30);
-const QUESTIONS: Duration = Duration::from_secs(10);
+const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an attempt to connect runs alone before the next address of the host is tried too (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
 
@@ -61,7 +61,7 @@ impl Transport {
             return Err(fatal(TLS, format!("the broker at {host}:{port} {why}")));
         }
         // A plaintext listener closes the connection, but so does a broker that is shutting down.
-        if diagnosis::speaks_plain_text(settings, host, port).await {
+        if diagnosis::accepts_plaintext(settings, host, port).await {
             let message = format!(
                 "the broker at {host}:{port} speaks plain text there, not TLS: set security.protocol to PLAINTEXT or \
                  SASL_PLAINTEXT, or use its port for TLS"
@@ -101,7 +101,9 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
         first_success(attempts, limit).await
     };
     let stream = stream.await.map_err(|error| unreachable(error.to_string()))?;
-    let keepalive = TcpKeepalive::new().with_time(QUIET).with_interval(QUESTIONS);
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_TIME)
+        .with_interval(KEEPALIVE_INTERVAL);
     stream
         .set_nodelay(true)
         .and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&keepalive))
@@ -110,8 +112,8 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
 }
 
 async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::new(ErrorKind::TimedOut, format!("no answer within {limit:?}"));
-    timeout(limit, operation).await.map_err(late)?
+    let timed_out = |_| Error::new(ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    timeout(limit, operation).await.map_err(timed_out)?
 }
 
 /// Starts the attempts in order, each with its own timeout, so that an address that drops packets does not block the
@@ -192,7 +194,7 @@ mod tests {
     use super::{Duration, ErrorKind, Result, first_success};
 
     #[tokio::test]
-    async fn an_address_that_drops_packets_hides_no_other() {
+    async fn unresponsive_address_does_not_block_the_others() {
         let refused = || ready::<Result<u8>>(Err(ErrorKind::ConnectionRefused.into())).boxed();
         for limit in [Duration::from_millis(10), Duration::from_secs(3_600)] {
             let attempts = vec![pending().boxed(), refused(), ready(Ok(7)).boxed()];

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use self::Action::{Fail, OutOfRange, Refresh, Retry};
 use super::{
     partition::{Assigned, Next},
-    tests::{key, refusal},
+    tests::{error_response, key},
 };
 use crate::{
     batch::compression::Decompressor,
@@ -114,8 +114,8 @@ pub(super) fn topic(id: u128, error: i16) -> Topic {
 fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Instant) -> bool) {
     let now = Instant::now();
     for code in (-1..200).filter(|code| *code != 0) {
-        let is_its = |row: &&Row| row.0.is_empty() || row.0.iter().any(|error| error.code() == code);
-        let (_, java, ours) = table.iter().find(is_its).unwrap();
+        let matches_code = |row: &&Row| row.0.is_empty() || row.0.iter().any(|error| error.code() == code);
+        let (_, java, ours) = table.iter().find(matches_code).unwrap();
         let (expected, why) = ours.unwrap_or((*java, "as in Java"));
         let mut assigned = Assigned::new(1, next);
         assigned.waiting_since = Some(now);
@@ -137,28 +137,28 @@ fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Insta
 }
 
 #[test]
-fn errors_of_fetch() {
+fn fetch_errors() {
     compare(FETCH, Next::At(7), |assigned, code, now| {
-        assigned.answered(&key(), Isolation::ReadCommitted, refusal(code), now)
+        assigned.handle_response(&key(), Isolation::ReadCommitted, error_response(code), now)
     });
 }
 
 #[test]
-fn errors_of_list_offsets() {
+fn list_offsets_errors() {
     let response = |code| ListOffsetsPartitionResponse::default().with_error_code(code);
     compare(LIST_OFFSETS, Next::Find(-1), |assigned, code, now| {
-        assigned.listed(&key(), &response(code), now)
+        assigned.handle_list_offsets(&key(), &response(code), now)
     });
     let mut assigned = Assigned::new(1, Next::Find(-1));
-    assigned.listed(&key(), &response(0).with_offset(-1), Instant::now());
+    assigned.handle_list_offsets(&key(), &response(0).with_offset(-1), Instant::now());
     assert_eq!(assigned.next, Next::Find(-1), "an unknown offset is no position");
 }
 
 #[test]
-fn errors_of_metadata() {
+fn metadata_errors() {
     compare(METADATA, Next::At(7), |assigned, code, now| {
-        let _ = assigned.described(&key(), &topic(9, code), now);
-        let described = assigned.described(&key(), &topic(9, code), now + Duration::from_secs(10));
-        described.map_err(|error| assigned.fail(error)) == Ok(false)
+        let _ = assigned.check_metadata(&key(), &topic(9, code), now);
+        let result = assigned.check_metadata(&key(), &topic(9, code), now + Duration::from_secs(10));
+        result.map_err(|error| assigned.fail(error)) == Ok(false)
     });
 }

@@ -7,27 +7,27 @@ use crate::{batch::Corruption, connection::codes::name};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ErrorAction {
     /// The leader has changed: refresh the metadata and retry.
-    LookAgain,
+    RefreshMetadata,
     /// The offset is out of range: report it to the caller.
-    NoSuchOffset,
+    OutOfRange,
     /// An operator must intervene.
-    GiveUp,
+    Fail,
     /// Retry; refresh the metadata as well if the partition fails again.
     Wait,
 }
 
-pub(super) fn remedy(code: impl Into<ErrorCode>) -> ErrorAction {
+pub(super) fn error_action(code: impl Into<ErrorCode>) -> ErrorAction {
     let code = code.into();
     match code {
-        OFFSET_OUT_OF_RANGE => ErrorAction::NoSuchOffset,
+        OFFSET_OUT_OF_RANGE => ErrorAction::OutOfRange,
         // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH,
         // UNKNOWN_LEADER_EPOCH, UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A broker also reports an unknown topic if it
         // has just lost the partition or does not host it yet.
-        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => ErrorAction::LookAgain,
+        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => ErrorAction::RefreshMetadata,
         // A broker with a failed disk keeps its connections, but not its partitions.
-        KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::LookAgain,
+        KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::RefreshMetadata,
         // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
-        29 | 31 | 17 | 35 | 42 => ErrorAction::GiveUp,
+        29 | 31 | 17 | 35 | 42 => ErrorAction::Fail,
         _ => ErrorAction::Wait,
     }
 }
@@ -47,13 +47,13 @@ fn error(class: ErrorClass, code: i32, message: String, partition: &TopicPartiti
     }
 }
 
-fn place(partition: &TopicPartition) -> String {
+fn label(partition: &TopicPartition) -> String {
     format!("{}-{}", partition.topic, partition.partition)
 }
 
-pub(super) fn refused(partition: &TopicPartition, code: impl Into<ErrorCode>) -> ClusterError {
+pub(super) fn rejected(partition: &TopicPartition, code: impl Into<ErrorCode>) -> ClusterError {
     let code = code.into();
-    let message = format!("reading {}: {} ({code})", place(partition), name(code));
+    let message = format!("reading {}: {} ({code})", label(partition), name(code));
     error(ErrorClass::Fatal, code, message, partition)
 }
 
@@ -65,7 +65,7 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
     };
     let message = format!(
         "reading {}: offset {offset} does not exist{exist} (OFFSET_OUT_OF_RANGE)",
-        place(partition)
+        label(partition)
     );
     error(ErrorClass::Corrupted, OFFSET_OUT_OF_RANGE, message, partition)
 }
@@ -73,7 +73,7 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
 pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {
     let message = format!(
         "reading {}: records up to offset {offset} were read, but the log was cut at {end} when its leader changed",
-        place(partition)
+        label(partition)
     );
     error(ErrorClass::Corrupted, ClusterError::LOG_TRUNCATED, message, partition)
 }
@@ -81,35 +81,35 @@ pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> Cl
 pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError {
     let message = format!(
         "reading {}: the topic was deleted and recreated, so offset {offset} means another record",
-        place(partition)
+        label(partition)
     );
     error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)
 }
 
-pub(super) fn damaged(partition: &TopicPartition, damage: &Corruption) -> ClusterError {
+pub(super) fn corrupt_batch(partition: &TopicPartition, corruption: &Corruption) -> ClusterError {
     let message = format!(
-        "reading {}: {damage}. Later records were not read; use a healthy replica, or skip the batch by committing a \
+        "reading {}: {corruption}. Later records were not read; use a healthy replica, or skip the batch by committing a \
          later offset",
-        place(partition)
+        label(partition)
     );
     error(ErrorClass::Fatal, CORRUPT_MESSAGE, message, partition)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ErrorAction, remedy};
+    use super::{ErrorAction, error_action};
 
     #[test]
-    fn each_code_has_its_remedy() {
+    fn each_code_maps_to_its_action() {
         let table: [(&[i16], ErrorAction); 4] = [
-            (&[1], ErrorAction::NoSuchOffset),
-            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], ErrorAction::LookAgain),
-            (&[17, 29, 31, 35, 42], ErrorAction::GiveUp),
+            (&[1], ErrorAction::OutOfRange),
+            (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], ErrorAction::RefreshMetadata),
+            (&[17, 29, 31, 35, 42], ErrorAction::Fail),
             (&[-1, 2, 7, 13], ErrorAction::Wait),
         ];
         for (codes, expected) in table {
             for code in codes {
-                assert_eq!(remedy(*code), expected, "{code}");
+                assert_eq!(error_action(*code), expected, "{code}");
             }
         }
     }

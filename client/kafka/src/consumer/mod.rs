@@ -2,14 +2,14 @@
 //!
 //! Records stay in their response frame and are decoded on demand; the next fetch is sent before that. The only flow
 //! control is that requests omit partitions with enough buffered data.
-mod answer;
-mod answered;
-mod ask;
 #[cfg(test)]
 mod error_code_tests;
 pub(crate) mod errors;
+mod fetch_planner;
+mod fetch_response;
 mod partition;
 mod requests;
+mod response_handler;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -49,14 +49,14 @@ pub(crate) struct NativeConsumer {
     decompressor: Decompressor,
     last_number: u64,
     /// Whether some partition may need a request.
-    is_hungry: bool,
+    needs_requests: bool,
     /// No requests are planned before this time.
-    ask_at: Instant,
+    plan_at: Instant,
     waker: Arc<dyn Waker>,
     /// The assignment number of the partition that the caller is fetching.
     fetching: Option<u64>,
     /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
-    has_others: bool,
+    others_ready: bool,
     /// When each lane was last used.
     lanes: FxHashMap<(i32, u8), Instant>,
     /// Used by `bounds`, which blocks. It connects on first use.
@@ -74,34 +74,34 @@ impl NativeConsumer {
             brokers: Brokers::new(shared, &config.client_id, waker.clone()),
             waker,
             fetching: None,
-            has_others: false,
+            others_ready: false,
             isolation: config.isolation,
             settings,
             partitions: FxHashMap::default(),
             decompressor: Decompressor::default(),
             last_number: 0,
-            is_hungry: false,
-            ask_at: Instant::now(),
+            needs_requests: false,
+            plan_at: Instant::now(),
             lanes: FxHashMap::default(),
         }
     }
 
     /// Handles responses and sends new requests. Returns immediately if nothing has changed.
-    fn turn(&mut self, fetching: Option<u64>) {
-        if !std::mem::take(&mut self.is_hungry) && !self.brokers.has_news() {
+    fn poll_brokers(&mut self, fetching: Option<u64>) {
+        if !std::mem::take(&mut self.needs_requests) && !self.brokers.is_notified() {
             return;
         }
         let now = Instant::now();
         self.fetching = fetching;
         loop {
             while let Some(event) = self.brokers.poll(now) {
-                self.answered(event, now);
+                self.handle_response(event, now);
             }
-            if !self.ask(now) {
+            if !self.send_requests(now) {
                 break;
             }
         }
-        if std::mem::take(&mut self.has_others) {
+        if std::mem::take(&mut self.others_ready) {
             self.waker.wake();
         }
     }
@@ -111,8 +111,8 @@ impl NativeConsumer {
         self.brokers.follow(&partition.topic, Instant::now());
         self.partitions
             .insert(partition.clone(), Assigned::new(self.last_number, next));
-        self.is_hungry = true;
-        self.turn(None);
+        self.needs_requests = true;
+        self.poll_brokers(None);
     }
 }
 
@@ -152,7 +152,7 @@ impl Consumer for NativeConsumer {
         let Some(number) = self.partitions.get(partition).map(|assigned| assigned.number) else {
             return Ok(Fetched::Nothing);
         };
-        self.turn(Some(number));
+        self.poll_brokers(Some(number));
         let room = self.partition_bytes();
         let Some(assigned) = self.partitions.get_mut(partition) else {
             return Ok(Fetched::Nothing);
@@ -161,8 +161,8 @@ impl Consumer for NativeConsumer {
         let taken = assigned.take(partition, max_records, &mut self.decompressor);
         if !was_wanted && assigned.is_wanted(room) {
             // Send the next request before the caller processes these records.
-            self.is_hungry = true;
-            self.turn(Some(number));
+            self.needs_requests = true;
+            self.poll_brokers(Some(number));
         }
         taken.inspect_err(|error| {
             let now = Instant::now();
@@ -171,7 +171,7 @@ impl Consumer for NativeConsumer {
     }
 
     fn serve(&mut self) -> Result<()> {
-        self.turn(None);
+        self.poll_brokers(None);
         let now = Instant::now();
         if now >= self.report_at {
             self.report_at = now + REPORT_INTERVAL;
@@ -219,8 +219,8 @@ impl Consumer for NativeConsumer {
         if let Some(assigned) = self.partitions.get_mut(partition) {
             self.last_number += 1;
             assigned.validate(self.last_number, leader_epoch);
-            self.is_hungry = true;
-            self.turn(None);
+            self.needs_requests = true;
+            self.poll_brokers(None);
         }
     }
 

@@ -11,8 +11,8 @@ use millstream_cluster::{
 };
 
 use super::{
-    answer,
-    errors::{ErrorAction, damaged, describe, out_of_range, recreated, refused, remedy, truncated},
+    errors::{ErrorAction, corrupt_batch, describe, error_action, out_of_range, recreated, rejected, truncated},
+    fetch_response,
 };
 use crate::{
     batch::{
@@ -24,8 +24,8 @@ use crate::{
     leader_epochs::LeaderEpochs,
 };
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const ATTEMPTS: u32 = 3;
 /// How long a preferred read replica is used before the leader is consulted again.
@@ -69,7 +69,7 @@ pub(super) struct Assigned {
     pub(super) next: Next,
     /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
-    pub(super) is_asked: bool,
+    pub(super) is_in_flight: bool,
     /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
     pub(super) served: u64,
     pub(super) not_before: Option<Instant>,
@@ -89,12 +89,12 @@ pub(super) struct Assigned {
     chunks: VecDeque<Chunk>,
     /// The end of the buffered records, if it was also the end of the log.
     end: Option<i64>,
-    told_end: Option<i64>,
+    reported_end: Option<i64>,
     /// The end of the log under this isolation level, as of the last response.
     pub(super) log_end: Option<i64>,
     attempts: u32,
     /// Whether the buffered batches are followed by a corrupt one.
-    is_damaged: bool,
+    is_corrupt: bool,
     failure: Option<ClusterError>,
 }
 
@@ -107,7 +107,7 @@ impl Assigned {
             epochs: LeaderEpochs::default(),
             next,
             last_epoch: -1,
-            is_asked: false,
+            is_in_flight: false,
             served: 0,
             not_before: None,
             missing_since: None,
@@ -116,17 +116,17 @@ impl Assigned {
             last_error: None,
             leader_only_until: None,
             replica: None,
-            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             position: match next {
                 Next::At(offset) => offset,
                 Next::Find(_) => 0,
             },
             chunks: VecDeque::new(),
             end: None,
-            told_end: None,
+            reported_end: None,
             log_end: None,
             attempts: 0,
-            is_damaged: false,
+            is_corrupt: false,
             failure: None,
         }
     }
@@ -134,8 +134,8 @@ impl Assigned {
     /// Returns whether the next request should include the partition. It is omitted while more than `room` bytes are
     /// buffered.
     pub(super) fn is_wanted(&self, room: usize) -> bool {
-        !self.is_asked
-            && !self.is_damaged
+        !self.is_in_flight
+            && !self.is_corrupt
             && self.failure.is_none()
             && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= room
     }
@@ -151,8 +151,8 @@ impl Assigned {
     }
 
     /// Returns whether the next `fetch` may return records, an end or an error.
-    pub(super) fn has_something(&self) -> bool {
-        !self.chunks.is_empty() || self.failure.is_some() || self.end.is_some_and(|end| self.told_end != Some(end))
+    pub(super) fn is_ready(&self) -> bool {
+        !self.chunks.is_empty() || self.failure.is_some() || self.end.is_some_and(|end| self.reported_end != Some(end))
     }
 
     /// Copies the buffered records out of their responses, so that those can be freed.
@@ -172,7 +172,7 @@ impl Assigned {
 
     /// Retries with the leader after a backoff.
     pub(super) fn retry(&mut self, error: String, now: Instant) {
-        self.is_asked = false;
+        self.is_in_flight = false;
         self.not_before = Some(now + self.backoff.failed());
         self.return_to_leader(error, now);
     }
@@ -202,16 +202,16 @@ impl Assigned {
     }
 
     /// Checks the metadata of its topic. Returns whether the partition is in it.
-    pub(super) fn described(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
-        if remedy(topic.error) == ErrorAction::GiveUp {
-            return Err(refused(key, topic.error));
+    pub(super) fn check_metadata(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
+        if error_action(topic.error) == ErrorAction::Fail {
+            return Err(rejected(key, topic.error));
         }
         let is_listed = usize::try_from(key.partition).is_ok_and(|index| index < topic.leaders.len());
         if topic.unknown_since.is_some() || !is_listed {
             // Other errors do not show whether the partition exists.
             let is_missing = matches!(topic.error.into(), 0 | UNKNOWN_TOPIC_OR_PARTITION);
             if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
-                return Err(refused(key, UNKNOWN_TOPIC_OR_PARTITION));
+                return Err(rejected(key, UNKNOWN_TOPIC_OR_PARTITION));
             }
             self.last_error = Some(describe(
                 "Metadata",
@@ -233,20 +233,25 @@ impl Assigned {
     }
 
     /// Applies a ListOffsets response. Returns whether the metadata must be refreshed.
-    pub(super) fn listed(&mut self, key: &TopicPartition, answer: &ListOffsetsPartitionResponse, now: Instant) -> bool {
-        self.is_asked = false;
-        match answer.error_code {
-            0 if answer.offset >= 0 => {
-                self.next = Next::At(answer.offset);
-                self.position = answer.offset;
-                self.last_epoch = answer.leader_epoch;
+    pub(super) fn handle_list_offsets(
+        &mut self,
+        key: &TopicPartition,
+        response: &ListOffsetsPartitionResponse,
+        now: Instant,
+    ) -> bool {
+        self.is_in_flight = false;
+        match response.error_code {
+            0 if response.offset >= 0 => {
+                self.next = Next::At(response.offset);
+                self.position = response.offset;
+                self.last_epoch = response.leader_epoch;
                 return false;
             }
             0 => self.retry("ListOffsets: the broker returned no offset".into(), now),
             code => {
                 self.retry(describe("ListOffsets", code), now);
-                if remedy(code) == ErrorAction::GiveUp {
-                    self.fail(refused(key, code));
+                if error_action(code) == ErrorAction::Fail {
+                    self.fail(rejected(key, code));
                     return false;
                 }
             }
@@ -275,53 +280,53 @@ impl Assigned {
     }
 
     /// Applies a fetch response. Returns whether the metadata must be refreshed.
-    pub(super) fn answered(
+    pub(super) fn handle_response(
         &mut self,
         key: &TopicPartition,
         isolation: Isolation,
-        answer: answer::Partition,
+        response: fetch_response::Partition,
         now: Instant,
     ) -> bool {
-        self.is_asked = false;
+        self.is_in_flight = false;
         let Next::At(offset) = self.next else { return false };
-        if answer.error != 0 {
-            return self.failed(key, offset, &answer, now);
+        if response.error != 0 {
+            return self.failed(key, offset, &response, now);
         }
         self.not_before = None;
-        if let Some(end) = answer.diverges_at {
+        if let Some(end) = response.diverges_at {
             self.diverged(key, offset, end, now);
             return false;
         }
-        if let Some(node) = answer.replica {
+        if let Some(node) = response.replica {
             self.replica = Some((node, now + REPLICA_FOR));
             return false;
         }
         self.backoff.succeeded();
         self.waiting_since = None;
         self.last_error = None;
-        let extent = extent(&answer.records);
+        let extent = extent(&response.records);
         let next = extent.next.unwrap_or(offset).max(offset);
         if self.epochs.last() == Some(extent.leader_epoch) {
             self.epochs.record(offset..next, extent.leader_epoch);
         } else {
-            record_epochs(&answer.records, &mut self.epochs);
+            record_epochs(&response.records, &mut self.epochs);
         }
-        if extent.next.is_some() || extent.is_damaged {
+        if extent.next.is_some() || extent.is_corrupt {
             self.served += 1;
             self.chunks
-                .push_back(Chunk::new(answer.records, offset, answer.aborted));
+                .push_back(Chunk::new(response.records, offset, response.aborted));
         }
         if extent.next.is_some() {
             self.next = Next::At(next);
             self.last_epoch = extent.leader_epoch;
         }
-        self.is_damaged = extent.is_damaged;
+        self.is_corrupt = extent.is_corrupt;
         let end = match isolation {
-            Isolation::ReadCommitted if answer.last_stable_offset >= 0 => answer.last_stable_offset,
-            _ => answer.high_watermark,
+            Isolation::ReadCommitted if response.last_stable_offset >= 0 => response.last_stable_offset,
+            _ => response.high_watermark,
         };
         self.log_end = Some(end);
-        self.end = (next >= end && !self.is_damaged).then_some(next);
+        self.end = (next >= end && !self.is_corrupt).then_some(next);
         false
     }
 
@@ -339,30 +344,36 @@ impl Assigned {
         }
     }
 
-    fn failed(&mut self, key: &TopicPartition, offset: i64, answer: &answer::Partition, now: Instant) -> bool {
+    fn failed(
+        &mut self,
+        key: &TopicPartition,
+        offset: i64,
+        response: &fetch_response::Partition,
+        now: Instant,
+    ) -> bool {
         let from_replica = self.replica.is_some();
         let is_repeated = self.last_error.is_some();
-        let error = describe("Fetch", answer.error);
+        let error = describe("Fetch", response.error);
         self.retry(error.clone(), now);
-        match remedy(answer.error) {
+        match error_action(response.error) {
             // A follower may lag, or have a later log start offset.
-            ErrorAction::NoSuchOffset if from_replica => false,
+            ErrorAction::OutOfRange if from_replica => false,
             // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
-            ErrorAction::NoSuchOffset if self.last_epoch >= 0 => {
+            ErrorAction::OutOfRange if self.last_epoch >= 0 => {
                 if is_repeated {
                     self.last_epoch = -1;
                 }
                 true
             }
-            ErrorAction::NoSuchOffset => {
-                self.fail(out_of_range(key, offset, answer.log_start, answer.high_watermark));
+            ErrorAction::OutOfRange => {
+                self.fail(out_of_range(key, offset, response.log_start, response.high_watermark));
                 false
             }
-            ErrorAction::GiveUp => {
-                self.fail(refused(key, answer.error));
+            ErrorAction::Fail => {
+                self.fail(rejected(key, response.error));
                 false
             }
-            ErrorAction::LookAgain => true,
+            ErrorAction::RefreshMetadata => true,
             ErrorAction::Wait => {
                 let (topic, partition) = (&*key.topic, key.partition);
                 if let Some(left_out) = repeated::left_out(&format!("{topic} {error}")) {
@@ -386,15 +397,15 @@ impl Assigned {
                 Ok(None) => {
                     self.chunks.pop_front();
                 }
-                Err(damage) => return self.damaged(key, &damage),
+                Err(corruption) => return self.corrupt_batch(key, &corruption),
             }
         }
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
         match self.end.take() {
-            Some(position) if self.told_end != Some(position) => {
-                self.told_end = Some(position);
+            Some(position) if self.reported_end != Some(position) => {
+                self.reported_end = Some(position);
                 self.position = position;
                 Ok(Fetched::End { position })
             }
@@ -409,15 +420,15 @@ impl Assigned {
     }
 
     /// Rewinds to the caller's position to fetch the batch again. Returns an error if the corruption persists.
-    fn damaged(&mut self, key: &TopicPartition, damage: &Corruption) -> Result<Fetched> {
+    fn corrupt_batch(&mut self, key: &TopicPartition, corruption: &Corruption) -> Result<Fetched> {
         self.chunks.clear();
         self.end = None;
-        self.is_damaged = false;
+        self.is_corrupt = false;
         self.next = Next::At(self.position);
         self.last_epoch = -1;
         self.attempts += 1;
-        let error = damaged(key, damage);
-        if damage.is_final || self.attempts >= ATTEMPTS {
+        let error = corrupt_batch(key, corruption);
+        if corruption.is_final || self.attempts >= ATTEMPTS {
             self.attempts = 0;
             return Err(error);
         }

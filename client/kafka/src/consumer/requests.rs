@@ -12,13 +12,13 @@ use kafka_protocol::messages::{
 use millstream_cluster::{Isolation, TopicPartition};
 use uuid::Uuid;
 
-use super::{Settings, answer::WITH_IDS};
+use super::{Settings, fetch_response::WITH_IDS};
 use crate::connection::metadata::topic_name;
 
 /// Version 13 and later identify topics by ID.
 const FETCH: (i16, i16) = (4, 17);
 /// The first version in which the broker detects log divergence.
-pub(super) const COMPARES_LOGS: i16 = 12;
+pub(super) const WITH_DIVERGENCE_CHECK: i16 = 12;
 pub(super) const LIST_OFFSETS: (i16, i16) = (2, 9);
 
 /// A partition in a request, kept to match it with the response.
@@ -34,14 +34,14 @@ pub(super) struct FetchPosition {
 }
 
 /// Groups adjacent partitions of the same topic, keeping their order.
-fn by_topic(asked: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition]> {
-    asked.chunk_by(|a, b| a.partition.topic == b.partition.topic)
+fn by_topic(requested: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition]> {
+    requested.chunk_by(|a, b| a.partition.topic == b.partition.topic)
 }
 
 /// Returns the versions of Fetch that can name these topics. Brokers offer Fetch by ID even while their
 /// `inter.broker.protocol.version` is too old for topics to have one.
-pub(super) fn fetch_versions(asked: &[FetchPosition]) -> (i16, i16) {
-    if asked.iter().any(|asked| asked.topic_id.is_nil()) {
+pub(super) fn fetch_versions(requested: &[FetchPosition]) -> (i16, i16) {
+    if requested.iter().any(|requested| requested.topic_id.is_nil()) {
         (FETCH.0, WITH_IDS - 1)
     } else {
         FETCH
@@ -49,21 +49,21 @@ pub(super) fn fetch_versions(asked: &[FetchPosition]) -> (i16, i16) {
 }
 
 pub(super) fn fetch(
-    asked: &[FetchPosition],
+    requested: &[FetchPosition],
     isolation: Isolation,
     settings: &Settings,
     partition_bytes: usize,
     wait: Duration,
 ) -> FetchRequest {
     let bytes = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
-    let topics = by_topic(asked).filter_map(|partitions| {
+    let topics = by_topic(requested).filter_map(|partitions| {
         let first = partitions.first()?;
-        let partitions = partitions.iter().map(|asked| {
+        let partitions = partitions.iter().map(|requested| {
             FetchPartition::default()
-                .with_partition(asked.partition.partition)
-                .with_current_leader_epoch(asked.leader_epoch)
-                .with_fetch_offset(asked.offset)
-                .with_last_fetched_epoch(asked.last_epoch)
+                .with_partition(requested.partition.partition)
+                .with_current_leader_epoch(requested.leader_epoch)
+                .with_fetch_offset(requested.offset)
+                .with_last_fetched_epoch(requested.last_epoch)
                 .with_log_start_offset(-1)
                 .with_partition_max_bytes(bytes(partition_bytes))
         });
@@ -76,7 +76,7 @@ pub(super) fn fetch(
         .with_replica_id(BrokerId(-1))
         .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
         .with_min_bytes(settings.min_bytes)
-        .with_max_bytes(bytes(settings.answer_bytes))
+        .with_max_bytes(bytes(settings.response_bytes))
         .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
         // Do not create a fetch session.
         .with_session_epoch(-1)
@@ -85,19 +85,19 @@ pub(super) fn fetch(
 }
 
 /// Clears the last fetched epochs, for brokers that cannot check them.
-pub(super) fn leave_out_epochs(request: &mut FetchRequest) {
+pub(super) fn clear_epochs(request: &mut FetchRequest) {
     let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     partitions.for_each(|partition| partition.last_fetched_epoch = -1);
 }
 
-pub(super) fn list_offsets(asked: &[FetchPosition], isolation: Isolation) -> ListOffsetsRequest {
-    let topics = by_topic(asked).filter_map(|partitions| {
+pub(super) fn list_offsets(requested: &[FetchPosition], isolation: Isolation) -> ListOffsetsRequest {
+    let topics = by_topic(requested).filter_map(|partitions| {
         let first = partitions.first()?;
-        let partitions = partitions.iter().map(|asked| {
+        let partitions = partitions.iter().map(|requested| {
             ListOffsetsPartition::default()
-                .with_partition_index(asked.partition.partition)
-                .with_current_leader_epoch(asked.leader_epoch)
-                .with_timestamp(asked.offset)
+                .with_partition_index(requested.partition.partition)
+                .with_current_leader_epoch(requested.leader_epoch)
+                .with_timestamp(requested.offset)
         });
         let topic = ListOffsetsTopic::default().with_name(topic_name(&first.partition.topic));
         Some(topic.with_partitions(partitions.collect()))

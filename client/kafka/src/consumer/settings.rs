@@ -5,10 +5,10 @@ use millstream_cluster::Result;
 use crate::connection::{Properties, errors::fatal};
 
 /// The largest value that the protocol can encode.
-const MOST: usize = i32::MAX as usize;
+const MAX_VALUE: usize = i32::MAX as usize;
 
 /// Well below the request timeout.
-const LONGEST_WAIT_MS: usize = 5_000;
+const MAX_WAIT_MS: usize = 5_000;
 
 /// The defaults minimize the cost for 100-byte records, and bound the memory for many partitions.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Settings {
     /// The fetch size per partition. As much again may be buffered.
     pub(super) partition_bytes: usize,
     /// The maximum size of a response.
-    pub(super) answer_bytes: usize,
+    pub(super) response_bytes: usize,
     /// The memory limit for responses with unconsumed records. Above it, only partitions with an empty buffer are
     /// fetched.
     pub(super) budget: usize,
@@ -33,7 +33,7 @@ impl Default for Settings {
             wait_ms: 500,
             min_bytes: 1,
             partition_bytes: 1 << 20,
-            answer_bytes: 4 << 20,
+            response_bytes: 4 << 20,
             budget: 64 << 20,
             rack: StrBytes::default(),
         }
@@ -53,26 +53,26 @@ impl Settings {
     /// # Errors
     /// `Fatal` for a value that is not a number or is out of range.
     pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
-        let number = |name: &str, least: usize, default: usize| {
+        let number = |name: &str, min: usize, default: usize| {
             let Some(value) = properties.of("consumer.", name) else {
                 return Ok(default);
             };
             let parsed = value.trim().parse::<usize>().ok();
-            let number = parsed.filter(|number| (least..=MOST).contains(number));
-            number.ok_or_else(|| fatal(0, format!("{name} is not a number from {least} to {MOST}")))
+            let number = parsed.filter(|number| (min..=MAX_VALUE).contains(number));
+            number.ok_or_else(|| fatal(0, format!("{name} is not a number from {min} to {MAX_VALUE}")))
         };
         let default = Self::default();
         // librdkafka also calls this `fetch.message.max.bytes`.
         let partition_bytes = number("max.partition.fetch.bytes", 1024, default.partition_bytes)?;
         let wait_ms = number("fetch.wait.max.ms", 0, default.wait_ms as usize)?;
-        if wait_ms > LONGEST_WAIT_MS {
-            tracing::warn!("fetch.wait.max.ms (fetch.max.wait.ms) is limited to {LONGEST_WAIT_MS}");
+        if wait_ms > MAX_WAIT_MS {
+            tracing::warn!("fetch.wait.max.ms (fetch.max.wait.ms) is limited to {MAX_WAIT_MS}");
         }
         Ok(Self {
-            wait_ms: wait_ms.min(LONGEST_WAIT_MS) as i32,
+            wait_ms: wait_ms.min(MAX_WAIT_MS) as i32,
             min_bytes: number("fetch.min.bytes", 1, default.min_bytes as usize)? as i32,
             partition_bytes: number("fetch.message.max.bytes", 1024, partition_bytes)?,
-            answer_bytes: number("fetch.max.bytes", 1024, default.answer_bytes)?,
+            response_bytes: number("fetch.max.bytes", 1024, default.response_bytes)?,
             budget: number("queued.max.messages.kbytes", 1, default.budget >> 10)? << 10,
             rack: properties
                 .of("consumer.", "client.rack")
@@ -86,7 +86,7 @@ mod tests {
     use super::{Properties, Settings};
 
     #[test]
-    fn what_is_set_for_consumers_goes_first_and_wrong_values_are_named() {
+    fn consumer_prefix_takes_precedence_and_invalid_values_are_named() {
         let pairs = |pairs: &[(&str, &str)]| {
             pairs
                 .iter()

@@ -13,8 +13,8 @@ use millstream_cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicId, 
 use uuid::Uuid;
 
 use super::{
-    answer::{Partition, Response},
     error_code_tests::topic,
+    fetch_response::{Partition, Response},
     partition::{Assigned, Next},
 };
 use crate::{
@@ -30,7 +30,7 @@ pub(super) fn key() -> TopicPartition {
 }
 
 /// Builds a response for a log that ends at `end`.
-fn answer(batches: &[Batch], end: i64) -> Partition {
+fn partition_response(batches: &[Batch], end: i64) -> Partition {
     Partition {
         index: 3,
         error: 0,
@@ -44,10 +44,10 @@ fn answer(batches: &[Batch], end: i64) -> Partition {
     }
 }
 
-pub(super) fn refusal(error: i16) -> Partition {
+pub(super) fn error_response(error: i16) -> Partition {
     Partition {
         error,
-        ..answer(&[], 50)
+        ..partition_response(&[], 50)
     }
 }
 
@@ -64,10 +64,10 @@ impl Reader {
         }
     }
 
-    fn answered(&mut self, answer: Partition) -> bool {
-        self.assigned.is_asked = true;
+    fn handle_response(&mut self, response: Partition) -> bool {
+        self.assigned.is_in_flight = true;
         self.assigned
-            .answered(&key(), Isolation::ReadCommitted, answer, self.now)
+            .handle_response(&key(), Isolation::ReadCommitted, response, self.now)
     }
 
     /// Returns the number of records, the negated end offset, or `None`.
@@ -82,21 +82,21 @@ impl Reader {
 }
 
 #[test]
-fn the_end_is_told_once_and_never_in_front_of_records() {
+fn end_is_reported_once_and_after_the_records() {
     let mut reader = Reader::at(0);
-    reader.answered(answer(&[batch(0, &["a", "b"])], 2));
-    reader.answered(answer(&[batch(2, &["c"])], 3));
+    reader.handle_response(partition_response(&[batch(0, &["a", "b"])], 2));
+    reader.handle_response(partition_response(&[batch(2, &["c"])], 3));
     let taken: Vec<_> = (0..4).map(|_| reader.take(10).unwrap()).collect();
     assert_eq!(taken, [Some(2), Some(1), Some(-3), None]);
-    reader.answered(answer(&[], 3));
+    reader.handle_response(partition_response(&[], 3));
     assert_eq!(reader.take(10).unwrap(), None, "told before");
-    reader.answered(answer(&[batch(3, &["d"])], 5));
+    reader.handle_response(partition_response(&[batch(3, &["d"])], 5));
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
         (Some(1), None),
         "there is more"
     );
-    reader.answered(answer(&[batch(4, &["e"])], 5));
+    reader.handle_response(partition_response(&[batch(4, &["e"])], 5));
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
         (Some(1), Some(-5))
@@ -104,12 +104,12 @@ fn the_end_is_told_once_and_never_in_front_of_records() {
 }
 
 #[test]
-fn what_is_not_taken_is_not_asked_for_again() {
+fn partition_with_a_full_buffer_is_not_fetched() {
     let mut reader = Reader::at(0);
     let bytes = batch(0, &["a", "b"]).bytes().len();
-    reader.answered(answer(&[batch(0, &["a", "b"])], 9));
+    reader.handle_response(partition_response(&[batch(0, &["a", "b"])], 9));
     assert!(reader.assigned.is_wanted(bytes), "one answer ahead");
-    reader.answered(answer(&[batch(2, &["c", "d"])], 9));
+    reader.handle_response(partition_response(&[batch(2, &["c", "d"])], 9));
     assert!(!reader.assigned.is_wanted(bytes));
     reader.take(1).unwrap();
     assert!(reader.assigned.is_wanted(bytes));
@@ -117,25 +117,25 @@ fn what_is_not_taken_is_not_asked_for_again() {
 }
 
 #[test]
-fn a_damaged_batch_is_asked_for_again_and_never_passed_over() {
+fn corrupt_batch_is_refetched_and_never_skipped() {
     let mut reader = Reader::at(0);
-    let damaged = |from: i64| {
-        let mut answer = answer(&[batch(0, &["a"]), batch(1, &["b"])], 2);
-        let mut bytes = answer.records.to_vec();
+    let corrupt = |from: i64| {
+        let mut response = partition_response(&[batch(0, &["a"]), batch(1, &["b"])], 2);
+        let mut bytes = response.records.to_vec();
         *bytes.last_mut().unwrap() ^= 1;
-        answer.records = if from == 0 {
+        response.records = if from == 0 {
             bytes.into()
         } else {
             Bytes::from(bytes).slice(batch(0, &["a"]).bytes().len()..)
         };
-        answer
+        response
     };
-    reader.answered(damaged(0));
+    reader.handle_response(corrupt(0));
     assert_eq!(reader.take(10).unwrap(), Some(1));
     for _ in 0..2 {
         assert_eq!(reader.take(10).unwrap(), None);
         assert_eq!(reader.assigned.next, Next::At(1));
-        reader.answered(damaged(1));
+        reader.handle_response(corrupt(1));
     }
     let error = reader.take(10).unwrap_err();
     assert_eq!(error.class, ErrorClass::Fatal);
@@ -146,7 +146,7 @@ fn a_damaged_batch_is_asked_for_again_and_never_passed_over() {
         "{error}"
     );
     assert_eq!(reader.assigned.next, Next::At(1));
-    reader.answered(answer(&[batch(1, &["b"])], 2));
+    reader.handle_response(partition_response(&[batch(1, &["b"])], 2));
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
         (Some(1), Some(-2)),
@@ -155,9 +155,9 @@ fn a_damaged_batch_is_asked_for_again_and_never_passed_over() {
 }
 
 #[test]
-fn offsets_that_are_gone_are_for_the_caller_to_decide() {
+fn missing_offsets_are_reported_to_the_caller() {
     let mut reader = Reader::at(70);
-    assert!(!reader.answered(refusal(1)));
+    assert!(!reader.handle_response(error_response(1)));
     assert!(!reader.assigned.is_wanted(100), "not before it is told");
     let error = reader.take(10).unwrap_err();
     assert_eq!((error.class, error.partition), (ErrorClass::Corrupted, Some(key())));
@@ -170,36 +170,36 @@ fn offsets_that_are_gone_are_for_the_caller_to_decide() {
     let mut reader = Reader::at(70);
     let cut = Partition {
         diverges_at: Some(60),
-        ..answer(&[], 65)
+        ..partition_response(&[], 65)
     };
-    reader.answered(cut);
+    reader.handle_response(cut);
     let error = reader.take(10).unwrap_err();
     assert_eq!(error.class, ErrorClass::Corrupted);
     assert!(error.message.contains("cut at 60"), "{error}");
 }
 
 #[test]
-fn a_nearer_replica_is_read_until_it_refuses() {
+fn preferred_replica_is_used_until_it_fails() {
     let mut reader = Reader::at(7);
     let nearer = Partition {
         replica: Some(2),
-        ..answer(&[], 50)
+        ..partition_response(&[], 50)
     };
-    reader.answered(nearer);
+    reader.handle_response(nearer);
     assert_eq!(reader.assigned.replica(reader.now), Some(2));
     assert_eq!(
         reader.assigned.replica(reader.now + Duration::from_secs(301)),
         None,
         "the leader is asked for a better one"
     );
-    reader.answered(refusal(1));
+    reader.handle_response(error_response(1));
     assert_eq!(reader.assigned.replica(reader.now), None);
     assert_eq!(reader.take(10).unwrap(), None, "it may only have been behind");
-    assert!(reader.answered(refusal(6)), "somebody else leads");
+    assert!(reader.handle_response(error_response(6)), "somebody else leads");
 }
 
 #[test]
-fn an_answer_is_read_in_each_version() {
+fn decodes_fetch_versions_11_to_17() {
     let partition = PartitionData::default()
         .with_partition_index(3)
         .with_high_watermark(50)
@@ -225,13 +225,13 @@ fn an_answer_is_read_in_each_version() {
         response.encode(&mut bytes, version).unwrap();
         let mut bytes = bytes.freeze();
         let whole = bytes.clone();
-        let answer = Response::read(&mut bytes, version).unwrap();
+        let response = Response::read(&mut bytes, version).unwrap();
         assert_eq!(
-            (bytes.len(), answer.throttle_ms, answer.topics.len()),
+            (bytes.len(), response.throttle_ms, response.topics.len()),
             (0, 5, 1),
             "{version}"
         );
-        let topic = &answer.topics[0];
+        let topic = &response.topics[0];
         match version {
             11 | 12 => assert_eq!(topic.name.as_deref(), Some("orders")),
             _ => assert_eq!(topic.id, Uuid::from_u128(9)),
@@ -256,7 +256,7 @@ fn an_answer_is_read_in_each_version() {
 }
 
 #[test]
-fn a_response_is_read_in_the_versions_before_read_replicas() {
+fn decodes_fetch_versions_4_to_10() {
     for version in 4..=10 {
         let partition = PartitionData::default()
             .with_last_stable_offset(40)
@@ -279,13 +279,13 @@ fn a_response_is_read_in_the_versions_before_read_replicas() {
 }
 
 #[test]
-fn the_decoder_of_fetch_answers_survives_everything() {
-    decode_everything("fetch-answer", |bytes| {
+fn fetch_decoder_never_panics() {
+    decode_everything("fetch-response", |bytes| {
         for version in [4, 6, 11, 12, 17] {
-            let Ok(answer) = Response::read(&mut Bytes::copy_from_slice(bytes), version) else {
+            let Ok(response) = Response::read(&mut Bytes::copy_from_slice(bytes), version) else {
                 continue;
             };
-            let partitions: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();
+            let partitions: usize = response.topics.iter().map(|topic| topic.partitions.len()).sum();
             assert!(partitions <= bytes.len());
         }
     });
@@ -296,9 +296,9 @@ fn a_diverging_epoch_is_a_truncation_only_if_it_ends_below_the_position() {
     for (end, code) in [(9, Some(ClusterError::LOG_TRUNCATED)), (10, None), (11, None)] {
         let mut reader = Reader::at(10);
         reader.assigned.last_epoch = 4;
-        reader.answered(Partition {
+        reader.handle_response(Partition {
             diverges_at: Some(end),
-            ..answer(&[], 20)
+            ..partition_response(&[], 20)
         });
         assert_eq!(reader.take(10).err().map(|error| error.code), code, "end {end}");
         assert_eq!(reader.assigned.last_epoch == -1, code.is_none());
@@ -306,15 +306,15 @@ fn a_diverging_epoch_is_a_truncation_only_if_it_ends_below_the_position() {
 }
 
 #[test]
-fn a_follower_that_is_behind_is_no_truncation() {
+fn lagging_follower_is_not_a_truncation() {
     let mut reader = Reader::at(10);
-    reader.answered(Partition {
+    reader.handle_response(Partition {
         replica: Some(2),
-        ..answer(&[], 20)
+        ..partition_response(&[], 20)
     });
-    reader.answered(Partition {
+    reader.handle_response(Partition {
         diverges_at: Some(8),
-        ..answer(&[], 8)
+        ..partition_response(&[], 8)
     });
     assert_eq!(
         (reader.take(10).unwrap(), reader.assigned.replica(reader.now)),
@@ -326,10 +326,10 @@ fn a_follower_that_is_behind_is_no_truncation() {
 fn only_two_different_topic_ids_mean_a_recreated_topic() {
     let Reader { mut assigned, now } = Reader::at(7);
     for (id, known) in [(0, 0), (9, 9), (0, 9), (9, 9)] {
-        assert!(assigned.described(&key(), &topic(id, 0), now).unwrap());
+        assert!(assigned.check_metadata(&key(), &topic(id, 0), now).unwrap());
         assert_eq!(assigned.topic_id, TopicId::new(known));
     }
-    let error = assigned.described(&key(), &topic(8, 0), now).unwrap_err();
+    let error = assigned.check_metadata(&key(), &topic(8, 0), now).unwrap_err();
     assert_eq!(
         (error.class, error.code),
         (ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED)
@@ -339,9 +339,9 @@ fn only_two_different_topic_ids_mean_a_recreated_topic() {
 #[test]
 fn a_follower_without_a_connection_is_avoided_for_a_while() {
     let mut reader = Reader::at(7);
-    reader.answered(Partition {
+    reader.handle_response(Partition {
         replica: Some(2),
-        ..answer(&[], 50)
+        ..partition_response(&[], 50)
     });
     let Reader { mut assigned, now } = reader;
     let at = |seconds| now + Duration::from_secs(seconds);
@@ -358,14 +358,14 @@ fn an_epoch_that_the_leader_cannot_look_up_does_not_put_the_offset_out_of_range(
     let mut reader = Reader::at(7);
     reader.assigned.validate(2, 4);
     for epoch_of_the_retry in [4, -1] {
-        reader.answered(refusal(1));
+        reader.handle_response(error_response(1));
         assert_eq!(
             (reader.take(10).unwrap(), reader.assigned.last_epoch),
             (None, epoch_of_the_retry)
         );
     }
-    reader.answered(answer(&[batch(7, &["a"])], 9));
-    reader.answered(answer(&[batch(8, &["b"])], 9));
+    reader.handle_response(partition_response(&[batch(7, &["a"])], 9));
+    reader.handle_response(partition_response(&[batch(8, &["b"])], 9));
     let epochs = [6, 7, 8, 9, 10].map(|position| reader.assigned.epochs.below(position));
     assert_eq!(epochs, [None, Some(4), Some(5), Some(5), None]);
 }

@@ -23,7 +23,7 @@ use crate::{
 /// The time allowed for a join or sync beyond the rebalance timeout.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long a cancelled first join waits for its member ID, which the broker returns immediately.
-const NAMING: Duration = Duration::from_secs(1);
+const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Responses with the numbers of their requests.
 type Responses = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
@@ -31,7 +31,7 @@ type Responses = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
 /// The caller's handle to the member task.
 pub(crate) struct WireMember {
     requests: mpsc::UnboundedSender<(u64, ClassicRequest)>,
-    answers: Responses,
+    responses: Responses,
     /// The number of the latest request. Responses to earlier ones are discarded.
     number: u64,
     // Keeps the I/O thread alive.
@@ -41,25 +41,25 @@ pub(crate) struct WireMember {
 impl WireMember {
     pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
         let (requests, inbox) = mpsc::unbounded_channel();
-        let answers = Responses::default();
+        let responses = Responses::default();
         let member = Member {
             coordinator: Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id),
-            patience: GRACE,
+            rebalance_timeout: GRACE,
             member_id: String::new(),
         };
-        shared.spawn(serve(member, inbox, answers.clone(), waker));
+        shared.spawn(serve(member, inbox, responses.clone(), waker));
         Self {
             requests,
-            answers,
+            responses,
             number: 0,
             _shared: shared,
         }
     }
 }
 
-fn deliver(answers: &Responses, number: u64, answer: Result<ClassicResponse>) {
-    let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-    answers.push_back((number, answer));
+fn deliver(responses: &Responses, number: u64, response: Result<ClassicResponse>) {
+    let mut responses = responses.lock().unwrap_or_else(PoisonError::into_inner);
+    responses.push_back((number, response));
 }
 
 impl ClassicMember for WireMember {
@@ -67,15 +67,15 @@ impl ClassicMember for WireMember {
         self.number += 1;
         if self.requests.send((self.number, request)).is_err() {
             let error = fatal(0, "the Kafka client thread has stopped".into());
-            deliver(&self.answers, self.number, Err(error));
+            deliver(&self.responses, self.number, Err(error));
         }
     }
 
     fn poll(&mut self) -> Option<Result<ClassicResponse>> {
-        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((number, answer)) = answers.pop_front() {
+        let mut responses = self.responses.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some((number, response)) = responses.pop_front() {
             if number == self.number {
-                return Some(answer);
+                return Some(response);
             }
         }
         None
@@ -85,38 +85,38 @@ impl ClassicMember for WireMember {
 async fn serve(
     mut member: Member,
     mut inbox: mpsc::UnboundedReceiver<(u64, ClassicRequest)>,
-    answers: Responses,
+    responses: Responses,
     waker: Arc<dyn Waker>,
 ) {
     let mut next = inbox.recv().await;
     while let Some((number, request)) = next {
         // A leave is never cancelled, not even when the client is dropped.
         let leaves = matches!(request, ClassicRequest::Leave(_));
-        let is_nameless = is_nameless(&request);
-        let mut overtaking = None;
-        let answer = {
-            let answer = member.answer(request);
-            tokio::pin!(answer);
+        let is_first_join = is_first_join(&request);
+        let mut preempting = None;
+        let response = {
+            let response = member.respond(request);
+            tokio::pin!(response);
             select! {
                 biased;
-                answer = &mut answer => Some(answer),
+                response = &mut response => Some(response),
                 other = inbox.recv(), if !leaves => {
                     // The broker is about to assign a member ID, without which the member cannot leave the group.
-                    if is_nameless && other.is_some() {
-                        let _ = timeout(NAMING, answer).await;
+                    if is_first_join && other.is_some() {
+                        let _ = timeout(MEMBER_ID_TIMEOUT, response).await;
                     }
-                    overtaking = Some(other);
+                    preempting = Some(other);
                     None
                 }
             }
         };
-        if let Some(answer) = answer {
-            deliver(&answers, number, answer);
+        if let Some(response) = response {
+            deliver(&responses, number, response);
             waker.wake();
         }
-        next = match overtaking {
+        next = match preempting {
             Some(other) => {
-                member.coordinator.hang_up();
+                member.coordinator.disconnect();
                 other
             }
             None => inbox.recv().await,
@@ -124,11 +124,11 @@ async fn serve(
     }
 }
 
-fn is_nameless(request: &ClassicRequest) -> bool {
-    matches!(request, ClassicRequest::Join(join) if is_nobody(&join.identity))
+fn is_first_join(request: &ClassicRequest) -> bool {
+    matches!(request, ClassicRequest::Join(join) if is_anonymous(&join.identity))
 }
 
-fn is_nobody(identity: &ClassicIdentity) -> bool {
+fn is_anonymous(identity: &ClassicIdentity) -> bool {
     identity.member_id.is_empty() && identity.instance_id.is_none()
 }
 
@@ -136,22 +136,22 @@ fn is_nobody(identity: &ClassicIdentity) -> bool {
 struct Member {
     coordinator: Coordinator,
     /// The timeout of JoinGroup and SyncGroup, which wait for other members.
-    patience: Duration,
+    rebalance_timeout: Duration,
     /// The latest member ID from the broker. The caller may not have received it.
     member_id: String,
 }
 
 impl Member {
-    async fn answer(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
-        let mut answer = self.attempt(request).await;
-        self.coordinator.heed(&mut answer);
-        match &answer {
+    async fn respond(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
+        let mut response = self.attempt(request).await;
+        self.coordinator.observe(&mut response);
+        match &response {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
             Ok(ClassicResponse::Joined(group)) => self.member_id.clone_from(&group.member_id),
             Ok(ClassicResponse::Left) => self.member_id.clear(),
             _ => {}
         }
-        answer
+        response
     }
 
     async fn attempt(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
@@ -159,35 +159,39 @@ impl Member {
         match request {
             ClassicRequest::Join(join) => {
                 let rebalance = u64::try_from(join.rebalance_timeout_ms).unwrap_or_default();
-                self.patience = Duration::from_millis(rebalance) + GRACE;
+                self.rebalance_timeout = Duration::from_millis(rebalance) + GRACE;
                 let request = codec::join_request(&group_id, &join);
                 let connection = self.coordinator.connection().await?;
-                let answer = connection.request_within(self.patience, &request, codec::JOIN).await?;
-                codec::joined(&group_id, &join, answer)
+                let response = connection
+                    .request_within(self.rebalance_timeout, &request, codec::JOIN)
+                    .await?;
+                codec::joined(&group_id, &join, response)
             }
             ClassicRequest::Sync(sync) => {
                 let request = codec::sync_request(&group_id, &sync);
                 let connection = self.coordinator.connection().await?;
-                let answer = connection.request_within(self.patience, &request, codec::SYNC).await?;
-                codec::synced(&group_id, &sync, &answer)
+                let response = connection
+                    .request_within(self.rebalance_timeout, &request, codec::SYNC)
+                    .await?;
+                codec::synced(&group_id, &sync, &response)
             }
             ClassicRequest::Beat(identity) => {
-                let request = codec::beat_request(&group_id, &identity);
+                let request = codec::heartbeat_request(&group_id, &identity);
                 let connection = self.coordinator.connection().await?;
-                let answer = connection.request(&request, codec::BEAT).await?;
-                codec::beaten(&group_id, &identity, &answer)
+                let response = connection.request(&request, codec::HEARTBEAT).await?;
+                codec::heartbeat_response(&group_id, &identity, &response)
             }
             ClassicRequest::Leave(mut identity) => {
-                if is_nobody(&identity) {
+                if is_anonymous(&identity) {
                     identity.member_id.clone_from(&self.member_id);
                 }
-                if is_nobody(&identity) {
+                if is_anonymous(&identity) {
                     return Ok(ClassicResponse::Left);
                 }
                 let request = codec::leave_request(&group_id, &identity);
                 let connection = self.coordinator.connection().await?;
-                let answer = connection.request(&request, codec::LEAVE).await?;
-                codec::left(&group_id, &identity, &answer)
+                let response = connection.request(&request, codec::LEAVE).await?;
+                codec::left(&group_id, &identity, &response)
             }
             _ => Err(fatal(0, "unsupported classic group request".into())),
         }

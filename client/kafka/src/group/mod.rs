@@ -17,7 +17,7 @@ use millstream_cluster::{
 use tokio::sync::mpsc;
 
 use crate::{
-    admin::groups::{committed, described},
+    admin::groups::{committed, describe_streams_group},
     connection::{
         Connection, Shared,
         errors::{fatal, malformed},
@@ -37,7 +37,7 @@ type Endpoints = Arc<Mutex<Option<Vec<QueryEndpoint>>>>;
 /// The caller's handle to the group task.
 pub(crate) struct WireGroup {
     requests: mpsc::UnboundedSender<(RequestId, GroupRequest)>,
-    answers: Responses,
+    responses: Responses,
     endpoints: Endpoints,
     next_id: u64,
     // Keeps the I/O thread alive.
@@ -47,24 +47,24 @@ pub(crate) struct WireGroup {
 impl WireGroup {
     pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
         let (requests, mut inbox) = mpsc::unbounded_channel();
-        let answers = Responses::default();
-        let accumulator = answers.clone();
+        let responses = Responses::default();
+        let completed = responses.clone();
         let endpoints = Endpoints::default();
-        let heard = endpoints.clone();
+        let latest_endpoints = endpoints.clone();
         let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
         shared.spawn(async move {
             while let Some((id, request)) = inbox.recv().await {
-                let answer = answer(&mut coordinator, request, &heard).await;
-                accumulator
+                let response = respond(&mut coordinator, request, &latest_endpoints).await;
+                completed
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .push_back((id, answer));
+                    .push_back((id, response));
                 waker.wake();
             }
         });
         Self {
             requests,
-            answers,
+            responses,
             endpoints,
             next_id: 0,
             _shared: shared,
@@ -78,7 +78,7 @@ impl GroupClient for WireGroup {
         self.next_id += 1;
         if self.requests.send((id, request)).is_err() {
             let error = fatal(0, "the Kafka client thread has stopped".into());
-            self.answers
+            self.responses
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .push_back((id, Err(error)));
@@ -87,7 +87,10 @@ impl GroupClient for WireGroup {
     }
 
     fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop_front()
     }
 
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
@@ -95,21 +98,29 @@ impl GroupClient for WireGroup {
     }
 }
 
-async fn answer(coordinator: &mut Coordinator, request: GroupRequest, heard: &Endpoints) -> Result<GroupResponse> {
-    let mut answer = attempt(coordinator, request, heard).await;
-    coordinator.heed(&mut answer);
-    answer
+async fn respond(
+    coordinator: &mut Coordinator,
+    request: GroupRequest,
+    latest_endpoints: &Endpoints,
+) -> Result<GroupResponse> {
+    let mut response = attempt(coordinator, request, latest_endpoints).await;
+    coordinator.observe(&mut response);
+    response
 }
 
-async fn attempt(coordinator: &mut Coordinator, request: GroupRequest, heard: &Endpoints) -> Result<GroupResponse> {
+async fn attempt(
+    coordinator: &mut Coordinator,
+    request: GroupRequest,
+    latest_endpoints: &Endpoints,
+) -> Result<GroupResponse> {
     let group_id = coordinator.group_id.clone();
     let connection = coordinator.connection().await?;
     match request {
-        GroupRequest::Heartbeat(request) => beat(connection, &group_id, &request, heard).await,
+        GroupRequest::Heartbeat(request) => send_heartbeat(connection, &group_id, &request, latest_endpoints).await,
         GroupRequest::CommitOffsets { identity, offsets } => {
             let request = offsets::commit_request(&identity, &offsets);
-            let answer = connection.request(&request, offsets::VERSIONS).await?;
-            offsets::commit_response(&identity.group_id, &answer).map(|()| GroupResponse::CommitOffsets)
+            let response = connection.request(&request, offsets::VERSIONS).await?;
+            offsets::commit_response(&identity.group_id, &response).map(|()| GroupResponse::CommitOffsets)
         }
         GroupRequest::FetchOffsets {
             identity,
@@ -121,18 +132,20 @@ async fn attempt(coordinator: &mut Coordinator, request: GroupRequest, heard: &E
             offsets.map(GroupResponse::FetchOffsets)
         }
         GroupRequest::DescribeMember { member_id } => {
-            let members = described(connection, &group_id).await?.map(|group| group.members);
+            let members = describe_streams_group(connection, &group_id)
+                .await?
+                .map(|group| group.members);
             let found = members.into_iter().flatten().find(|member| member.id == member_id);
             Ok(GroupResponse::Member(found.map(|member| member.description)))
         }
     }
 }
 
-async fn beat(
+async fn send_heartbeat(
     connection: &mut Connection,
     group_id: &str,
     request: &HeartbeatRequest,
-    heard: &Endpoints,
+    latest_endpoints: &Endpoints,
 ) -> Result<GroupResponse> {
     if connection.api_versions.version(heartbeat::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not support StreamsGroupHeartbeat"));
@@ -140,20 +153,20 @@ async fn beat(
     if !connection.api_versions.has_feature("streams.version", 1) {
         return Err(no_streams_groups("feature streams.version is off"));
     }
-    let mut answer = connection
+    let mut response = connection
         .exchange(heartbeat::FRAME, |body| {
             heartbeat::encode_request(group_id, request, body);
             Ok(())
         })
         .await?;
-    let answer = heartbeat::decode_response(&mut answer).map_err(|_| malformed("StreamsGroupHeartbeat"))?;
-    if let Some(endpoints) = answer.endpoints {
-        *heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(endpoints);
+    let response = heartbeat::decode_response(&mut response).map_err(|_| malformed("StreamsGroupHeartbeat"))?;
+    if let Some(endpoints) = response.endpoints {
+        *latest_endpoints.lock().unwrap_or_else(PoisonError::into_inner) = Some(endpoints);
     }
-    match i32::from(answer.error_code) {
-        0 => match may_not_create(group_id, &answer.response) {
+    match i32::from(response.error_code) {
+        0 => match missing_create_acl(group_id, &response.heartbeat) {
             Some(error) => Err(error),
-            None => Ok(GroupResponse::Heartbeat(answer.response)),
+            None => Ok(GroupResponse::Heartbeat(response.heartbeat)),
         },
         UNSUPPORTED_VERSION => Err(no_streams_groups("it returns UNSUPPORTED_VERSION")),
         code => {
@@ -166,7 +179,7 @@ async fn beat(
                 Call::Heartbeat,
                 code,
                 &what,
-                answer.error_message.as_deref(),
+                response.error_message.as_deref(),
             ))
         }
     }
@@ -174,12 +187,12 @@ async fn beat(
 
 /// The coordinator creates internal topics with the member's principal. It reports a missing ACL only in the status of
 /// a successful response, and the group would then wait forever.
-fn may_not_create(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
-    const REFUSAL: &str = "Unauthorized to CREATE on topics ";
+fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
+    const UNAUTHORIZED: &str = "Unauthorized to CREATE on topics ";
     let detail = response
         .status
         .iter()
-        .find_map(|(_, detail)| detail.split_once(REFUSAL));
+        .find_map(|(_, detail)| detail.split_once(UNAUTHORIZED));
     let topics = detail?.1.trim_end_matches('.');
     let what = format!("creating the internal topics of group {group_id} ({topics})");
     Some(broker_error(

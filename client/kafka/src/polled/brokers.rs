@@ -35,7 +35,7 @@ pub(crate) enum Purpose {
     /// A fetch lane. Several fetches may wait concurrently.
     Fetch(u8),
     /// ListOffsets requests.
-    Ask,
+    ListOffsets,
     Produce,
     /// TxnOffsetCommit requests.
     Group,
@@ -46,7 +46,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Event<T> {
     pub(crate) node: i32,
     pub(crate) purpose: Purpose,
-    pub(crate) answer: Response<T>,
+    pub(crate) response: Response<T>,
 }
 
 /// Wakes the owning thread, and records that this client caused the wake-up.
@@ -157,7 +157,7 @@ impl<T> Brokers<T> {
             self.links.len() - 1
         });
         let (_, _, link) = self.links.get_mut(at)?;
-        if link.opens(&self.shared, &self.client_id, address, now) {
+        if link.connect_if_due(&self.shared, &self.client_id, address, now) {
             // The link registers its waker only when it is polled.
             self.waker.wake_by_ref();
         }
@@ -177,7 +177,7 @@ impl<T> Brokers<T> {
     }
 
     /// Returns whether the waker has fired since [`Self::poll`] last returned `None`. Queuing a request does not count.
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn is_notified(&self) -> bool {
         self.notifier.notified.load(Acquire)
     }
 
@@ -200,11 +200,11 @@ impl<T> Brokers<T> {
         for (node, purpose, link) in &mut self.links {
             match link.poll(now, &mut context) {
                 None => {}
-                Some(LinkEvent::Response(answer)) => {
+                Some(LinkEvent::Response(response)) => {
                     return Some(Event {
                         node: *node,
                         purpose: *purpose,
-                        answer,
+                        response,
                     });
                 }
                 Some(LinkEvent::Failed(error)) => {
@@ -224,7 +224,7 @@ impl<T> Brokers<T> {
     }
 
     /// Returns the memory of the large responses that are still referenced. One slice keeps a whole response alive.
-    pub(crate) fn answer_bytes(&self) -> usize {
+    pub(crate) fn response_bytes(&self) -> usize {
         self.frames.alive_bytes()
     }
 

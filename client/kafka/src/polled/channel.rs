@@ -27,9 +27,9 @@ use super::{
 use crate::connection::{ApiVersions, Frame, Parts, Request, errors::retry};
 
 /// How long before its SASL session expires a connection stops taking requests, up to a quarter of the session.
-const BEFORE_THE_END: Duration = Duration::from_secs(30);
+const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 /// The polling interval for a large frame that is arriving without wake-ups.
-const MOMENT: Duration = Duration::from_millis(1);
+const COALESCE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A request that awaits its response.
 struct InFlight<T> {
@@ -60,11 +60,11 @@ pub(crate) struct Channel<T> {
     correlation: i32,
     outgoing: Outgoing,
     incoming: Incoming,
-    unanswered: VecDeque<InFlight<T>>,
+    pending: VecDeque<InFlight<T>>,
     /// When the connection must be replaced, because its SASL session is about to expire.
     ends: Option<Instant>,
     /// The end of the broker's quota throttling.
-    silent_until: Option<Instant>,
+    throttled_until: Option<Instant>,
     /// Timeouts run from here at the earliest: neither throttling nor a frame in transit counts towards them.
     timeouts_from: Instant,
     polled: Instant,
@@ -76,13 +76,13 @@ impl<T> Channel<T> {
     pub(super) fn new(parts: Parts, frames: Arc<Frames>, now: Instant) -> Self {
         let session = parts.session_end.map(|end| end.saturating_duration_since(now));
         Self {
-            ends: session.map(|session| now + (session - BEFORE_THE_END.min(session / 4))),
+            ends: session.map(|session| now + (session - SESSION_EXPIRY_MARGIN.min(session / 4))),
             parts,
             correlation: 0,
             outgoing: Outgoing::default(),
             incoming: Incoming::new(frames),
-            unanswered: VecDeque::new(),
-            silent_until: None,
+            pending: VecDeque::new(),
+            throttled_until: None,
             timeouts_from: now,
             polled: now,
             failure: None,
@@ -95,7 +95,7 @@ impl<T> Channel<T> {
 
     /// Returns the number of requests that await a response.
     pub(crate) fn in_flight(&self) -> usize {
-        self.unanswered.len()
+        self.pending.len()
     }
 
     /// Returns the number of bytes not yet written to the socket.
@@ -116,7 +116,7 @@ impl<T> Channel<T> {
 
     /// Sends nothing before `until`.
     pub(crate) fn throttle_until(&mut self, until: Instant) {
-        self.silent_until = self.silent_until.max(Some(until));
+        self.throttled_until = self.throttled_until.max(Some(until));
         self.timeouts_from = self.timeouts_from.max(until);
     }
 
@@ -154,7 +154,7 @@ impl<T> Channel<T> {
         let mut body = Body::begin(frame, self.correlation, &self.parts.client_id)?;
         write(&mut body)?;
         let queued = Instant::now();
-        self.unanswered.push_back(InFlight {
+        self.pending.push_back(InFlight {
             tag,
             correlation: self.correlation,
             frame,
@@ -171,8 +171,8 @@ impl<T> Channel<T> {
         if self.failure.is_none() {
             match self.exchange(now, context) {
                 Ok(None) => {}
-                Ok(Some(frame)) => match self.answered(frame) {
-                    Ok(answer) => return Some(answer),
+                Ok(Some(frame)) => match self.handle_response(frame) {
+                    Ok(response) => return Some(response),
                     Err(error) => self.fail(error),
                 },
                 Err(error) => {
@@ -181,13 +181,13 @@ impl<T> Channel<T> {
                 }
             }
         }
-        let late = self.deadline().is_some_and(|deadline| deadline <= now);
-        if late && self.failure.is_none() {
+        let timed_out = self.deadline().is_some_and(|deadline| deadline <= now);
+        if timed_out && self.failure.is_none() {
             let message = format!("{} did not answer in time (request.timeout.ms)", self.parts.address);
             self.fail(retry(TIMED_OUT, message));
         }
         let failure = self.failure.as_ref()?;
-        let request = self.unanswered.pop_front()?;
+        let request = self.pending.pop_front()?;
         let mut error = failure.clone();
         if request.begins >= self.outgoing.written() {
             error.code = NOT_SENT;
@@ -201,17 +201,17 @@ impl<T> Channel<T> {
 
     /// Returns when the channel must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let resumes = self.silent_until.filter(|_| self.outgoing.waiting() > 0);
-        let moment = self.incoming.is_quiet().then(|| self.polled + MOMENT);
-        [self.deadline(), resumes, moment].into_iter().flatten().min()
+        let resumes = self.throttled_until.filter(|_| self.outgoing.waiting() > 0);
+        let next_read = self.incoming.is_coalescing().then(|| self.polled + COALESCE_INTERVAL);
+        [self.deadline(), resumes, next_read].into_iter().flatten().min()
     }
 
     fn deadline(&self) -> Option<Instant> {
         let from = self
             .incoming
-            .moved()
-            .map_or(self.timeouts_from, |moved| moved.max(self.timeouts_from));
-        self.unanswered
+            .last_read_at()
+            .map_or(self.timeouts_from, |last_read_at| last_read_at.max(self.timeouts_from));
+        self.pending
             .iter()
             .map(|request| request.queued.max(from) + request.timeout)
             .min()
@@ -228,32 +228,32 @@ impl<T> Channel<T> {
     }
 
     fn exchange(&mut self, now: Instant, context: &mut Context<'_>) -> std::io::Result<Option<Bytes>> {
-        if self.silent_until.is_none_or(|until| until <= now) {
-            self.silent_until = None;
+        if self.throttled_until.is_none_or(|until| until <= now) {
+            self.throttled_until = None;
             let before = self.outgoing.written();
             self.outgoing.write(&mut self.parts.transport, context)?;
             // Only progress on the oldest request counts, because the socket accepts later ones even if the broker is
             // dead.
-            if self.outgoing.written() > before && self.unanswered.get(1).is_none_or(|next| before < next.begins) {
+            if self.outgoing.written() > before && self.pending.get(1).is_none_or(|next| before < next.begins) {
                 self.timeouts_from = self.timeouts_from.max(now);
             }
         }
         self.incoming.read(&mut self.parts.transport, context, now)
     }
 
-    fn answered(&mut self, mut frame: Bytes) -> Result<Response<T>> {
+    fn handle_response(&mut self, mut frame: Bytes) -> Result<Response<T>> {
         let unexpected = || {
             retry(
                 MALFORMED,
                 format!("{} sent a response that matches no request", self.parts.address),
             )
         };
-        let expected = self.unanswered.front().ok_or_else(unexpected)?;
+        let expected = self.pending.front().ok_or_else(unexpected)?;
         let header = ResponseHeader::decode(&mut frame, expected.frame.response_header).map_err(|_| unexpected())?;
         if header.correlation_id != expected.correlation {
             return Err(unexpected());
         }
-        let request = self.unanswered.pop_front().ok_or_else(unexpected)?;
+        let request = self.pending.pop_front().ok_or_else(unexpected)?;
         Ok(Response {
             tag: request.tag,
             version: request.frame.version,
@@ -262,11 +262,11 @@ impl<T> Channel<T> {
     }
 
     fn fail(&mut self, error: ClusterError) {
-        if self.unanswered.is_empty() {
+        if self.pending.is_empty() {
             // Brokers routinely close idle connections.
             tracing::debug!(%error);
         } else {
-            tracing::warn!(%error, requests = self.unanswered.len());
+            tracing::warn!(%error, requests = self.pending.len());
         }
         self.failure = Some(error);
     }

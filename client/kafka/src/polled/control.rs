@@ -30,7 +30,7 @@ const METADATA: (i16, i16) = (4, 13);
 const WITH_EPOCHS: i16 = 9;
 const FIND_COORDINATOR: (i16, i16) = (3, 6);
 /// The refresh interval of metadata that shows no sign of being stale.
-const OLD: Duration = Duration::from_secs(300);
+const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The key type of a FindCoordinator request.
@@ -45,7 +45,7 @@ struct Coordinator {
     of: CoordinatorType,
     key: Arc<str>,
     node: Option<i32>,
-    asked: bool,
+    in_flight: bool,
     not_before: Option<Instant>,
     backoff: Backoff,
 }
@@ -70,8 +70,8 @@ pub(super) struct Control {
     pub(super) version: u64,
     topics: Vec<Arc<str>>,
     /// When the next Metadata request is due, or `None` while one is in flight.
-    ask_at: Option<Instant>,
-    last_asked: Option<Instant>,
+    refresh_at: Option<Instant>,
+    last_refresh: Option<Instant>,
     backoff: Backoff,
     coordinators: Vec<Coordinator>,
     /// The latest error, until it is taken.
@@ -92,8 +92,8 @@ impl Control {
             metadata: Metadata::default(),
             version: 0,
             topics: Vec::new(),
-            ask_at: Some(now),
-            last_asked: None,
+            refresh_at: Some(now),
+            last_refresh: None,
             backoff: Backoff::BROKER,
             coordinators: Vec::new(),
             last_error: None,
@@ -105,7 +105,7 @@ impl Control {
     pub(super) fn follow(&mut self, topic: &str, now: Instant) {
         if !self.topics.iter().any(|known| **known == *topic) {
             self.topics.push(topic.into());
-            self.ask_at = Some(now);
+            self.refresh_at = Some(now);
         }
     }
 
@@ -116,9 +116,11 @@ impl Control {
 
     /// Schedules a metadata refresh. It is rate-limited, because many partitions may detect the same change.
     pub(super) fn refresh(&mut self, now: Instant) {
-        let at = self.last_asked.map_or(now, |last| now.max(last + MIN_REFRESH_INTERVAL));
-        if let Some(ask_at) = &mut self.ask_at {
-            *ask_at = at.min(*ask_at);
+        let at = self
+            .last_refresh
+            .map_or(now, |last| now.max(last + MIN_REFRESH_INTERVAL));
+        if let Some(refresh_at) = &mut self.refresh_at {
+            *refresh_at = at.min(*refresh_at);
         }
     }
 
@@ -134,7 +136,7 @@ impl Control {
                 of,
                 key: key.into(),
                 node: None,
-                asked: false,
+                in_flight: false,
                 not_before: None,
                 backoff: Backoff::BROKER,
             });
@@ -179,7 +181,7 @@ impl Control {
     /// Sends the requests that are due and handles their responses.
     pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
         loop {
-            if let Err(error) = self.ask(shared, client_id, now) {
+            if let Err(error) = self.send_requests(shared, client_id, now) {
                 self.last_error = Some(error);
             }
             let was_open = self.link.channel().is_some();
@@ -187,27 +189,28 @@ impl Control {
                 // The connection has just opened, so waiting requests can be sent.
                 None if !was_open && self.link.channel().is_some() => {}
                 None => break,
-                Some(LinkEvent::Response(answer)) => self.answered(answer, now),
+                Some(LinkEvent::Response(response)) => self.handle_response(response, now),
                 Some(LinkEvent::Failed(error)) => self.failed(error),
             }
         }
     }
 
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
-        let coordinators = self.coordinators.iter().filter(|c| c.node.is_none() && !c.asked);
+        let coordinators = self.coordinators.iter().filter(|c| c.node.is_none() && !c.in_flight);
         let coordinators = coordinators.filter_map(|c| c.not_before).min();
-        let times = [self.link.wake_at(), self.ask_at, coordinators];
+        let times = [self.link.wake_at(), self.refresh_at, coordinators];
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
-    fn ask(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant) -> Result<()> {
-        let metadata = self.ask_at.is_some_and(|at| at <= now);
-        let wanting = |c: &Coordinator| c.node.is_none() && !c.asked && c.not_before.is_none_or(|at| at <= now);
-        if !metadata && !self.coordinators.iter().any(wanting) {
+    fn send_requests(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant) -> Result<()> {
+        let metadata = self.refresh_at.is_some_and(|at| at <= now);
+        let needs_lookup =
+            |c: &Coordinator| c.node.is_none() && !c.in_flight && c.not_before.is_none_or(|at| at <= now);
+        if !metadata && !self.coordinators.iter().any(needs_lookup) {
             return Ok(());
         }
         if let Some(address) = self.directory.candidates().into_iter().next()
-            && self.link.opens(shared, client_id, &address, now)
+            && self.link.connect_if_due(shared, client_id, &address, now)
         {
             self.address = Some(address);
         }
@@ -216,42 +219,42 @@ impl Control {
         };
         if metadata {
             let request = metadata::request(self.topics.iter().map(|name| &**name));
-            self.ask_at = None;
-            self.last_asked = Some(now);
+            self.refresh_at = None;
+            self.last_refresh = Some(now);
             channel.request(&request, METADATA, RequestTag::Metadata, now)?;
         }
-        for wanted in self.coordinators.iter_mut().filter(|c| wanting(c)) {
+        for wanted in self.coordinators.iter_mut().filter(|c| needs_lookup(c)) {
             let version = channel.frame::<coordinator::Request>(FIND_COORDINATOR)?.version;
             let request = coordinator::request(version, wanted.of as i8, &wanted.key);
-            wanted.asked = true;
-            let question = RequestTag::Coordinator(wanted.of, wanted.key.clone());
-            channel.request(&request, (version, version), question, now)?;
+            wanted.in_flight = true;
+            let tag = RequestTag::Coordinator(wanted.of, wanted.key.clone());
+            channel.request(&request, (version, version), tag, now)?;
         }
         Ok(())
     }
 
-    fn answered(&mut self, answer: Response<RequestTag>, now: Instant) {
-        let Response { tag, version, body } = answer;
+    fn handle_response(&mut self, response: Response<RequestTag>, now: Instant) {
+        let Response { tag, version, body } = response;
         let outcome = match tag {
             RequestTag::Metadata => {
-                let known = body.and_then(|body| described(body, version));
-                let known = known.and_then(|answer| self.directory.learn(&answer).map(|()| answer));
-                let complete = known.as_ref().is_ok_and(|answer| self.metadata.learn(answer, now));
+                let known = body.and_then(|body| decode_metadata(body, version));
+                let known = known.and_then(|response| self.directory.learn(&response).map(|()| response));
+                let complete = known.as_ref().is_ok_and(|response| self.metadata.learn(response, now));
                 self.version += u64::from(known.is_ok());
-                let pause = if complete {
+                let delay = if complete {
                     self.backoff.succeeded();
-                    OLD
+                    MAX_METADATA_AGE
                 } else {
                     self.backoff.failed()
                 };
                 // A topic that was added meanwhile has already scheduled a refresh.
-                self.ask_at = Some(self.ask_at.map_or(now + pause, |at| at.min(now + pause)));
+                self.refresh_at = Some(self.refresh_at.map_or(now + delay, |at| at.min(now + delay)));
                 known.map(drop)
             }
             RequestTag::Coordinator(of, key) => {
                 let found = body.and_then(|mut body| {
-                    let answer = coordinator::Response::decode(&mut body, version);
-                    let found = answer.map(|answer| coordinator::found(version, answer));
+                    let response = coordinator::Response::decode(&mut body, version);
+                    let found = response.map(|response| coordinator::found(version, response));
                     found.map_err(|_| malformed("FindCoordinator"))
                 });
                 self.found(of, &key, found, now)
@@ -267,7 +270,7 @@ impl Control {
         &mut self,
         of: CoordinatorType,
         key: &str,
-        answer: Result<Option<coordinator::Found>>,
+        response: Result<Option<coordinator::Found>>,
         now: Instant,
     ) -> Result<()> {
         let known = self
@@ -275,9 +278,9 @@ impl Control {
             .iter_mut()
             .find(|known| known.of == of && *known.key == *key);
         let Some(known) = known else { return Ok(()) };
-        known.asked = false;
-        let answer = answer.inspect_err(|_| known.not_before = Some(now + known.backoff.failed()))?;
-        match answer {
+        known.in_flight = false;
+        let response = response.inspect_err(|_| known.not_before = Some(now + known.backoff.failed()))?;
+        match response {
             Some(found) if found.error_code == 0 => {
                 known.node = Some(found.node_id.0);
                 known.backoff.succeeded();
@@ -287,7 +290,7 @@ impl Control {
             found => {
                 known.not_before = Some(now + known.backoff.failed());
                 let code = found.map_or(-1, |found| found.error_code);
-                let mut error = refused(of, key, code);
+                let mut error = lookup_error(of, key, code);
                 if i32::from(code) == UNKNOWN_SERVER_ERROR {
                     self.budget.failed(&mut error, now);
                 }
@@ -302,8 +305,8 @@ impl Control {
     /// Returns a `Fatal` error immediately, and any other only after every broker has failed.
     pub(super) fn take_error(&mut self) -> Option<ClusterError> {
         let last_error = self.last_error.take()?;
-        let nobody_left = self.failures > self.directory.candidates().len();
-        (nobody_left || last_error.class == ErrorClass::Fatal).then_some(last_error)
+        let all_failed = self.failures > self.directory.candidates().len();
+        (all_failed || last_error.class == ErrorClass::Fatal).then_some(last_error)
     }
 
     /// Closes the connection, so that the next request goes to another broker.
@@ -317,16 +320,16 @@ impl Control {
     }
 }
 
-fn described(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
-    let mut answer = MetadataResponse::decode(&mut body, version).map_err(|_| malformed("Metadata"))?;
+fn decode_metadata(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
+    let mut response = MetadataResponse::decode(&mut body, version).map_err(|_| malformed("Metadata"))?;
     if version < WITH_EPOCHS {
-        let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.for_each(|partition| partition.leader_epoch = -1);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-pub(crate) fn refused(of: CoordinatorType, key: &str, code: i16) -> ClusterError {
+pub(crate) fn lookup_error(of: CoordinatorType, key: &str, code: i16) -> ClusterError {
     let what = match of {
         CoordinatorType::Group => "group",
         CoordinatorType::Transaction => "transactional id",

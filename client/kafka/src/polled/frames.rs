@@ -10,9 +10,9 @@ use std::{
 use bytes::{Bytes, BytesMut};
 
 /// The frame sizes worth pooling. Larger frames are rare, so keeping their buffers would waste memory.
-const COUNTED: Range<usize> = 64 << 10..8 << 20;
+const POOLED_SIZES: Range<usize> = 64 << 10..8 << 20;
 /// The maximum number of free buffers.
-const KEPT: usize = 4;
+const MAX_FREE: usize = 4;
 
 /// The buffer pool of one client.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Drop for PooledBuffer {
     fn drop(&mut self) {
         self.frames.alive.fetch_sub(self.buffer.len(), Relaxed);
         let mut free = self.frames.free.lock().unwrap_or_else(PoisonError::into_inner);
-        if free.len() < KEPT && COUNTED.contains(&self.buffer.capacity()) {
+        if free.len() < MAX_FREE && POOLED_SIZES.contains(&self.buffer.capacity()) {
             free.push(std::mem::take(&mut self.buffer));
         }
     }
@@ -51,7 +51,7 @@ impl Frames {
 
     /// Returns a free buffer that is large enough, or an empty one.
     pub(super) fn spare(&self, length: usize) -> BytesMut {
-        if !COUNTED.contains(&length) {
+        if !POOLED_SIZES.contains(&length) {
             return BytesMut::new();
         }
         let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
@@ -70,7 +70,7 @@ impl Frames {
     }
 
     pub(super) fn lend(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
-        if buffer.len() < COUNTED.start {
+        if buffer.len() < POOLED_SIZES.start {
             return buffer.freeze();
         }
         self.alive.fetch_add(buffer.len(), Relaxed);

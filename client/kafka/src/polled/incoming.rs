@@ -16,16 +16,16 @@ use super::frames::Frames;
 /// configured to allow it.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 /// The most that is allocated for a declared length. Beyond this, the buffer grows as bytes arrive.
-const ON_TRUST: usize = 1 << 20;
+const MAX_PREALLOCATION: usize = 1 << 20;
 
 /// While more than this is missing from a frame, reads are coalesced: the socket is polled on a timer instead of waking
 /// the thread for each packet.
-const MANY: usize = 64 << 10;
+const COALESCE_ABOVE: usize = 64 << 10;
 /// Reads of this size arrive so fast that the socket buffer would fill between polls and stall the broker, so they are
 /// not coalesced.
-const LARGE: usize = 32 << 10;
+const LARGE_READ: usize = 32 << 10;
 /// After this long without data, coalescing stops and the waker is used again.
-const STOPPED: Duration = Duration::from_millis(5);
+const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The frame that is being received.
 pub(super) struct Incoming {
@@ -36,9 +36,9 @@ pub(super) struct Incoming {
     frame: BytesMut,
     frames: Arc<Frames>,
     /// When bytes last arrived.
-    moved: Option<Instant>,
+    last_read_at: Option<Instant>,
     /// Whether no waker is registered, so that the caller must poll again shortly.
-    is_quiet: bool,
+    is_coalescing: bool,
     /// The size of the last read.
     piece: usize,
 }
@@ -51,20 +51,20 @@ impl Incoming {
             length: 0,
             frame: BytesMut::new(),
             frames,
-            moved: None,
-            is_quiet: false,
+            last_read_at: None,
+            is_coalescing: false,
             piece: 0,
         }
     }
 
     /// Returns whether a large frame is arriving without wake-ups.
-    pub(super) fn is_quiet(&self) -> bool {
-        self.is_quiet
+    pub(super) fn is_coalescing(&self) -> bool {
+        self.is_coalescing
     }
 
     /// Returns when the last byte of any frame arrived.
-    pub(super) fn moved(&self) -> Option<Instant> {
-        self.moved
+    pub(super) fn last_read_at(&self) -> Option<Instant> {
+        self.last_read_at
     }
 
     /// Returns the next complete frame without its length prefix, or `None` if it has not arrived yet.
@@ -85,24 +85,27 @@ impl Incoming {
             }
         }
         let mut quiet = Context::from_waker(Waker::noop());
-        self.is_quiet = false;
+        self.is_coalescing = false;
         while self.frame.len() < self.length {
             let missing = self.length - self.frame.len();
-            self.is_quiet =
-                missing > MANY && self.piece < LARGE && self.moved.is_some_and(|moved| now < moved + STOPPED);
+            self.is_coalescing = missing > COALESCE_ABOVE
+                && self.piece < LARGE_READ
+                && self
+                    .last_read_at
+                    .is_some_and(|last_read_at| now < last_read_at + COALESCE_TIMEOUT);
             if self.frame.len() == self.frame.capacity() {
-                self.frame.reserve(missing.min(self.frame.len().max(ON_TRUST)));
+                self.frame.reserve(missing.min(self.frame.len().max(MAX_PREALLOCATION)));
             }
             // A reused buffer may be larger than the frame.
             let mut buffer = bytes::BufMut::limit(&mut self.frame, missing);
-            let context = if self.is_quiet { &mut quiet } else { &mut *context };
+            let context = if self.is_coalescing { &mut quiet } else { &mut *context };
             let Some(piece) = ready(transport.read_buf(&mut buffer), context)? else {
                 return Ok(None);
             };
             self.piece = piece;
-            self.moved = Some(now);
+            self.last_read_at = Some(now);
         }
-        self.is_quiet = false;
+        self.is_coalescing = false;
         self.have = 0;
         Ok(Some(self.frames.lend(std::mem::take(&mut self.frame))))
     }
@@ -142,7 +145,7 @@ mod tests {
 
     use tokio::io::{AsyncRead, ReadBuf};
 
-    use super::{Incoming, LARGE, MAX_FRAME_BYTES, ON_TRUST};
+    use super::{Incoming, LARGE_READ, MAX_FRAME_BYTES, MAX_PREALLOCATION};
 
     fn frame(length: usize) -> Vec<u8> {
         let mut bytes = (length as u32).to_be_bytes().to_vec();
@@ -151,27 +154,30 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_any_length_come_one_after_the_other_and_leave_their_buffers() {
+    fn reads_consecutive_frames_and_reuses_buffers() {
         let mut incoming = Incoming::new(Default::default());
         let mut context = Context::from_waker(Waker::noop());
         let lengths = [0, 1, 70_000, 60_000, 3 << 20, 70_000, 5];
         let stream: Vec<u8> = lengths.iter().flat_map(|&length| frame(length)).collect();
         let mut stream = &stream[..];
-        let mut places = Vec::new();
+        let mut addresses = Vec::new();
         for length in lengths {
             let read = incoming
                 .read(&mut stream, &mut context, Instant::now())
                 .unwrap()
                 .unwrap();
             assert_eq!(*read, frame(length)[4..], "length {length}");
-            places.push(read.as_ptr());
+            addresses.push(read.as_ptr());
             assert_eq!(
                 incoming.frames.alive_bytes() >= 70_000,
                 length >= 70_000,
                 "length {length}"
             );
         }
-        assert_eq!(places[4], places[5], "the buffer of a frame that is gone is used again");
+        assert_eq!(
+            addresses[4], addresses[5],
+            "the buffer of a frame that is gone is used again"
+        );
     }
 
     /// A stream that yields zeros in reads of the given sizes. A size of 0 is a pending read.
@@ -194,8 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stream_of_small_pieces_is_left_to_itself_for_a_moment() {
-        for (piece, is_quiet) in [(1_400, true), (LARGE - 1, true), (LARGE, false), (200_000, false)] {
+    fn only_small_reads_are_coalesced() {
+        for (piece, is_coalescing) in [
+            (1_400, true),
+            (LARGE_READ - 1, true),
+            (LARGE_READ, false),
+            (200_000, false),
+        ] {
             let mut incoming = Incoming::new(Default::default());
             incoming.length = 1 << 20;
             incoming.have = incoming.head.len();
@@ -203,12 +214,15 @@ mod tests {
             let mut context = Context::from_waker(Waker::noop());
             let read = incoming.read(&mut stream, &mut context, Instant::now());
             assert!(read.unwrap().is_none());
-            assert_eq!((incoming.frame.len(), incoming.is_quiet()), (2 * piece, is_quiet));
+            assert_eq!(
+                (incoming.frame.len(), incoming.is_coalescing()),
+                (2 * piece, is_coalescing)
+            );
         }
     }
 
     #[test]
-    fn a_length_alone_allocates_little() {
+    fn declared_length_does_not_cause_a_large_allocation() {
         let mut context = Context::from_waker(Waker::noop());
         let mut incoming = Incoming::new(Default::default());
         let claim = (MAX_FRAME_BYTES as u32).to_be_bytes();
@@ -216,7 +230,7 @@ mod tests {
             incoming.read(&mut &claim[..], &mut context, Instant::now()).is_err(),
             "the end of the stream"
         );
-        assert!(incoming.frame.capacity() <= 2 * ON_TRUST);
+        assert!(incoming.frame.capacity() <= 2 * MAX_PREALLOCATION);
         for claim in [MAX_FRAME_BYTES as u32 + 1, u32::MAX, u32::from_be_bytes(*b"HTTP")] {
             let read =
                 Incoming::new(Default::default()).read(&mut &claim.to_be_bytes()[..], &mut context, Instant::now());

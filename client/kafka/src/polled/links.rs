@@ -51,7 +51,13 @@ impl<T> Link<T> {
 
     /// Starts connecting if there is no channel and the backoff has elapsed, or if the channel's SASL session is
     /// expiring. Returns whether it did, in which case [`Self::poll`] must be called.
-    pub(super) fn opens(&mut self, shared: &Arc<Shared>, client_id: &str, address: &Address, now: Instant) -> bool {
+    pub(super) fn connect_if_due(
+        &mut self,
+        shared: &Arc<Shared>,
+        client_id: &str,
+        address: &Address,
+        now: Instant,
+    ) -> bool {
         if let State::Open(channel) = &self.state
             && channel.is_ending(now)
             && self.ending.is_none()
@@ -76,8 +82,8 @@ impl<T> Link<T> {
     /// Returns the next event. Call it until it returns `None`.
     pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<LinkEvent<T>> {
         if let Some(channel) = &mut self.ending {
-            if let Some(answer) = channel.poll(now, context) {
-                return Some(LinkEvent::Response(answer));
+            if let Some(response) = channel.poll(now, context) {
+                return Some(LinkEvent::Response(response));
             }
             if channel.in_flight() == 0 {
                 self.ending = None;
@@ -105,11 +111,11 @@ impl<T> Link<T> {
         let State::Open(channel) = &mut self.state else {
             return None;
         };
-        if let Some(answer) = channel.poll(now, context) {
-            if answer.body.is_ok() {
+        if let Some(response) = channel.poll(now, context) {
+            if response.body.is_ok() {
                 self.backoff.succeeded();
             }
-            return Some(LinkEvent::Response(answer));
+            return Some(LinkEvent::Response(response));
         }
         if channel.is_lost() {
             let until = Some(now + self.backoff.failed());

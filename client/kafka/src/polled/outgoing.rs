@@ -17,7 +17,7 @@ use tokio::io::AsyncWrite;
 use crate::connection::{Frame, errors::fatal};
 
 /// The maximum number of slices in one vectored write.
-const PIECES: usize = 32;
+const MAX_SLICES: usize = 32;
 
 /// A request that is being encoded.
 pub(crate) struct Body {
@@ -96,10 +96,10 @@ impl Outgoing {
         self.waiting += total;
         let mut small = small.freeze();
         let mut taken = 0;
-        for (behind, bytes) in lent {
-            if behind > taken {
-                self.pieces.push_back(small.split_to(behind - taken));
-                taken = behind;
+        for (position, bytes) in lent {
+            if position > taken {
+                self.pieces.push_back(small.split_to(position - taken));
+                taken = position;
             }
             self.pieces.push_back(bytes);
         }
@@ -116,7 +116,7 @@ impl Outgoing {
         context: &mut Context<'_>,
     ) -> std::io::Result<()> {
         while !self.pieces.is_empty() {
-            let mut slices = [IoSlice::new(&[]); PIECES];
+            let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             let mut count = 0;
             for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
                 *slice = IoSlice::new(piece);
@@ -126,7 +126,7 @@ impl Outgoing {
             match Pin::new(&mut *transport).poll_write_vectored(context, slices) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err(ErrorKind::WriteZero.into()),
-                Poll::Ready(written) => self.took(written?),
+                Poll::Ready(written) => self.consume(written?),
             }
         }
         if self.unflushed
@@ -138,7 +138,7 @@ impl Outgoing {
         Ok(())
     }
 
-    fn took(&mut self, mut bytes: usize) {
+    fn consume(&mut self, mut bytes: usize) {
         self.unflushed = true;
         self.written += bytes as u64;
         self.waiting -= bytes;

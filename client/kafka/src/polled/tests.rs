@@ -59,31 +59,31 @@ fn serve(mut stream: TcpStream, port: u16, reply: impl Fn() -> Reply) -> std::io
         stream.read_exact(&mut request)?;
         let mut request = &request[..];
         let (key, version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
-        let mut answer = BytesMut::new();
-        answer.extend_from_slice(&correlation.to_be_bytes());
-        match (key, reply_about_cluster(key, version, port, &mut answer)) {
+        let mut out = BytesMut::new();
+        out.extend_from_slice(&correlation.to_be_bytes());
+        match (key, reply_about_cluster(key, version, port, &mut out)) {
             (_, true) => {}
             _ => match reply() {
-                Reply::Bytes(count) => answer.resize(4 + 1 + count, 0),
+                Reply::Bytes(count) => out.resize(4 + 1 + count, 0),
                 Reply::Silence => continue,
                 Reply::HangUp => return Ok(()),
             },
         }
-        stream.write_all(&(answer.len() as u32).to_be_bytes())?;
-        stream.write_all(&answer)?;
+        stream.write_all(&(out.len() as u32).to_be_bytes())?;
+        stream.write_all(&out)?;
     }
 }
 
-fn reply_about_cluster(key: i16, version: i16, port: u16, answer: &mut BytesMut) -> bool {
+fn reply_about_cluster(key: i16, version: i16, port: u16, out: &mut BytesMut) -> bool {
     let host = StrBytes::from_static_str("127.0.0.1");
     match key {
         18 => {
             let api = |key: i16| ApiVersion::default().with_api_key(key).with_max_version(12);
             let response = ApiVersionsResponse::default().with_api_keys([2, 3, 10, 18].map(api).to_vec());
-            response.encode(answer, 3).unwrap();
+            response.encode(out, 3).unwrap();
         }
         3 => {
-            answer.extend_from_slice(&[0]);
+            out.extend_from_slice(&[0]);
             let broker = MetadataResponseBroker::default()
                 .with_node_id(BrokerId(7))
                 .with_host(host);
@@ -94,14 +94,14 @@ fn reply_about_cluster(key: i16, version: i16, port: u16, answer: &mut BytesMut)
                 .with_name(Some(TopicName(StrBytes::from_static_str("t"))))
                 .with_partitions(vec![partition]);
             let response = MetadataResponse::default().with_brokers(vec![broker.with_port(i32::from(port))]);
-            response.with_topics(vec![topic]).encode(answer, version).unwrap();
+            response.with_topics(vec![topic]).encode(out, version).unwrap();
         }
         10 => {
-            answer.extend_from_slice(&[0]);
+            out.extend_from_slice(&[0]);
             let here = Coordinator::default().with_node_id(BrokerId(7)).with_host(host);
             let response = FindCoordinatorResponse::default();
             let response = response.with_coordinators(vec![here.with_port(i32::from(port))]);
-            response.encode(answer, version).unwrap();
+            response.encode(out, version).unwrap();
         }
         _ => return false,
     }
@@ -152,11 +152,11 @@ impl Client {
     }
 
     /// Pipelines one request per timeout (in milliseconds), and returns the length or error code of each response.
-    fn ask(&mut self, limits_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
+    fn send_requests(&mut self, limits_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
         let node = self.leader();
         self.until(|brokers, _| {
             let now = Instant::now();
-            let channel = brokers.channel(node, Purpose::Ask, now)?;
+            let channel = brokers.channel(node, Purpose::ListOffsets, now)?;
             let frame = channel.frame::<ListOffsetsRequest>((6, 7)).unwrap();
             for (tag, limit) in limits_ms.iter().enumerate() {
                 let deadline = now + Duration::from_millis(*limit);
@@ -172,58 +172,58 @@ impl Client {
             assert!(channel.waiting_bytes() > 100_000 * limits_ms.len());
             Some(())
         });
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         self.until(|_, event| {
             if let Some(event) = event {
-                assert_eq!((event.node, event.purpose), (7, Purpose::Ask));
-                let body = event.answer.body.map(|body| body.len()).map_err(|error| error.code);
-                answers.push((event.answer.tag, body));
+                assert_eq!((event.node, event.purpose), (7, Purpose::ListOffsets));
+                let body = event.response.body.map(|body| body.len()).map_err(|error| error.code);
+                responses.push((event.response.tag, body));
             }
-            (answers.len() == limits_ms.len()).then_some(())
+            (responses.len() == limits_ms.len()).then_some(())
         });
-        answers
+        responses
     }
 }
 
 #[test]
-fn requests_leave_without_waiting_and_are_answered_in_their_order() {
+fn pipelined_requests_complete_in_order() {
     let port = broker(|number| Reply::Bytes(number * 300_000));
-    let answers = Client::new(&[port]).ask(&[10_000; 4]);
+    let responses = Client::new(&[port]).send_requests(&[10_000; 4]);
     let expected = [(0, Ok(0)), (1, Ok(300_000)), (2, Ok(600_000)), (3, Ok(900_000))];
-    assert_eq!(answers, expected);
+    assert_eq!(responses, expected);
 }
 
 #[test]
-fn a_lost_connection_answers_every_request_and_a_new_one_serves_the_next() {
+fn lost_connection_fails_pending_requests_and_reconnects() {
     let port = broker(|number| if number == 1 { Reply::HangUp } else { Reply::Bytes(1) });
     let mut client = Client::new(&[port]);
-    let answers = client.ask(&[10_000; 3]);
-    assert_eq!(answers[0], (0, Ok(1)));
-    for (tag, answer) in &answers[1..] {
-        assert!(matches!(answer, Err(LOST | NOT_SENT)), "{tag}: {answer:?}");
+    let responses = client.send_requests(&[10_000; 3]);
+    assert_eq!(responses[0], (0, Ok(1)));
+    for (tag, response) in &responses[1..] {
+        assert!(matches!(response, Err(LOST | NOT_SENT)), "{tag}: {response:?}");
     }
-    assert_eq!(client.ask(&[10_000; 2]), [(0, Ok(1)), (1, Ok(1))]);
+    assert_eq!(client.send_requests(&[10_000; 2]), [(0, Ok(1)), (1, Ok(1))]);
 }
 
 #[test]
-fn a_broker_that_never_answers_costs_no_more_than_the_time_given() {
+fn unresponsive_broker_times_out_at_the_earliest_deadline() {
     let port = broker(|_| Reply::Silence);
     let start = Instant::now();
-    let answers = Client::new(&[port]).ask(&[10_000, 300]);
-    assert_eq!(answers, [(0, Err(TIMED_OUT)), (1, Err(TIMED_OUT))]);
+    let responses = Client::new(&[port]).send_requests(&[10_000, 300]);
+    assert_eq!(responses, [(0, Err(TIMED_OUT)), (1, Err(TIMED_OUT))]);
     assert!(start.elapsed() < Duration::from_secs(5));
 }
 
 #[test]
-fn a_dead_bootstrap_server_is_passed_over_and_only_reported_when_there_is_no_other() {
+fn dead_bootstrap_server_is_reported_only_if_there_is_no_other() {
     let dead = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let port = broker(|_| Reply::Bytes(0));
     let mut client = Client::new(&[dead(), port]);
     assert_eq!(client.leader(), 7);
     assert!(client.brokers.take_error().is_none());
     let dead = dead();
-    let trouble = Client::new(&[dead]).until(|brokers, _| brokers.take_error());
-    assert!(trouble.message.contains(&dead.to_string()), "{trouble}");
+    let error = Client::new(&[dead]).until(|brokers, _| brokers.take_error());
+    assert!(error.message.contains(&dead.to_string()), "{error}");
 }
 
 #[test]

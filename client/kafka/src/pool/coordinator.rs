@@ -69,8 +69,8 @@ impl Coordinator {
         self.pool.at(&address).await.map_err(unsent)
     }
 
-    fn limit_retries<T>(&mut self, answer: &mut Result<T>) {
-        if let Err(error) = answer
+    fn limit_retries<T>(&mut self, response: &mut Result<T>) {
+        if let Err(error) = response
             && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR)
         {
             self.budget.failed(error, Instant::now().into_std());
@@ -79,9 +79,9 @@ impl Coordinator {
 
     /// Discards the address or connection that an error invalidates, and backs off. An error that persists may become
     /// `Fatal`.
-    pub(crate) fn heed<T>(&mut self, answer: &mut Result<T>) {
-        self.limit_retries(answer);
-        let code = match answer {
+    pub(crate) fn observe<T>(&mut self, response: &mut Result<T>) {
+        self.limit_retries(response);
+        let code = match response {
             Ok(_) => {
                 self.backoff.succeeded();
                 self.budget.succeeded();
@@ -102,8 +102,8 @@ impl Coordinator {
     }
 
     /// Closes the connections after a request was cancelled, so that the next request uses a new one.
-    pub(crate) fn hang_up(&mut self) {
-        self.pool.hang_up();
+    pub(crate) fn disconnect(&mut self) {
+        self.pool.disconnect();
     }
 }
 
@@ -118,8 +118,8 @@ fn unsent(error: ClusterError) -> ClusterError {
 /// Returns the address of a group's coordinator.
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
     let any = pool.any().await?;
-    let answer = ask(pool.at(&any).await?, group_id).await;
-    let found = answer.inspect_err(|_| pool.forget(&any))?;
+    let response = request_coordinator(pool.at(&any).await?, group_id).await;
+    let found = response.inspect_err(|_| pool.forget(&any))?;
     if found.error_code != 0 {
         let what = format!("finding the coordinator of group {group_id}");
         return Err(broker_error(
@@ -133,9 +133,9 @@ pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<
     Ok((found.host.to_string(), port))
 }
 
-async fn ask(connection: &mut Connection, group_id: &str) -> Result<coordinator::Found> {
+async fn request_coordinator(connection: &mut Connection, group_id: &str) -> Result<coordinator::Found> {
     let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
     let request = coordinator::request(version, coordinator::GROUP, group_id);
-    let answer = connection.request(&request, (version, version)).await?;
-    coordinator::found(version, answer).ok_or_else(|| malformed("FindCoordinator"))
+    let response = connection.request(&request, (version, version)).await?;
+    coordinator::found(version, response).ok_or_else(|| malformed("FindCoordinator"))
 }

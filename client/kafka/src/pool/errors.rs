@@ -51,7 +51,7 @@ pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
 }
 
 /// Returns the ACL that is missing, for TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
-fn missing_right(call: Call, code: ErrorCode) -> Option<&'static str> {
+fn missing_acl(call: Call, code: ErrorCode) -> Option<&'static str> {
     Some(match (call, code) {
         (Call::CreateTopics, TOPIC_AUTHORIZATION_FAILED | CLUSTER_AUTHORIZATION_FAILED) => {
             "CREATE on the topic or on the cluster"
@@ -96,7 +96,7 @@ pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, d
     let name = codes::name(code);
     let detail = detail.filter(|text| !text.is_empty());
     let detail = detail.map(|text| format!(" {text}")).unwrap_or_default();
-    let name = match missing_right(call, code) {
+    let name = match missing_acl(call, code) {
         Some(right) => format!("this application lacks the right {right}: {name}"),
         None => name,
     };
@@ -128,7 +128,7 @@ mod tests {
     use super::{Call, classify};
 
     #[test]
-    fn each_code_of_each_call_says_what_to_do() {
+    fn each_code_of_each_call_maps_to_its_class() {
         let table: [(Call, &[i16], ErrorClass); 15] = [
             (Call::Heartbeat, &[-1, 14, 15, 16], Retry),
             (Call::Heartbeat, &[25, 110], Migrated),

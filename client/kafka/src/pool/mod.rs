@@ -75,7 +75,7 @@ impl Pool {
     }
 
     /// Closes all connections. One whose request was cancelled cannot be reused.
-    pub(crate) fn hang_up(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.open.clear();
     }
 
@@ -98,24 +98,24 @@ impl Pool {
 
     /// Fetches the metadata of these topics without creating them, and stores the broker addresses.
     pub(crate) async fn metadata<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) -> Result<MetadataResponse> {
-        self.ask_metadata(metadata::request(topics)).await
+        self.request_metadata(metadata::request(topics)).await
     }
 
     /// Fetches the metadata of every topic that the principal may describe.
     pub(crate) async fn all_metadata(&mut self) -> Result<MetadataResponse> {
-        self.ask_metadata(metadata::request([]).with_topics(None)).await
+        self.request_metadata(metadata::request([]).with_topics(None)).await
     }
 
-    pub(crate) async fn ask_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
+    pub(crate) async fn request_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
         let address = self.any().await?;
-        let answer = self.at(&address).await?.request(&request, METADATA).await;
-        let answer = answer.inspect_err(|_| self.forget(&address))?;
-        if let Err(error) = self.directory().learn(&answer) {
+        let response = self.at(&address).await?.request(&request, METADATA).await;
+        let response = response.inspect_err(|_| self.forget(&address))?;
+        if let Err(error) = self.directory().learn(&response) {
             self.forget(&address);
             self.directory().failed(address);
             return Err(error);
         }
-        self.brokers.learn_nodes(&answer);
-        Ok(answer)
+        self.brokers.learn_nodes(&response);
+        Ok(response)
     }
 }

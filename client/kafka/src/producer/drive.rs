@@ -5,7 +5,7 @@ use millstream_cluster::{ErrorClass, Result};
 
 use super::{
     GONE_FOR, NativeProducer,
-    accumulator::{Flight, Reply},
+    accumulator::{InFlightBatch, Reply},
     errors::{Call, error},
     requests,
     transaction::{Ended, Records, Transaction},
@@ -16,7 +16,7 @@ use crate::polled::brokers::{CoordinatorType, Purpose};
 const CHECK_DELIVERY: Duration = Duration::from_millis(100);
 /// Identifies the request that a response belongs to.
 pub(super) enum Tag {
-    Produce(Vec<Flight>),
+    Produce(Vec<InFlightBatch>),
     /// InitProducerId without a transactional ID.
     Identify,
     /// A coordinator request, with the round of its transaction.
@@ -29,13 +29,13 @@ impl NativeProducer {
         self.accumulator.tick(now);
         loop {
             while let Some(event) = self.brokers.poll(now) {
-                self.answered(event, now);
+                self.handle_response(event, now);
             }
             if let Some(error) = self.brokers.take_rejected_lookup() {
                 self.failed.get_or_insert(error);
             }
-            self.learn(now);
-            match self.ask(now) {
+            self.apply_metadata(now);
+            match self.send_requests(now) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -49,9 +49,9 @@ impl NativeProducer {
             self.accumulator.expire(now);
             self.report_failure(None);
         }
-        let pauses = self.transaction.as_ref().and_then(Transaction::wake_at);
+        let backoffs = self.transaction.as_ref().and_then(Transaction::wake_at);
         let identify = (!self.accumulator.is_empty()).then_some(self.identify_at);
-        let times = [pauses, identify, self.accumulator.wake_at(now)];
+        let times = [backoffs, identify, self.accumulator.wake_at(now)];
         let at = times.into_iter().flatten().filter(|at| *at > now).min();
         if let Some(at) = at {
             self.timer.set(at, now);
@@ -59,7 +59,7 @@ impl NativeProducer {
     }
 
     /// Applies new metadata to the accumulator.
-    fn learn(&mut self, now: Instant) {
+    fn apply_metadata(&mut self, now: Instant) {
         if self.seen_version == self.brokers.version() {
             return;
         }
@@ -69,7 +69,7 @@ impl NativeProducer {
                 continue;
             };
             self.accumulator
-                .lead(number, topic.leaders.iter().map(|leader| leader.node));
+                .set_leader(number, topic.leaders.iter().map(|leader| leader.node));
             let gone = topic.unknown_since.is_some_and(|since| now >= since + GONE_FOR);
             if gone && self.accumulator.waits_for(number) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
@@ -79,38 +79,38 @@ impl NativeProducer {
     }
 
     /// Queues the requests that are due. Returns whether there are any, so that the connections must be polled.
-    fn ask(&mut self, now: Instant) -> Result<bool> {
+    fn send_requests(&mut self, now: Instant) -> Result<bool> {
         if self.failed.is_some() {
             return Ok(false);
         }
-        let mut asked = false;
+        let mut queued = false;
         if self.transaction.is_some() {
             while let Some(call) = self.due(now) {
                 if !self.coordinate(call, now)? {
                     break;
                 }
-                asked = true;
+                queued = true;
             }
             let records = self.records();
             if let Some(transaction) = &mut self.transaction
-                && transaction.ends_by_itself(records)
+                && transaction.end_locally(records)
             {
-                self.ended = Some(Ended::AsAsked);
+                self.ended = Some(Ended::Completed);
             }
             if let Some(transaction) = &mut self.transaction
-                && transaction.is_given_up(records)
+                && transaction.abandon_if_unsafe(records)
             {
                 let message = "records of the transaction were not acknowledged and may still be written; the next producer \
                      ends the transaction";
                 self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
             }
         } else if !self.identifying && now >= self.identify_at && self.accumulator.identity().is_none() {
-            asked = self.identify(now)?;
+            queued = self.identify(now)?;
         }
         if self.transaction.as_ref().is_none_or(Transaction::may_send) {
-            asked |= self.produce(now)?;
+            queued |= self.produce(now)?;
         }
-        Ok(asked)
+        Ok(queued)
     }
 
     fn records(&self) -> Records {
@@ -151,7 +151,7 @@ impl NativeProducer {
             Some(true) => requests::PRODUCE_IMPLICIT,
             Some(false) => requests::PRODUCE_EXPLICIT,
         };
-        let mut asked = false;
+        let mut queued = false;
         loop {
             let brokers = &mut self.brokers;
             let mut reachable = |node| brokers.channel(node, Purpose::Produce, now).is_some();
@@ -159,15 +159,15 @@ impl NativeProducer {
                 .accumulator
                 .next_request(now, implicit == Some(false), &mut reachable);
             let Some(request) = request else {
-                return Ok(asked);
+                return Ok(queued);
             };
-            let flights: Vec<Flight> = request.batches.iter().map(|(flight, _)| *flight).collect();
+            let flights: Vec<InFlightBatch> = request.batches.iter().map(|(flight, _)| *flight).collect();
             let Some(channel) = self.brokers.channel(request.node, Purpose::Produce, now) else {
                 for flight in flights {
-                    self.accumulator.answered(flight, Reply::Lost, now);
+                    self.accumulator.handle_response(flight, Reply::Lost, now);
                 }
-                self.accumulator.landed(request.node);
-                return Ok(asked);
+                self.accumulator.request_completed(request.node);
+                return Ok(queued);
             };
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
             let (names, id) = (&self.names, self.transactional_id.as_deref());
@@ -184,7 +184,7 @@ impl NativeProducer {
                 transaction.sends();
                 self.hold.sent(now);
             }
-            asked = true;
+            queued = true;
         }
     }
 
@@ -251,7 +251,7 @@ impl NativeProducer {
             }
             (Call::Produce, _) | (_, None) => return Ok(false),
         }
-        transaction.asked(call);
+        transaction.request_sent(call);
         Ok(true)
     }
 }

@@ -36,9 +36,9 @@ impl Call {
 pub(crate) enum Verdict {
     Done,
     /// Retry after a backoff.
-    Again,
+    Retry,
     /// Look up the leader or coordinator, then retry.
-    Elsewhere,
+    Rediscover,
     /// The batch is larger than the topic allows.
     Split,
     /// The transaction has timed out or the producer was fenced. Only the coordinator knows which.
@@ -50,19 +50,19 @@ pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
     let code = code.into();
     use Call as C;
     use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
-    use Verdict::{Again, Ambiguous, Done, Elsewhere, Failed, Split};
+    use Verdict::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
     match (call, code) {
         // A duplicate sequence number means that the batch was written earlier.
         (_, 0) | (C::Produce, DUPLICATE_SEQUENCE_NUMBER) => Done,
-        (C::Produce, _) if codes::is_stale_metadata(code) || code == UNKNOWN_LEADER_EPOCH => Elsewhere,
+        (C::Produce, _) if codes::is_stale_metadata(code) || code == UNKNOWN_LEADER_EPOCH => Rediscover,
         (C::Produce, MESSAGE_TOO_LARGE | RECORD_LIST_TOO_LARGE) => Split,
         // In a Produce response, these refer to the transaction coordinator, which the leader contacts itself.
-        (C::Produce, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) => Again,
-        (_, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) | (C::CommitOffsets, REQUEST_TIMED_OUT) => Elsewhere,
+        (C::Produce, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) => Retry,
+        (_, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) | (C::CommitOffsets, REQUEST_TIMED_OUT) => Rediscover,
         // After UNKNOWN_SERVER_ERROR the callers take the same precautions as after a lost response.
-        _ if codes::is_transient(code) => Again,
+        _ if codes::is_transient(code) => Retry,
         // Another partition of the request failed.
-        (C::AddPartitions, OPERATION_NOT_ATTEMPTED) => Again,
+        (C::AddPartitions, OPERATION_NOT_ATTEMPTED) => Retry,
         (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, INVALID_PRODUCER_EPOCH) => Ambiguous,
         // INVALID_PRODUCER_ID_MAPPING means that the transactional ID has expired.
         (_, INVALID_PRODUCER_EPOCH | INVALID_PRODUCER_ID_MAPPING | PRODUCER_FENCED) => Failed(Migrated),
@@ -74,7 +74,7 @@ pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
         // POLICY_VIOLATION, INVALID_TRANSACTION_TIMEOUT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, SECURITY_DISABLED,
         // UNSUPPORTED_COMPRESSION_TYPE, INVALID_RECORD
         (_, 12 | 17 | 21 | 24 | 29 | 30 | 31 | 32 | 35 | 42 | 43 | 44 | 50 | 53 | 54 | 76 | 87) => Failed(Fatal),
-        (C::Initialise, _) => Again,
+        (C::Initialise, _) => Retry,
         // This request or an earlier copy may have committed, or the transaction has timed out (INVALID_TXN_STATE). The
         // committed offsets show which.
         (C::End, _) => Failed(Unknown),
@@ -124,29 +124,29 @@ mod tests {
     use super::{Call, Verdict, verdict};
 
     #[test]
-    fn each_error_of_each_call_says_what_to_do() {
+    fn each_code_of_each_call_maps_to_its_verdict() {
         use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
-        use Verdict::{Again, Ambiguous, Done, Elsewhere, Failed, Split};
+        use Verdict::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
         let table = [
             (Call::Produce, 0, Done),
             (Call::Produce, 46, Done),
-            (Call::Produce, 6, Elsewhere),
+            (Call::Produce, 6, Rediscover),
             (Call::Produce, 10, Split),
-            (Call::Produce, 16, Again),
-            (Call::Produce, 19, Again),
+            (Call::Produce, 16, Retry),
+            (Call::Produce, 19, Retry),
             (Call::Produce, 29, Failed(Fatal)),
             (Call::Produce, 45, Failed(AbortTransaction)),
             (Call::Produce, 47, Ambiguous),
             (Call::Produce, 90, Failed(Migrated)),
             (Call::Produce, 120, Failed(AbortTransaction)),
-            (Call::Initialise, 51, Again),
+            (Call::Initialise, 51, Retry),
             (Call::Initialise, 53, Failed(Fatal)),
-            (Call::Initialise, -1, Again),
+            (Call::Initialise, -1, Retry),
             (Call::CommitOffsets, 25, Failed(Migrated)),
             (Call::CommitOffsets, 47, Ambiguous),
-            (Call::CommitOffsets, 16, Elsewhere),
+            (Call::CommitOffsets, 16, Rediscover),
             (Call::CommitOffsets, 27, Failed(AbortTransaction)),
-            (Call::End, 51, Again),
+            (Call::End, 51, Retry),
             (Call::End, 47, Failed(Migrated)),
             (Call::End, 48, Failed(Unknown)),
             (Call::End, 90, Failed(Migrated)),

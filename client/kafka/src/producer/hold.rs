@@ -6,13 +6,13 @@
 //! from the latency of each transaction's first request.
 use std::time::{Duration, Instant};
 
-const SHORTEST: Duration = Duration::from_millis(1);
-const LONGEST: Duration = Duration::from_millis(16);
+const MIN_DELAY: Duration = Duration::from_millis(1);
+const MAX_DELAY: Duration = Duration::from_millis(16);
 /// Brokers park a request for 20 ms, so one that took nearly as long was probably parked.
 const PARKED: Duration = Duration::from_millis(18);
 
 pub(super) struct Hold {
-    pause: Duration,
+    delay: Duration,
     first_sent: Option<Instant>,
     seen: bool,
 }
@@ -20,7 +20,7 @@ pub(super) struct Hold {
 impl Hold {
     pub(super) fn new() -> Self {
         Self {
-            pause: SHORTEST * 2,
+            delay: MIN_DELAY * 2,
             first_sent: None,
             seen: false,
         }
@@ -30,22 +30,22 @@ impl Hold {
     pub(super) fn ended(&mut self, now: Instant) -> Instant {
         self.first_sent = None;
         self.seen = false;
-        now + self.pause
+        now + self.delay
     }
 
     pub(super) fn sent(&mut self, now: Instant) {
         self.first_sent.get_or_insert(now);
     }
 
-    pub(super) fn answered(&mut self, now: Instant) {
+    pub(super) fn handle_response(&mut self, now: Instant) {
         let Some(sent) = self.first_sent.filter(|_| !self.seen) else {
             return;
         };
         self.seen = true;
-        self.pause = if now - sent >= PARKED {
-            (self.pause * 2).min(LONGEST)
+        self.delay = if now - sent >= PARKED {
+            (self.delay * 2).min(MAX_DELAY)
         } else {
-            (self.pause * 31 / 32).max(SHORTEST)
+            (self.delay * 31 / 32).max(MIN_DELAY)
         };
     }
 }
@@ -57,15 +57,15 @@ mod tests {
     use super::Hold;
 
     #[test]
-    fn patience_grows_when_first_records_were_parked_and_shrinks_slowly() {
+    fn delay_grows_after_a_parked_request_and_shrinks_slowly() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         let mut hold = Hold::new();
         let mut after = |took: u64| {
             hold.sent(start);
             // Later requests are ignored.
             hold.sent(start + ms(500));
-            hold.answered(start + ms(took));
-            hold.answered(start + ms(900));
+            hold.handle_response(start + ms(took));
+            hold.handle_response(start + ms(900));
             hold.ended(start) - start
         };
         assert!(after(1) < ms(2));

@@ -4,12 +4,12 @@
 //! `drive` sends their requests and `response_handler` feeds them the responses. All of this runs on the thread that
 //! owns the producer.
 mod accumulator;
-mod answers;
 mod drive;
 pub(crate) mod errors;
 mod hold;
-mod refused;
+mod rejected;
 mod requests;
+mod response_handler;
 mod settings;
 mod transaction;
 
@@ -166,11 +166,11 @@ impl NativeProducer {
             });
             let (class, code, why) = match (refused, self.brokers.take_error()) {
                 (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
-                (None, Some(trouble)) if trouble.class == ErrorClass::Fatal => {
-                    (trouble.class, trouble.code, trouble.message)
+                (None, Some(failure)) if failure.class == ErrorClass::Fatal => {
+                    (failure.class, failure.code, failure.message)
                 }
-                (None, trouble) if now >= start + METADATA_TIMEOUT => {
-                    let why = trouble.map(|trouble| trouble.message).or(transient.map(describe));
+                (None, failure) if now >= start + METADATA_TIMEOUT => {
+                    let why = failure.map(|failure| failure.message).or(transient.map(describe));
                     let why = why.unwrap_or_else(|| "no broker has responded".into());
                     (ErrorClass::Retry, DELIVERY_TIMED_OUT, why)
                 }
@@ -244,7 +244,7 @@ impl Producer for NativeProducer {
         let timestamp = record.timestamp.unwrap_or_else(wall_ms);
         match self.accumulator.push(record, timestamp) {
             Pushed::Taken => Ok(Sent::Queued),
-            Pushed::Ripe => {
+            Pushed::BatchReady => {
                 // The record was accepted, so `serve` reports any error.
                 self.advance(Instant::now());
                 Ok(Sent::Queued)
@@ -253,7 +253,7 @@ impl Producer for NativeProducer {
             Pushed::NoSuchPartition if self.accumulator.partitions(record.topic.0) == 0 => {
                 self.partition_count(record.topic)?;
                 match self.accumulator.push(record, timestamp) {
-                    Pushed::Taken | Pushed::Ripe => Ok(Sent::Queued),
+                    Pushed::Taken | Pushed::BatchReady => Ok(Sent::Queued),
                     Pushed::Full => Ok(Sent::Full),
                     refused => Err(self.refused(record, refused)),
                 }

@@ -13,7 +13,7 @@ use kafka_protocol::{
 use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, codes::OPERATION_NOT_ATTEMPTED};
 
 use super::{
-    accumulator::{Flight, Reply},
+    accumulator::{InFlightBatch, Reply},
     errors::Call,
 };
 use crate::{
@@ -53,7 +53,7 @@ pub(super) fn produce<'a>(
     version: i16,
     transactional_id: Option<&str>,
     timeout_ms: i32,
-    batches: &[(Flight, Bytes)],
+    batches: &[(InFlightBatch, Bytes)],
     name: impl Fn(u32) -> &'a str,
 ) {
     let out = body.small();
@@ -116,26 +116,26 @@ pub(super) struct ErrorDetail {
 pub(super) fn produced<'a>(
     mut body: Bytes,
     version: i16,
-    flights: &[Flight],
+    flights: &[InFlightBatch],
     name: impl Fn(u32) -> &'a str,
-    mut each: impl FnMut(Flight, Reply, Option<ErrorDetail>),
+    mut each: impl FnMut(InFlightBatch, Reply, Option<ErrorDetail>),
 ) -> Result<i32> {
-    let answer = ProduceResponse::decode(&mut body, version).map_err(|_| malformed("Produce"))?;
-    let answers = answer.responses.iter().flat_map(|topic| {
+    let response = ProduceResponse::decode(&mut body, version).map_err(|_| malformed("Produce"))?;
+    let responses = response.responses.iter().flat_map(|topic| {
         let partitions = topic.partition_responses.iter();
         partitions.map(|partition| ((&**topic.name, partition.index), partition))
     });
     // The response may list partitions in any order.
-    let mut answers: Vec<_> = answers.collect();
-    answers.sort_unstable_by_key(|(place, _)| *place);
+    let mut responses: Vec<_> = responses.collect();
+    responses.sort_unstable_by_key(|(key, _)| *key);
     for flight in flights {
-        let place = (name(flight.topic), flight.partition);
-        let own = answers.binary_search_by_key(&place, |(place, _)| *place).ok();
-        let own = own.and_then(|at| answers.get(at));
+        let key = (name(flight.topic), flight.partition);
+        let own = responses.binary_search_by_key(&key, |(key, _)| *key).ok();
+        let own = own.and_then(|at| responses.get(at));
         match own {
             Some((_, partition)) => {
                 let reply = Reply::Code(partition.error_code, partition.base_offset);
-                let said = (partition.error_code != 0).then(|| ErrorDetail {
+                let detail = (partition.error_code != 0).then(|| ErrorDetail {
                     message: partition.error_message.as_deref().map(str::to_owned),
                     records: partition
                         .record_errors
@@ -143,12 +143,12 @@ pub(super) fn produced<'a>(
                         .map(|record| record.batch_index)
                         .collect(),
                 });
-                each(*flight, reply, said);
+                each(*flight, reply, detail);
             }
             None => each(*flight, Reply::Lost, None),
         }
     }
-    Ok(answer.throttle_time_ms)
+    Ok(response.throttle_time_ms)
 }
 
 pub(super) fn initialise(id: Option<&str>, timeout_ms: i32, known: Option<ProducerIdentity>) -> InitProducerIdRequest {
@@ -233,23 +233,23 @@ pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(
         (code, (code == 0 && id.0 >= 0).then_some(identity))
     };
     let body = &mut body;
-    let answer = match call {
+    let response = match call {
         Call::Initialise => InitProducerIdResponse::decode(body, version)
-            .map(|answer| identity(answer.error_code, answer.producer_id, answer.producer_epoch)),
+            .map(|response| identity(response.error_code, response.producer_id, response.producer_epoch)),
         Call::End => EndTxnResponse::decode(body, version)
-            .map(|answer| identity(answer.error_code, answer.producer_id, answer.producer_epoch)),
-        Call::AddOffsets => AddOffsetsToTxnResponse::decode(body, version).map(|answer| (answer.error_code, None)),
-        Call::AddPartitions => AddPartitionsToTxnResponse::decode(body, version).map(|answer| {
-            let topics = answer.results_by_topic_v3_and_below.iter();
+            .map(|response| identity(response.error_code, response.producer_id, response.producer_epoch)),
+        Call::AddOffsets => AddOffsetsToTxnResponse::decode(body, version).map(|response| (response.error_code, None)),
+        Call::AddPartitions => AddPartitionsToTxnResponse::decode(body, version).map(|response| {
+            let topics = response.results_by_topic_v3_and_below.iter();
             let partitions = topics.flat_map(|topic| &topic.results_by_partition);
             (worst(partitions.map(|partition| partition.partition_error_code)), None)
         }),
-        Call::Produce | Call::CommitOffsets => TxnOffsetCommitResponse::decode(body, version).map(|answer| {
-            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        Call::Produce | Call::CommitOffsets => TxnOffsetCommitResponse::decode(body, version).map(|response| {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             (worst(partitions.map(|partition| partition.error_code)), None)
         }),
     };
-    answer.map_err(|_| malformed(&format!("{call:?}")))
+    response.map_err(|_| malformed(&format!("{call:?}")))
 }
 
 /// Returns the first error code, preferring the cause to the OPERATION_NOT_ATTEMPTED of the other partitions.
@@ -275,8 +275,8 @@ mod tests {
     use super::*;
     use crate::{connection::Frame, polled::outgoing::Outgoing};
 
-    fn flight(topic: u32, partition: i32) -> Flight {
-        let mut flight = Flight::default();
+    fn flight(topic: u32, partition: i32) -> InFlightBatch {
+        let mut flight = InFlightBatch::default();
         (flight.topic, flight.partition) = (topic, partition);
         flight
     }
@@ -321,9 +321,9 @@ mod tests {
     }
 
     #[test]
-    fn each_batch_finds_its_answer_whatever_the_order() {
+    fn responses_are_matched_to_batches_in_any_order() {
         let names = ["b", "a"];
-        let asked = [flight(0, 1), flight(0, 2), flight(0, 10), flight(1, 0), flight(1, 7)];
+        let flights = [flight(0, 1), flight(0, 2), flight(0, 10), flight(1, 0), flight(1, 7)];
         let partition = |index: i32| {
             let partition = PartitionProduceResponse::default().with_index(index);
             partition.with_base_offset(100 + i64::from(index))
@@ -332,18 +332,18 @@ mod tests {
             let topic = TopicProduceResponse::default().with_name(TopicName(crate::protocol::text(name)));
             topic.with_partition_responses(partitions.iter().map(|index| partition(*index)).collect())
         };
-        let answer = ProduceResponse::default().with_throttle_time_ms(3).with_responses(vec![
+        let response = ProduceResponse::default().with_throttle_time_ms(3).with_responses(vec![
             topic("a", &[7]),
             topic("b", &[10, 1]),
             topic("a", &[0]),
         ]);
         let mut body = BytesMut::new();
-        answer.encode(&mut body, PRODUCE.1).unwrap();
+        response.encode(&mut body, PRODUCE.1).unwrap();
         let mut replies = Vec::new();
         let throttled = produced(
             body.freeze(),
             PRODUCE.1,
-            &asked,
+            &flights,
             |topic| names[topic as usize],
             |flight, reply, _| replies.push((flight.partition, reply)),
         );

@@ -11,7 +11,7 @@ use crate::{
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-const FOR_EVER_MS: u64 = i32::MAX as u64;
+const FOREVER_MS: u64 = i32::MAX as u64;
 
 /// The batching and size limits from the properties.
 #[derive(Clone, Copy, Debug)]
@@ -21,14 +21,14 @@ pub(crate) struct Settings {
 }
 
 /// Looks up a producer property under any of its names, and returns the name that matched.
-struct Found<'a>(&'a Properties);
+struct PropertyReader<'a>(&'a Properties);
 
-impl<'a> Found<'a> {
+impl<'a> PropertyReader<'a> {
     fn text(&self, names: &[&'static str]) -> Option<(&'static str, &'a str)> {
-        let found = names
+        let reader = names
             .iter()
             .find_map(|name| Some((*name, self.0.of("producer.", name)?)));
-        found.map(|(name, text)| (name, text.trim()))
+        reader.map(|(name, text)| (name, text.trim()))
     }
 
     fn number(&self, names: &[&'static str], range: RangeInclusive<u64>) -> Result<Option<u64>> {
@@ -51,8 +51,8 @@ impl<'a> Found<'a> {
         number.ok_or_else(wrong).map(Some)
     }
 
-    fn bytes(&self, names: &[&'static str], least: u64, default: usize) -> Result<usize> {
-        let set = self.number(names, least..=1 << 30)?;
+    fn bytes(&self, names: &[&'static str], min: u64, default: usize) -> Result<usize> {
+        let set = self.number(names, min..=1 << 30)?;
         Ok(set.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(default))
     }
 
@@ -110,24 +110,24 @@ impl Settings {
     /// # Errors
     /// `Fatal` for an invalid value, with the allowed range.
     pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
-        let found = Found(properties);
-        let request_bytes = found.bytes(&["message.max.bytes"], 1_000, MIB)?;
-        let memory_kib = found.number(&["queue.buffering.max.kbytes"], 1..=1 << 20)?;
+        let reader = PropertyReader(properties);
+        let request_bytes = reader.bytes(&["message.max.bytes"], 1_000, MIB)?;
+        let memory_kib = reader.number(&["queue.buffering.max.kbytes"], 1..=1 << 20)?;
         let memory_bytes = memory_kib
             .and_then(|kib| usize::try_from(kib).ok())
             .map_or(8 * MIB, |kib| kib * KIB);
-        let delivery_ms = found.number(&["delivery.timeout.ms", "message.timeout.ms"], 0..=FOR_EVER_MS)?;
-        let (codec, level) = found.codec()?;
-        if !matches!(codec, Codec::Gzip | Codec::Zstd) && found.text(&["compression.level"]).is_some() {
+        let delivery_ms = reader.number(&["delivery.timeout.ms", "message.timeout.ms"], 0..=FOREVER_MS)?;
+        let (codec, level) = reader.codec()?;
+        if !matches!(codec, Codec::Gzip | Codec::Zstd) && reader.text(&["compression.level"]).is_some() {
             tracing::warn!(
                 "{} has no effect unless compression.type is gzip or zstd",
                 names_of("compression.level")
             );
         }
-        let linger = found.linger()?;
+        let linger = reader.linger()?;
         Ok(Self {
             limits: Limits {
-                batch_bytes: found
+                batch_bytes: reader
                     .bytes(&["batch.size"], 0, 256 * KIB)?
                     .clamp(KIB, request_bytes.max(KIB)),
                 linger: Duration::ZERO,
@@ -135,7 +135,7 @@ impl Settings {
                 memory_bytes,
                 delivery: Duration::from_millis(match delivery_ms {
                     None => 120_000,
-                    Some(0) => FOR_EVER_MS,
+                    Some(0) => FOREVER_MS,
                     Some(ms) => ms,
                 }),
                 codec,
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn both_clients_names_are_understood() {
+    fn java_and_librdkafka_names_are_equivalent() {
         let java = of(&[
             ("max.request.size", "2000000"),
             ("buffer.memory", "4194304"),
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn records_are_refused_from_the_size_on_at_which_java_does_and_wait_no_longer_than_their_transaction() {
+    fn size_limit_matches_java_and_transaction_timeout_caps_delivery() {
         let limits = of(&[]).unwrap().limits(Some(Duration::from_secs(10)));
         assert_eq!(limits.request_bytes, 1_048_576);
         assert_eq!(limits.delivery, Duration::from_secs(10));
     }
 
     #[test]
-    fn a_wrong_value_is_named_but_not_repeated() {
+    fn error_names_the_property_but_not_its_value() {
         for name in [
             "linger.ms",
             "batch.size",

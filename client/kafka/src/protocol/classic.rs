@@ -23,7 +23,7 @@ use crate::{
 // Each range starts at the first version with `group.instance.id`.
 pub(crate) const JOIN: (i16, i16) = (5, 9);
 pub(crate) const SYNC: (i16, i16) = (3, 5);
-pub(crate) const BEAT: (i16, i16) = (3, 4);
+pub(crate) const HEARTBEAT: (i16, i16) = (3, 4);
 pub(crate) const LEAVE: (i16, i16) = (3, 5);
 
 /// Brokers parse the subscriptions of this protocol type, and retain the offsets of subscribed topics.
@@ -68,30 +68,30 @@ pub(crate) fn join_request(group_id: &str, join: &JoinGroup) -> JoinGroupRequest
         .with_protocols(protocols.collect())
 }
 
-pub(crate) fn joined(group_id: &str, join: &JoinGroup, answer: JoinGroupResponse) -> Result<ClassicResponse> {
-    if i32::from(answer.error_code) == MEMBER_ID_REQUIRED {
-        return Ok(ClassicResponse::Named(answer.member_id.to_string()));
+pub(crate) fn joined(group_id: &str, join: &JoinGroup, response: JoinGroupResponse) -> Result<ClassicResponse> {
+    if i32::from(response.error_code) == MEMBER_ID_REQUIRED {
+        return Ok(ClassicResponse::Named(response.member_id.to_string()));
     }
-    check(answer.error_code, || {
+    check(response.error_code, || {
         let timeout = join.session_timeout_ms;
-        let as_whom = match name(&join.identity) {
+        let as_member = match name(&join.identity) {
             "" => String::new(),
             name => format!(" as {name}"),
         };
-        format!("joining group {group_id}{as_whom} with a session timeout of {timeout} ms")
+        format!("joining group {group_id}{as_member} with a session timeout of {timeout} ms")
     })?;
-    let members = answer.members.into_iter().map(|member| JoinedMember {
+    let members = response.members.into_iter().map(|member| JoinedMember {
         member_id: member.member_id.to_string(),
         instance_id: member.group_instance_id.map(|id| id.to_string()),
         subscription: member.metadata.to_vec(),
     });
     Ok(ClassicResponse::Joined(JoinedGroup {
-        generation: answer.generation_id,
-        protocol: answer.protocol_name.unwrap_or_default().to_string(),
-        leader: answer.leader.to_string(),
-        member_id: answer.member_id.to_string(),
+        generation: response.generation_id,
+        protocol: response.protocol_name.unwrap_or_default().to_string(),
+        leader: response.leader.to_string(),
+        member_id: response.member_id.to_string(),
         members: members.collect(),
-        skip_assignment: answer.skip_assignment,
+        skip_assignment: response.skip_assignment,
     }))
 }
 
@@ -111,15 +111,15 @@ pub(crate) fn sync_request(group_id: &str, sync: &SyncGroup) -> SyncGroupRequest
         .with_assignments(assignments.collect())
 }
 
-pub(crate) fn synced(group_id: &str, sync: &SyncGroup, answer: &SyncGroupResponse) -> Result<ClassicResponse> {
-    check(answer.error_code, || {
+pub(crate) fn synced(group_id: &str, sync: &SyncGroup, response: &SyncGroupResponse) -> Result<ClassicResponse> {
+    check(response.error_code, || {
         let member = name(&sync.identity);
         format!("fetching the assignment of member {member} of group {group_id}")
     })?;
-    Ok(ClassicResponse::Synced(answer.assignment.to_vec()))
+    Ok(ClassicResponse::Synced(response.assignment.to_vec()))
 }
 
-pub(crate) fn beat_request(group_id: &str, identity: &ClassicIdentity) -> HeartbeatRequest {
+pub(crate) fn heartbeat_request(group_id: &str, identity: &ClassicIdentity) -> HeartbeatRequest {
     HeartbeatRequest::default()
         .with_group_id(group(group_id))
         .with_generation_id(identity.generation)
@@ -127,12 +127,12 @@ pub(crate) fn beat_request(group_id: &str, identity: &ClassicIdentity) -> Heartb
         .with_group_instance_id(instance(identity))
 }
 
-pub(crate) fn beaten(
+pub(crate) fn heartbeat_response(
     group_id: &str,
     identity: &ClassicIdentity,
-    answer: &HeartbeatResponse,
+    response: &HeartbeatResponse,
 ) -> Result<ClassicResponse> {
-    check(answer.error_code, || {
+    check(response.error_code, || {
         format!("heartbeat of member {} of group {group_id}", name(identity))
     })?;
     Ok(ClassicResponse::Beaten)
@@ -147,11 +147,15 @@ pub(crate) fn leave_request(group_id: &str, identity: &ClassicIdentity) -> Leave
         .with_members(vec![member])
 }
 
-pub(crate) fn left(group_id: &str, identity: &ClassicIdentity, answer: &LeaveGroupResponse) -> Result<ClassicResponse> {
+pub(crate) fn left(
+    group_id: &str,
+    identity: &ClassicIdentity,
+    response: &LeaveGroupResponse,
+) -> Result<ClassicResponse> {
     // Check the top-level error code, then that of the only member.
-    let codes = [answer.error_code]
+    let codes = [response.error_code]
         .into_iter()
-        .chain(answer.members.iter().map(|member| member.error_code));
+        .chain(response.members.iter().map(|member| member.error_code));
     for code in codes {
         check(code, || format!("member {} leaving group {group_id}", name(identity)))?;
     }
@@ -169,7 +173,7 @@ mod tests {
     use super::*;
 
     /// Encodes and decodes a message.
-    fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
+    fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) -> T {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes, version).unwrap();
         T::decode(&mut bytes.freeze(), version).unwrap()
@@ -184,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_says_the_same_in_each_version() {
+    fn join_round_trips_in_each_version() {
         let join = JoinGroup {
             identity: identity(),
             session_timeout_ms: 1,
@@ -196,14 +200,14 @@ mod tests {
             .with_member_id(text("m"))
             .with_group_instance_id(Some(text("i")))
             .with_metadata(Bytes::from_static(b"subscription"));
-        let answer = JoinGroupResponse::default()
+        let response = JoinGroupResponse::default()
             .with_generation_id(4)
             .with_protocol_name(Some(text("p")))
             .with_leader(text("m"))
             .with_member_id(text("m"))
             .with_members(vec![member]);
         for version in JOIN.0..=JOIN.1 {
-            assert_eq!(sent(&request, version), request, "{version}");
+            assert_eq!(round_trip(&request, version), request, "{version}");
             let skips = version >= 9;
             let expected = JoinedGroup {
                 generation: 4,
@@ -217,13 +221,13 @@ mod tests {
                 }],
                 skip_assignment: skips,
             };
-            let answer = sent(&answer.clone().with_skip_assignment(skips), version);
-            let read = joined("g", &join, answer).unwrap();
+            let response = round_trip(&response.clone().with_skip_assignment(skips), version);
+            let read = joined("g", &join, response).unwrap();
             assert_eq!(read, ClassicResponse::Joined(expected), "{version}");
             let named = JoinGroupResponse::default()
                 .with_error_code(79)
                 .with_member_id(text("new"));
-            let read = joined("g", &join, sent(&named, version)).unwrap();
+            let read = joined("g", &join, round_trip(&named, version)).unwrap();
             assert_eq!(read, ClassicResponse::Named("new".into()));
         }
         let full = joined("g", &join, JoinGroupResponse::default().with_error_code(81)).unwrap_err();
@@ -236,33 +240,33 @@ mod tests {
     }
 
     #[test]
-    fn the_other_requests_say_the_same_in_each_version() {
+    fn sync_heartbeat_and_leave_round_trip_in_each_version() {
         let sync = SyncGroup {
             identity: identity(),
             protocol: "p".into(),
             assignments: vec![("m".into(), b"tasks".to_vec())],
         };
         for version in SYNC.0..=SYNC.1 {
-            let request = sent(&sync_request("g", &sync), version);
+            let request = round_trip(&sync_request("g", &sync), version);
             assert_eq!(
                 (request.generation_id, &*request.member_id, request.assignments.len()),
                 (3, "m", 1)
             );
             assert_eq!(request.protocol_name.as_deref(), (version >= 5).then_some("p"));
-            let answer = SyncGroupResponse::default().with_assignment(Bytes::from_static(b"tasks"));
-            let read = synced("g", &sync, &sent(&answer, version)).unwrap();
+            let response = SyncGroupResponse::default().with_assignment(Bytes::from_static(b"tasks"));
+            let read = synced("g", &sync, &round_trip(&response, version)).unwrap();
             assert_eq!(read, ClassicResponse::Synced(b"tasks".to_vec()));
         }
-        for version in BEAT.0..=BEAT.1 {
-            let request = beat_request("g", &identity());
-            assert_eq!(sent(&request, version), request);
+        for version in HEARTBEAT.0..=HEARTBEAT.1 {
+            let request = heartbeat_request("g", &identity());
+            assert_eq!(round_trip(&request, version), request);
         }
         for version in LEAVE.0..=LEAVE.1 {
             let request = leave_request("g", &identity());
-            assert_eq!(sent(&request, version), request);
+            assert_eq!(round_trip(&request, version), request);
             let gone = MemberResponse::default().with_member_id(text("m")).with_error_code(25);
-            let answer = LeaveGroupResponse::default().with_members(vec![gone]);
-            let error = left("g", &identity(), &sent(&answer, version)).unwrap_err();
+            let response = LeaveGroupResponse::default().with_members(vec![gone]);
+            let error = left("g", &identity(), &round_trip(&response, version)).unwrap_err();
             assert_eq!(error.code, 25, "{error}");
         }
     }

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_version_asks_for_the_key_and_finds_the_same() {
+    fn lookup_round_trips_in_each_version() {
         for version in 3..=6 {
             let mut bytes = BytesMut::new();
             request(version, 1, "key").encode(&mut bytes, version).unwrap();

@@ -126,7 +126,7 @@ fn put_tasks(out: &mut BytesMut, tasks: &[TaskId]) {
 pub(crate) struct Response {
     pub(crate) error_code: i16,
     pub(crate) error_message: Option<String>,
-    pub(crate) response: HeartbeatResponse,
+    pub(crate) heartbeat: HeartbeatResponse,
     /// The query endpoints and their partitions, or `None` if they are unchanged.
     pub(crate) endpoints: Option<Vec<QueryEndpoint>>,
 }
@@ -152,7 +152,7 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
         standby: flat(standby),
         warmup: flat(warmup),
     });
-    let response = HeartbeatResponse {
+    let heartbeat = HeartbeatResponse {
         member_epoch,
         heartbeat_interval_ms,
         status,
@@ -162,7 +162,7 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
     Ok(Response {
         error_code,
         error_message,
-        response,
+        heartbeat,
         endpoints,
     })
 }

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     /// Encodes and decodes a message.
-    fn sent<T: Encodable + Decodable>(message: &T, version: i16) -> T {
+    fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) -> T {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes, version).unwrap();
         T::decode(&mut bytes.freeze(), version).unwrap()
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_say_the_same_in_each_version() {
+    fn commit_round_trips_in_each_version() {
         let identity = GroupIdentity {
             group_id: "g".into(),
             member_id: "m".into(),
@@ -205,15 +205,15 @@ mod tests {
         };
         let request = commit_request(&identity, &[offset]);
         for version in VERSIONS.0..=VERSIONS.1 {
-            assert_eq!(sent(&request, version), request, "{version}");
+            assert_eq!(round_trip(&request, version), request, "{version}");
         }
     }
 
     #[test]
-    fn each_version_asks_for_the_same_partitions() {
+    fn each_version_requests_the_same_partitions() {
         for version in VERSIONS.0..=VERSIONS.1 {
-            let some = sent(&fetch_request(version, "g", None, Some(&[at(1), at(0)]), true), version);
-            let all = sent(&fetch_request(version, "g", None, None, true), version);
+            let some = round_trip(&fetch_request(version, "g", None, Some(&[at(1), at(0)]), true), version);
+            let all = round_trip(&fetch_request(version, "g", None, None, true), version);
             assert!(some.require_stable && all.require_stable);
             let (old, new) = (
                 some.topics.unwrap_or_default(),
@@ -224,8 +224,8 @@ mod tests {
                 .into_iter()
                 .flatten()
                 .map(|topic| (topic.name, topic.partition_indexes));
-            let asked: Vec<_> = old.chain(new).collect();
-            assert_eq!(asked, [(TopicName(text("in")), vec![0, 1])], "{version}");
+            let requested: Vec<_> = old.chain(new).collect();
+            assert_eq!(requested, [(TopicName(text("in")), vec![0, 1])], "{version}");
             match all.groups.first() {
                 Some(group) => assert_eq!(group.topics, None),
                 None => assert_eq!(all.topics, None),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_means_the_same_in_the_older_form() {
+    fn version_7_response_is_converted() {
         let partition = |index, offset, code| {
             OffsetFetchResponsePartition::default()
                 .with_partition_index(index)
@@ -244,10 +244,10 @@ mod tests {
                 .with_metadata(Some(text("more")))
                 .with_error_code(code)
         };
-        let answer = |partitions| {
+        let decode = |partitions| {
             let topic = OffsetFetchResponseTopic::default().with_name(TopicName(text("in")));
             let response = OffsetFetchResponse::default().with_topics(vec![topic.with_partitions(partitions)]);
-            fetch_response(7, "g", sent(&response, 7))
+            fetch_response(7, "g", round_trip(&response, 7))
         };
         let expected = OffsetToCommit {
             partition: at(0),
@@ -255,10 +255,10 @@ mod tests {
             metadata: "more".into(),
         };
         assert_eq!(
-            answer(vec![partition(0, 5, 0), partition(1, -1, 0)]).unwrap(),
+            decode(vec![partition(0, 5, 0), partition(1, -1, 0)]).unwrap(),
             [expected]
         );
-        assert_eq!(answer(vec![partition(0, -1, 88)]).unwrap_err().code, 88);
+        assert_eq!(decode(vec![partition(0, -1, 88)]).unwrap_err().code, 88);
         let refused = fetch_response(7, "g", OffsetFetchResponse::default().with_error_code(30));
         assert!(refused.unwrap_err().message.contains("group g"));
     }

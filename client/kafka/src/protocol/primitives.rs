@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn varints_round_trip_at_their_borders() {
+    fn varints_round_trip_at_boundaries() {
         for value in [0, 1, 127, 128, 16_383, 16_384, u32::MAX] {
             let mut out = BytesMut::new();
             put_varint(&mut out, value);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_lengths_are_damage() {
+    fn impossible_lengths_are_malformed() {
         assert_eq!(get_string(&mut Bytes::from_static(&[0x05, b'a'])), Err(Malformed));
         assert_eq!(
             get_array(&mut Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]), get_u8),

@@ -20,8 +20,8 @@ const JOIN_RESPONSE: &str = "000000010000000000000000026d00000002000013880000000
      03000101000000000100";
 const ACK: &str = "0058000000000002000163000267026d00000002000000000000ffffffffff02023005000000000000000100000002000000 \
      0300010100ff0000000000";
-const BEAT: &str = "0058000000000003000163000267026d00000002000000000000ffffffffff00000000ff0000000000";
-const BEAT_RESPONSE: &str = "000000030000000000000000026d0000000200001388000000000000000001000000000000000000";
+const HEARTBEAT: &str = "0058000000000003000163000267026d00000002000000000000ffffffffff00000000ff0000000000";
+const HEARTBEAT_RESPONSE: &str = "000000030000000000000000026d0000000200001388000000000000000001000000000000000000";
 const LEAVE: &str = "0058000000000004000163000267026dffffffff000000000000ffffffffff00000000ff0000000000";
 const LEAVE_RESPONSE: &str = "000000040000000000000000026dffffffff00000000000000000000000001000000000000000000";
 const UNKNOWN_MEMBER_RESPONSE: &str = "0000000500000000000019254d656d626572206d206973206e6f742061206d656d626572206f662067726f757020672e0100 \
@@ -78,9 +78,9 @@ fn decode(correlation: i32, hex: &str) -> Response {
     for cut in 0..frame.len() {
         assert!(decode_response(&mut frame.slice(..cut)).is_err(), "cut at {cut}");
     }
-    let answer = decode_response(&mut frame).expect("decodes");
+    let response = decode_response(&mut frame).expect("decodes");
     assert!(frame.is_empty(), "{} bytes left", frame.len());
-    answer
+    response
 }
 
 fn active(subtopologies: &[u32]) -> TaskLists {
@@ -142,15 +142,18 @@ fn a_join_with_one_stateless_subtopology() {
 }
 
 #[test]
-fn the_answer_to_a_join_has_the_tasks() {
-    let answer = decode(1, JOIN_RESPONSE);
-    assert_eq!((answer.error_code, answer.error_message), (0, None));
+fn join_response_has_the_tasks() {
+    let response = decode(1, JOIN_RESPONSE);
+    assert_eq!((response.error_code, response.error_message), (0, None));
     assert_eq!(
-        (answer.response.member_epoch, answer.response.heartbeat_interval_ms),
+        (
+            response.heartbeat.member_epoch,
+            response.heartbeat.heartbeat_interval_ms
+        ),
         (2, 5_000)
     );
-    assert_eq!(answer.response.assigned, Some(active(&[0])));
-    assert_eq!((answer.response.status, answer.endpoints), (vec![], Some(vec![])));
+    assert_eq!(response.heartbeat.assigned, Some(active(&[0])));
+    assert_eq!((response.heartbeat.status, response.endpoints), (vec![], Some(vec![])));
 }
 
 #[test]
@@ -168,19 +171,23 @@ fn an_acknowledgement_carries_the_lists_and_nothing_else() {
 }
 
 #[test]
-fn a_plain_heartbeat_and_its_answer_say_that_nothing_changed() {
-    check_request(3, "c", "g", &plain(2), BEAT);
-    let answer = decode(3, BEAT_RESPONSE);
+fn steady_state_heartbeat_reports_no_changes() {
+    check_request(3, "c", "g", &plain(2), HEARTBEAT);
+    let response = decode(3, HEARTBEAT_RESPONSE);
     assert_eq!(
-        (answer.response.member_epoch, answer.response.assigned, answer.endpoints),
+        (
+            response.heartbeat.member_epoch,
+            response.heartbeat.assigned,
+            response.endpoints
+        ),
         (2, None, None)
     );
 }
 
 #[test]
-fn leaving_and_the_answer_to_leaving_twice() {
+fn second_leave_gets_unknown_member_id() {
     check_request(4, "c", "g", &plain(-1), LEAVE);
-    assert_eq!(decode(4, LEAVE_RESPONSE).response.member_epoch, -1);
+    assert_eq!(decode(4, LEAVE_RESPONSE).heartbeat.member_epoch, -1);
     let twice = decode(5, UNKNOWN_MEMBER_RESPONSE);
     assert_eq!(twice.error_code, 25);
     assert_eq!(
@@ -211,7 +218,7 @@ fn a_join_with_internal_topics_and_an_endpoint() {
 }
 
 #[test]
-fn the_answer_while_the_group_waits_and_when_it_is_ready() {
+fn responses_before_and_after_the_first_assignment() {
     let endpoint = |active| QueryEndpoint {
         host: "h".into(),
         port: 9,
@@ -222,15 +229,15 @@ fn the_answer_while_the_group_waits_and_when_it_is_ready() {
     let delayed = "Assignment delayed due to the configured initial rebalance delay.";
     let missing = "Internal topics are missing: r, s";
     assert_eq!(
-        wait.response.status,
+        wait.heartbeat.status,
         [(5, delayed.to_string()), (3, missing.to_string())]
     );
-    assert_eq!(wait.response.assigned, Some(TaskLists::default()));
+    assert_eq!(wait.heartbeat.assigned, Some(TaskLists::default()));
     assert_eq!(wait.endpoints, Some(vec![endpoint(vec![])]));
 
     let ready = decode(6, READY_RESPONSE);
-    assert_eq!((ready.response.member_epoch, ready.response.endpoint_epoch), (3, 1));
-    assert_eq!(ready.response.assigned, Some(active(&[0, 1])));
+    assert_eq!((ready.heartbeat.member_epoch, ready.heartbeat.endpoint_epoch), (3, 1));
+    assert_eq!(ready.heartbeat.assigned, Some(active(&[0, 1])));
     let all = ["r", "in4"]
         .into_iter()
         .flat_map(|topic| (0..4).map(move |partition| TopicPartition::new(topic, partition)));

@@ -7,7 +7,7 @@ use millstream_cluster::{
 use rustc_hash::FxHashMap;
 
 use super::{
-    errors::{Call, DAMAGED, cluster_error, truncation_offset},
+    errors::{BAD_MESSAGE, Call, cluster_error, truncation_offset},
     ffi::{ConsumerHandle, Message, PartitionList, PartitionQueue, RawError},
     log_checks::LogChecks,
 };
@@ -36,17 +36,17 @@ struct Assigned {
     /// The offset after the last record that has arrived, or the start offset.
     next: i64,
     /// The offset of a corrupt batch, and how often it has been fetched.
-    damaged: Option<(i64, u32)>,
+    corrupt: Option<(i64, u32)>,
 }
 
 /// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
-const TRIES: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 enum Piece {
     Records(Vec<Message>),
     Failed(RawError),
     /// The batch at this offset has a wrong checksum. librdkafka would skip it.
-    Damaged(i64, RawError),
+    Corrupt(i64, RawError),
 }
 
 impl Assigned {
@@ -62,10 +62,10 @@ impl Assigned {
             self.next = spare.last().map_or(self.next, |last| last.offset() + 1);
             self.later.push_back(Piece::Records(std::mem::take(spare)));
         }
-        let mut behind_damage = false;
+        let mut after_corruption = false;
         for message in spare.drain(..) {
             match message.code() {
-                _ if behind_damage => {}
+                _ if after_corruption => {}
                 0 => {
                     self.end = None;
                     self.next = message.offset() + 1;
@@ -75,11 +75,11 @@ impl Assigned {
                     }
                 }
                 PARTITION_EOF => self.end = Some(message.offset()),
-                DAMAGED => {
+                BAD_MESSAGE => {
                     let from = self.next.max(message.offset());
-                    self.later.push_back(Piece::Damaged(from, message.error()));
+                    self.later.push_back(Piece::Corrupt(from, message.error()));
                     self.end = None;
-                    behind_damage = true;
+                    after_corruption = true;
                 }
                 _ => self.later.push_back(Piece::Failed(message.error())),
             }
@@ -141,25 +141,25 @@ impl RdConsumer {
             unvalidated: None,
             end: None,
             next: offset,
-            damaged: None,
+            corrupt: None,
         })
     }
 
     /// Fetches a corrupt batch again instead of skipping it, and fails if the corruption persists.
     fn read_again(&mut self, partition: &TopicPartition, offset: i64, error: RawError) -> Result<Fetched> {
-        let damaged = self.partitions.get(partition).and_then(|assigned| assigned.damaged);
-        let times = damaged
+        let corrupt = self.partitions.get(partition).and_then(|assigned| assigned.corrupt);
+        let times = corrupt
             .filter(|(at, _)| *at == offset)
             .map_or(1, |(_, times)| times + 1);
         let what = format!("the batch at offset {offset} of the partition is damaged");
         let error = cluster_error(Call::Fetch, error, &what, Some(partition.clone()));
-        if times >= TRIES {
+        if times >= MAX_ATTEMPTS {
             return Err(error);
         }
         tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "fetching a corrupt batch again");
         self.restart(partition, offset)?;
         if let Some(assigned) = self.partitions.get_mut(partition) {
-            assigned.damaged = Some((offset, times));
+            assigned.corrupt = Some((offset, times));
         }
         Ok(Fetched::Nothing)
     }
@@ -206,7 +206,7 @@ impl RdConsumer {
                     log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
                     return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
                 }
-                Some(Piece::Damaged(offset, error)) => return self.read_again(partition, offset, error),
+                Some(Piece::Corrupt(offset, error)) => return self.read_again(partition, offset, error),
                 Some(Piece::Failed(error)) => {
                     log.truncated_at = truncation_offset(&error);
                     if let Some(end) = log.truncated_at {

@@ -3,7 +3,7 @@
 use millstream_cluster::RecordPrint;
 
 /// The maximum number of rejected records to keep. Others are reported again when their input is reprocessed.
-const MOST_REFUSED: usize = 10_000;
+const MAX_REJECTED: usize = 10_000;
 
 /// An undeliverable record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Deliveries {
 
     /// Remembers a record whose [`report`](Self::report) was an error about its content.
     pub(super) fn refuse(&mut self, refused: Refused) {
-        if self.refused.len() < MOST_REFUSED {
+        if self.refused.len() < MAX_REJECTED {
             self.refused.push(refused);
         }
     }

@@ -25,7 +25,7 @@ pub(super) enum Call {
 }
 
 /// Authorization, authentication, version and argument errors, which need an operator.
-const NEEDS_A_PERSON: [i32; 15] = [
+const NEEDS_OPERATOR: [i32; 15] = [
     29,   // TOPIC_AUTHORIZATION_FAILED
     30,   // GROUP_AUTHORIZATION_FAILED
     31,   // CLUSTER_AUTHORIZATION_FAILED
@@ -47,7 +47,7 @@ const NEEDS_A_PERSON: [i32; 15] = [
 const FENCED: [i32; 4] = [47, 49, 90, -144];
 /// The group does not know the member under this epoch: ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
 /// FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH.
-const NOT_OUR_TASKS: [i32; 5] = [22, 25, 82, 110, 113];
+const MEMBER_FENCED: [i32; 5] = [22, 25, 82, 110, 113];
 /// Errors about the record or its topic that a retry cannot fix: MSG_SIZE_TOO_LARGE, INVALID_TOPIC,
 /// RECORD_LIST_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD, and missing topics or partitions.
 const UNDELIVERABLE: [i32; 9] = [10, 17, 18, 32, 87, 3, -188, -190, -148];
@@ -56,7 +56,7 @@ const UNKNOWN_PARTITION: i32 = -190;
 /// _AUTO_OFFSET_RESET, OFFSET_OUT_OF_RANGE, _LOG_TRUNCATION.
 const NO_SUCH_OFFSET: [i32; 3] = [-140, 1, -139];
 /// _BAD_MSG: a batch whose checksum is wrong.
-pub(super) const DAMAGED: i32 = -199;
+pub(super) const BAD_MESSAGE: i32 = -199;
 const NO_SUCH_TOPIC: [i32; 3] = [3, -188, -190];
 /// _STATE: the call is invalid in the client's current state, which is a bug in this crate. The exception is sending,
 /// which also fails this way after an earlier record has timed out and before that error has been polled.
@@ -64,13 +64,13 @@ const WRONG_STATE: i32 = -172;
 const TIMEOUTS: [i32; 3] = [-185, 7, -192];
 
 /// Returns whether the error concerns the record, as opposed to its topic, the producer or the broker.
-pub(super) fn refuses_record(code: i32) -> bool {
+pub(super) fn is_record_error(code: i32) -> bool {
     matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
 pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
     let code = error.code;
-    let is_final = NEEDS_A_PERSON.contains(&code) || code == WRONG_STATE && !matches!(call, Call::Send | Call::Produce);
+    let is_final = NEEDS_OPERATOR.contains(&code) || code == WRONG_STATE && !matches!(call, Call::Send | Call::Produce);
     if is_final && call != Call::Client && !error.requires_abort {
         return ErrorClass::Fatal;
     }
@@ -83,18 +83,18 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
         }
         Call::Setup => ErrorClass::Fatal,
         Call::Fetch if NO_SUCH_OFFSET.contains(&code) => ErrorClass::Corrupted,
-        Call::Fetch if NO_SUCH_TOPIC.contains(&code) || code == DAMAGED => ErrorClass::Fatal,
+        Call::Fetch if NO_SUCH_TOPIC.contains(&code) || code == BAD_MESSAGE => ErrorClass::Fatal,
         // librdkafka retries everything else, such as lost connections and leader changes.
         Call::Fetch | Call::Client => ErrorClass::Retry,
-        Call::Send if refuses_record(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,
+        Call::Send if is_record_error(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,
         Call::Send | Call::Produce if UNDELIVERABLE.contains(&code) => ErrorClass::Fatal,
         // This producer cannot deliver the record, so its input must be reprocessed.
         Call::Send | Call::Produce => ErrorClass::AbortTransaction,
         Call::InitTransactions if error.fatal => ErrorClass::Fatal,
         Call::InitTransactions => ErrorClass::Retry,
-        Call::SendOffsets if NOT_OUR_TASKS.contains(&code) => ErrorClass::Migrated,
+        Call::SendOffsets if MEMBER_FENCED.contains(&code) => ErrorClass::Migrated,
         Call::BeginTransaction | Call::SendOffsets | Call::Abort => ErrorClass::AbortTransaction,
-        Call::Commit if NOT_OUR_TASKS.contains(&code) => ErrorClass::Migrated,
+        Call::Commit if MEMBER_FENCED.contains(&code) => ErrorClass::Migrated,
         // librdkafka failed before it sent EndTxn.
         Call::Commit if error.requires_abort && code != INVALID_TXN_STATE => ErrorClass::AbortTransaction,
         // The coordinator may have committed: read the committed offsets.
@@ -111,7 +111,7 @@ pub(super) fn truncation_offset(error: &RawError) -> Option<i64> {
 }
 
 /// Returns the missing ACL, if the code is an authorization error.
-fn missing_right(call: Call, code: i32) -> Option<&'static str> {
+fn missing_acl(call: Call, code: i32) -> Option<&'static str> {
     match (code, call) {
         (29, Call::Send | Call::Produce) => Some("the right WRITE on the topic"),
         (29, Call::Fetch) => Some("the right READ on the topic"),
@@ -138,8 +138,8 @@ pub(super) fn cluster_error(
     partition: Option<TopicPartition>,
 ) -> ClusterError {
     let class = classify(call, &error);
-    let what = match missing_right(call, error.code) {
-        Some(right) => format!("{what}: {right} is missing"),
+    let what = match missing_acl(call, error.code) {
+        Some(acl) => format!("{what}: {acl} is missing"),
         None => what.to_owned(),
     };
     ClusterError {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_right_is_named_with_what_it_is_for() {
+    fn missing_acl_is_named_with_its_resource() {
         let denied = |call, code, what| cluster_error(call, error(code), what, None).message;
         let write = denied(Call::Produce, 29, "sending to payments-0");
         assert!(
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn each_error_of_each_call_says_what_to_do() {
+    fn each_error_of_each_call_maps_to_its_class() {
         use ErrorClass::{AbortTransaction, Corrupted, Fatal, Migrated, Refused, Retry, Unknown};
         let table = [
             (Call::Fetch, error(-140), Corrupted),

@@ -25,8 +25,8 @@ use rdkafka_sys as sys;
 
 use super::{
     deliveries::{Deliveries, Refused},
-    errors::refuses_record,
-    unanswered::Unanswered,
+    errors::is_record_error,
+    outstanding::OutstandingRequests,
 };
 
 /// How long destroying a client may take before a warning is logged. It continues in the background.
@@ -117,7 +117,7 @@ fn c_string(text: &str) -> Result<CString> {
 struct Shared {
     waker: Arc<dyn Waker>,
     client_error: Mutex<Option<RawError>>,
-    unanswered: Unanswered,
+    outstanding: OutstandingRequests,
     metadata_responses: AtomicU64,
     deliveries: UnsafeCell<Deliveries>,
 }
@@ -156,7 +156,7 @@ impl Handle {
         let shared = Box::new(Shared {
             waker,
             client_error: Mutex::new(None),
-            unanswered: Unanswered::default(),
+            outstanding: OutstandingRequests::default(),
             metadata_responses: AtomicU64::new(0),
             deliveries: UnsafeCell::new(Deliveries::default()),
         });
@@ -214,7 +214,7 @@ impl Handle {
 }
 
 /// Returns librdkafka's errors for these settings. They contain names, but no values.
-pub(super) fn refusals<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+pub(super) fn config_errors<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
     // SAFETY: no preconditions; we own the configuration and destroy it below.
     let conf = unsafe { sys::rd_kafka_conf_new() };
     let refused = settings.filter_map(|(name, value)| set(conf, name, value).err());
@@ -262,10 +262,10 @@ impl Drop for Handle {
     /// Destroys the client on another thread, because that may block on broker threads or unreachable brokers. Logs a
     /// warning if it exceeds the deadline.
     fn drop(&mut self) {
-        let doomed = ClosingClient(self.rk, self.shared);
+        let client = ClosingClient(self.rk, self.shared);
         let (done, finished) = mpsc::channel();
         let worker = move || {
-            doomed.destroy();
+            client.destroy();
             let _ = done.send(());
         };
         let spawned = std::thread::Builder::new()
@@ -292,7 +292,7 @@ impl Drop for Handle {
 extern "C" fn on_log(_: *const sys::rd_kafka_t, level: c_int, facility: *const c_char, message: *const c_char) {
     // SAFETY: librdkafka passes terminated strings that live during the call.
     let (facility, message) = unsafe { (text(facility), text(message)) };
-    super::log::tell(level, &facility, &message);
+    super::log::forward(level, &facility, &message);
 }
 
 extern "C" fn on_error(_: *mut sys::rd_kafka_t, code: c_int, reason: *const c_char, opaque: *mut c_void) {
@@ -322,7 +322,7 @@ extern "C" fn on_delivery(_: *mut sys::rd_kafka_t, message: *const sys::rd_kafka
         // The message's opaque pointer holds the topic number plus one, so that it is never null.
         let topic = ((*message)._private as usize).wrapping_sub(1) as u32;
         deliveries.report(topic, (*message).partition, (*message).offset, code);
-        if refuses_record(code) {
+        if is_record_error(code) {
             let (key, value) = (
                 bytes((*message).key, (*message).key_len),
                 bytes((*message).payload, (*message).len),
@@ -350,9 +350,9 @@ extern "C" fn on_new(
     // client.
     unsafe {
         let sent = sys::rd_kafka_interceptor_add_on_request_sent(rk, NAME.as_ptr(), Some(on_request_sent), opaque);
-        let answered =
+        let received =
             sys::rd_kafka_interceptor_add_on_response_received(rk, NAME.as_ptr(), Some(on_response_received), opaque);
-        if sent != NO_ERROR { sent } else { answered }
+        if sent != NO_ERROR { sent } else { received }
     }
 }
 
@@ -369,7 +369,7 @@ extern "C" fn on_request_sent(
     opaque: *mut c_void,
 ) -> sys::rd_kafka_resp_err_t {
     // SAFETY: as in `on_error`; only `Sync` state is touched.
-    unsafe { &*opaque.cast::<Shared>() }.unanswered.sent(api_key);
+    unsafe { &*opaque.cast::<Shared>() }.outstanding.sent(api_key);
     NO_ERROR
 }
 
@@ -390,7 +390,7 @@ extern "C" fn on_response_received(
     if size > 0 {
         // SAFETY: as in `on_error`; only `Sync` state is touched.
         let shared = unsafe { &*opaque.cast::<Shared>() };
-        shared.unanswered.answered(api_key);
+        shared.outstanding.received(api_key);
         if api_key == METADATA {
             shared.metadata_responses.fetch_add(1, SeqCst);
         }
@@ -776,17 +776,17 @@ impl ProducerHandle {
             if result != 0 || metadata.is_null() {
                 return Err(RawError::local(result, describe(result)));
             }
-            let mut answer = Err(unknown_topic());
+            let mut count = Err(unknown_topic());
             if (*metadata).topic_cnt > 0 {
                 let first = (*metadata).topics;
                 let code = ptr::addr_of!((*first).err).cast::<i32>().read();
-                answer = match code {
+                count = match code {
                     0 => Ok((*first).partition_cnt),
                     code => Err(RawError::local(code, describe(code))),
                 };
             }
             sys::rd_kafka_metadata_destroy(metadata);
-            answer
+            count
         }
     }
 
@@ -882,8 +882,8 @@ impl ProducerHandle {
     }
 
     /// Returns the number of transaction requests that were sent without a response. Each may still take effect.
-    pub(super) fn unanswered(&self) -> u64 {
-        self.handle.shared().unanswered.count()
+    pub(super) fn outstanding(&self) -> u64 {
+        self.handle.shared().outstanding.count()
     }
 
     pub(super) fn init_transactions(&mut self, timeout_ms: i32) -> Result<()> {

@@ -4,7 +4,7 @@
 use millstream_cluster::repeated;
 
 /// Logs a message with the given syslog level.
-pub(super) fn tell(level: i32, facility: &str, message: &str) {
+pub(super) fn forward(level: i32, facility: &str, message: &str) {
     let Some(left_out) = repeated::left_out(message) else {
         return;
     };

@@ -8,9 +8,9 @@ mod ffi;
 mod log;
 mod log_checks;
 mod offsets;
+mod outstanding;
 mod producer;
 mod settings;
-mod unanswered;
 
 use std::sync::Arc;
 

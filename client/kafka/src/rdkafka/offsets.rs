@@ -14,17 +14,17 @@ use super::ffi::RawError;
 /// Runs blocking calls one at a time on a worker thread.
 pub(super) struct Calls<J> {
     jobs: Sender<J>,
-    answers: Receiver<Result<(), RawError>>,
-    under_way: bool,
+    results: Receiver<Result<(), RawError>>,
+    in_progress: bool,
 }
 
 impl<J: Send + 'static> Calls<J> {
     pub(super) fn new(call: impl Fn(J) -> Result<(), RawError> + Send + 'static) -> Result<Self, RawError> {
-        let (jobs, to_do) = channel::<J>();
-        let (answer, answers) = channel();
+        let (jobs, job_receiver) = channel::<J>();
+        let (result, results) = channel();
         let work = move || {
-            while let Ok(job) = to_do.recv() {
-                if answer.send(call(job)).is_err() {
+            while let Ok(job) = job_receiver.recv() {
+                if result.send(call(job)).is_err() {
                     break;
                 }
             }
@@ -33,8 +33,8 @@ impl<J: Send + 'static> Calls<J> {
         spawned.map_err(|e| RawError::local(FAILED, format!("could not start a thread for a transaction: {e}")))?;
         Ok(Self {
             jobs,
-            answers,
-            under_way: false,
+            results,
+            in_progress: false,
         })
     }
 
@@ -45,7 +45,7 @@ impl<J: Send + 'static> Calls<J> {
         wait: Duration,
         job: impl FnOnce() -> Result<J, RawError>,
     ) -> Option<Result<(), RawError>> {
-        if !self.under_way {
+        if !self.in_progress {
             let job = match job() {
                 Ok(job) => job,
                 Err(e) => return Some(Err(e)),
@@ -53,21 +53,21 @@ impl<J: Send + 'static> Calls<J> {
             if self.jobs.send(job).is_err() {
                 return Some(Err(ended()));
             }
-            self.under_way = true;
+            self.in_progress = true;
         }
-        let answer = match self.answers.recv_timeout(wait) {
-            Ok(answer) => answer,
+        let result = match self.results.recv_timeout(wait) {
+            Ok(result) => result,
             Err(RecvTimeoutError::Timeout) => return None,
             Err(RecvTimeoutError::Disconnected) => Err(ended()),
         };
-        self.under_way = false;
-        Some(answer)
+        self.in_progress = false;
+        Some(result)
     }
 }
 
 impl<J> Drop for Calls<J> {
     fn drop(&mut self) {
-        if self.under_way {
+        if self.in_progress {
             tracing::warn!("a call to librdkafka has not returned; abandoning it and its client");
         }
     }
@@ -87,7 +87,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     #[test]
-    fn a_call_that_never_returns_does_not_hold_up_who_asks() {
+    fn call_that_never_returns_does_not_block_the_caller() {
         let (_never, waits) = channel::<()>();
         let waits = std::sync::Mutex::new(waits);
         let mut calls = Calls::new(move |()| {
@@ -97,17 +97,17 @@ mod tests {
         .unwrap();
         let mut begun = 0;
         for _ in 0..3 {
-            let answer = calls.poll(SHORT, || {
+            let result = calls.poll(SHORT, || {
                 begun += 1;
                 Ok(())
             });
-            assert!(answer.is_none());
+            assert!(result.is_none());
         }
         assert_eq!(begun, 1, "it is asked about, not made again");
     }
 
     #[test]
-    fn answers_belong_to_their_calls() {
+    fn results_match_their_calls() {
         let mut calls = Calls::new(|code| {
             if code == 0 {
                 Ok(())
@@ -118,8 +118,8 @@ mod tests {
         .unwrap();
         let long = Duration::from_secs(10);
         for code in [0, 7, 0] {
-            let answer = calls.poll(long, || Ok(code)).unwrap();
-            assert_eq!(answer.err().map_or(0, |e| e.code), code);
+            let result = calls.poll(long, || Ok(code)).unwrap();
+            assert_eq!(result.err().map_or(0, |e| e.code), code);
         }
         let refused = calls.poll(long, || Err(RawError::local(9, ""))).unwrap();
         assert_eq!(refused.unwrap_err().code, 9, "nothing was begun");

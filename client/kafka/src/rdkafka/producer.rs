@@ -310,14 +310,14 @@ impl Producer for RdProducer {
     }
 
     fn is_settled(&self) -> bool {
-        let unanswered = self.handle.unanswered();
-        if unanswered > 0 {
+        let outstanding = self.handle.outstanding();
+        if outstanding > 0 {
             tracing::info!(
-                unanswered,
+                outstanding,
                 "requests of a transaction got no response and may still take effect"
             );
         }
-        unanswered == 0
+        outstanding == 0
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
@@ -338,11 +338,11 @@ impl Producer for RdProducer {
 
 /// Replaces timestamp 0, which librdkafka interprets as the current time, with 1. Warns the first time.
 fn expressible(timestamp: i64) -> i64 {
-    static SAID: Once = Once::new();
+    static WARNED: Once = Once::new();
     if timestamp != 0 {
         return timestamp;
     }
-    SAID.call_once(|| tracing::warn!("records with time 0 (1970-01-01T00:00:00Z) are written with time 1 ms"));
+    WARNED.call_once(|| tracing::warn!("records with time 0 (1970-01-01T00:00:00Z) are written with time 1 ms"));
     1
 }
 

@@ -1,7 +1,7 @@
 //! The librdkafka settings: defaults that users can override, and fixed values that they cannot.
 use millstream_cluster::{ClusterError, ConsumerConfig, ErrorClass, Isolation, ProducerConfig};
 
-use super::ffi::refusals;
+use super::ffi::config_errors;
 use crate::connection::reserved::bare_name;
 
 /// The validated user properties. A name with the prefix `consumer.` or `producer.` applies only to those clients.
@@ -11,11 +11,11 @@ pub(super) struct Properties(Vec<(String, String)>);
 impl Properties {
     /// Rejects the properties that librdkafka does not accept, listing all of them in one error.
     pub(super) fn checked(properties: &[(String, String)]) -> Result<Self, ClusterError> {
-        if let Some(why) = unspoken(properties) {
+        if let Some(why) = unsupported_security(properties) {
             return Err(wrong(why.into()));
         }
         let set = properties.iter().map(|(name, value)| (bare_name(name), value.as_str()));
-        let refused = refusals(set);
+        let refused = config_errors(set);
         if !refused.is_empty() {
             return Err(wrong(format!("the Kafka client rejects {}", refused.join(", "))));
         }
@@ -38,7 +38,7 @@ impl Properties {
 }
 
 /// Returns the error for a security feature that the native client supports and this librdkafka does not.
-fn unspoken(properties: &[(String, String)]) -> Option<&'static str> {
+fn unsupported_security(properties: &[(String, String)]) -> Option<&'static str> {
     let is_set = |names: &[&str], part: &str| {
         let values = properties.iter().filter(|(name, _)| names.contains(&bare_name(name)));
         values

@@ -83,8 +83,8 @@ fn of_class(class: ErrorClass) -> Action {
 fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
     move |code| match producer::verdict(call, code) {
         Verdict::Done => Done,
-        Verdict::Again => Retry,
-        Verdict::Elsewhere => Reroute,
+        Verdict::Retry => Retry,
+        Verdict::Rediscover => Reroute,
         Verdict::Split => Split,
         Verdict::Ambiguous => Resolve,
         Verdict::Failed(class) => of_class(class),
@@ -203,7 +203,7 @@ fn transactions() {
 fn find_coordinator() {
     // `TransactionManager`
     compare(
-        |code| of_class(control::refused(CoordinatorType::Transaction, "id", code).class),
+        |code| of_class(control::lookup_error(CoordinatorType::Transaction, "id", code).class),
         &[(RETRIABLE, Retry), (&[30, 120], Abort)],
         &[SERVER_ERROR, (OTHERS, Abort, Fail, NO_LOOP.3)],
     );

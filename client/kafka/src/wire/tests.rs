@@ -24,8 +24,8 @@ use millstream_cluster::{
 
 use super::{WireClient, WireConfig};
 
-struct Nobody;
-impl Waker for Nobody {
+struct NoWaker;
+impl Waker for NoWaker {
     fn wake(&self) {}
 }
 
@@ -50,8 +50,8 @@ fn serve(mut stream: TcpStream, apis: &[i16], streams: bool, port: u16) -> std::
         stream.read_exact(&mut request)?;
         let mut request = &request[..];
         let (key, _version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
-        let mut answer = BytesMut::new();
-        answer.extend_from_slice(&correlation.to_be_bytes());
+        let mut out = BytesMut::new();
+        out.extend_from_slice(&correlation.to_be_bytes());
         let encoded = match key {
             18 => {
                 let api = |&key| ApiVersion::default().with_api_key(key).with_max_version(9);
@@ -65,26 +65,26 @@ fn serve(mut stream: TcpStream, apis: &[i16], streams: bool, port: u16) -> std::
                 response
                     .with_finalized_features_epoch(1)
                     .with_finalized_features(features)
-                    .encode(&mut answer, 3)
+                    .encode(&mut out, 3)
             }
             10 => {
-                answer.extend_from_slice(&[0]);
+                out.extend_from_slice(&[0]);
                 let here = Coordinator::default().with_host(StrBytes::from_static_str("127.0.0.1"));
                 let response = FindCoordinatorResponse::default();
                 response
                     .with_coordinators(vec![here.with_port(i32::from(port))])
-                    .encode(&mut answer, 4)
+                    .encode(&mut out, 4)
             }
             11 => continue,
             13 => {
-                answer.extend_from_slice(&[0]);
-                LeaveGroupResponse::default().encode(&mut answer, 5)
+                out.extend_from_slice(&[0]);
+                LeaveGroupResponse::default().encode(&mut out, 5)
             }
             _ => return Ok(()),
         };
         encoded.expect("encodes");
-        stream.write_all(&(answer.len() as u32).to_be_bytes())?;
-        stream.write_all(&answer)?;
+        stream.write_all(&(out.len() as u32).to_be_bytes())?;
+        stream.write_all(&out)?;
     }
 }
 
@@ -94,7 +94,7 @@ fn client(port: u16) -> WireClient {
 }
 
 fn group(port: u16) -> impl GroupClient {
-    client(port).group("c", "g", Arc::new(Nobody))
+    client(port).group("c", "g", Arc::new(NoWaker))
 }
 
 /// Polls until there is a result.
@@ -109,21 +109,21 @@ fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-fn beat(group: &mut impl GroupClient) -> Result<GroupResponse> {
+fn heartbeat(group: &mut impl GroupClient) -> Result<GroupResponse> {
     let request = HeartbeatRequest {
         member_id: "m".into(),
         ..HeartbeatRequest::default()
     };
     let id = group.send(GroupRequest::Heartbeat(request));
-    let (answered, answer) = wait(|| group.poll());
-    assert_eq!(answered, id);
-    answer
+    let (completed, response) = wait(|| group.poll());
+    assert_eq!(completed, id);
+    response
 }
 
 #[test]
 fn a_broker_without_streams_groups_is_fatal_and_says_which_version_is_needed() {
     for (apis, streams) in [(&[10, 18][..], true), (&[10, 18, 88], false)] {
-        let error = beat(&mut group(broker(apis, streams))).expect_err("refused");
+        let error = heartbeat(&mut group(broker(apis, streams))).expect_err("refused");
         assert_eq!((error.class, error.code), (ErrorClass::Fatal, 35));
         assert!(
             error.message.contains("choose group_protocol(GroupProtocol::Classic)"),
@@ -133,23 +133,23 @@ fn a_broker_without_streams_groups_is_fatal_and_says_which_version_is_needed() {
 }
 
 #[test]
-fn a_connection_lost_in_the_middle_of_a_request_is_told_from_one_that_was_never_made() {
+fn lost_connection_is_distinguished_from_a_failed_connect() {
     let mut group_of_hangups = group(broker(&[10, 18, 88], true));
     for _ in 0..3 {
-        let error = beat(&mut group_of_hangups).expect_err("hangs up");
+        let error = heartbeat(&mut group_of_hangups).expect_err("hangs up");
         assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
     }
     let closed = TcpListener::bind("127.0.0.1:0")
         .and_then(|listener| listener.local_addr())
         .expect("a port")
         .port();
-    let error = beat(&mut group(closed)).expect_err("nobody there");
+    let error = heartbeat(&mut group(closed)).expect_err("nobody there");
     assert_eq!((error.class, error.code), (ErrorClass::Retry, NOT_SENT), "{error}");
     assert!(error.message.contains(&closed.to_string()), "{error}");
 }
 
 #[test]
-fn a_member_that_leaves_overtakes_its_own_join_which_is_not_answered_any_more() {
+fn leave_cancels_a_pending_join() {
     let identity = ClassicIdentity {
         member_id: "m".into(),
         ..ClassicIdentity::default()
@@ -160,7 +160,7 @@ fn a_member_that_leaves_overtakes_its_own_join_which_is_not_answered_any_more() 
             ..JoinGroup::default()
         })
     };
-    let mut member = client(broker(&[10, 11, 13, 18], false)).classic_member("c", "g", Arc::new(Nobody));
+    let mut member = client(broker(&[10, 11, 13, 18], false)).classic_member("c", "g", Arc::new(NoWaker));
     member.send(join());
     std::thread::sleep(Duration::from_millis(100));
     assert!(member.poll().is_none());
@@ -172,7 +172,7 @@ fn a_member_that_leaves_overtakes_its_own_join_which_is_not_answered_any_more() 
     assert!(member.poll().is_none());
 
     // This broker closes the connection on a heartbeat.
-    let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(Nobody));
+    let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(NoWaker));
     for _ in 0..2 {
         member.send(ClassicRequest::Beat(identity.clone()));
         let error = wait(|| member.poll()).expect_err("hangs up");

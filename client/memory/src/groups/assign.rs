@@ -8,12 +8,12 @@ use millstream_cluster::{TaskId, TaskLists};
 pub(super) struct Candidate<'a> {
     pub(super) id: &'a str,
     pub(super) process: &'a str,
-    pub(super) before: TaskLists,
+    pub(super) previous: TaskLists,
 }
 
 struct Balance<'a> {
     candidates: &'a [Candidate<'a>],
-    given: Vec<TaskLists>,
+    assigned: Vec<TaskLists>,
 }
 
 /// Computes the target assignment. Each `stateful` task gets up to `replicas` standbys, each in a different process.
@@ -28,14 +28,14 @@ pub(super) fn assign(
     }
     let mut balance = Balance {
         candidates,
-        given: candidates.iter().map(|_| TaskLists::default()).collect(),
+        assigned: candidates.iter().map(|_| TaskLists::default()).collect(),
     };
     balance.active(tasks);
     for _ in 0..replicas {
         balance.standbys(stateful, (stateful.len() * replicas).div_ceil(candidates.len()));
     }
     let mut target = BTreeMap::new();
-    for (candidate, mut lists) in candidates.iter().zip(balance.given) {
+    for (candidate, mut lists) in candidates.iter().zip(balance.assigned) {
         lists.active.sort();
         lists.standby.sort();
         target.insert(candidate.id.to_owned(), lists);
@@ -53,7 +53,10 @@ impl Balance<'_> {
             self.keep(at, floor, &mut left, |lists| &lists.active);
         }
         for at in 0..self.candidates.len() {
-            if extra > 0 && self.given[at].active.len() == floor && self.keep(at, floor + 1, &mut left, |l| &l.active) {
+            if extra > 0
+                && self.assigned[at].active.len() == floor
+                && self.keep(at, floor + 1, &mut left, |l| &l.active)
+            {
                 extra -= 1;
             }
         }
@@ -62,10 +65,10 @@ impl Balance<'_> {
             self.keep(at, floor, &mut left, |lists| &lists.standby);
         }
         for task in left {
-            let open = |at: &usize| self.given[*at].active.len() < floor + usize::from(extra > 0);
+            let open = |at: &usize| self.assigned[*at].active.len() < floor + usize::from(extra > 0);
             if let Some(at) = (0..self.candidates.len()).filter(open).min_by_key(|at| self.load(*at)) {
-                extra -= usize::from(self.given[at].active.len() == floor);
-                self.given[at].active.push(*task);
+                extra -= usize::from(self.assigned[at].active.len() == floor);
+                self.assigned[at].active.push(*task);
             }
         }
     }
@@ -79,9 +82,9 @@ impl Balance<'_> {
         earlier: impl Fn(&TaskLists) -> &Vec<TaskId>,
     ) -> bool {
         let mut any = false;
-        for task in earlier(&self.candidates[at].before) {
-            if self.given[at].active.len() < limit && left.remove(task) {
-                self.given[at].active.push(*task);
+        for task in earlier(&self.candidates[at].previous) {
+            if self.assigned[at].active.len() < limit && left.remove(task) {
+                self.assigned[at].active.push(*task);
                 any = true;
             }
         }
@@ -96,13 +99,13 @@ impl Balance<'_> {
         let same = || {
             self.candidates
                 .iter()
-                .zip(&self.given)
+                .zip(&self.assigned)
                 .filter(|(c, _)| c.process == process)
         };
         let total: usize = same().map(|(_, lists)| size(lists)).sum();
         (
             total * self.candidates.len() * 64 / same().count().max(1),
-            size(&self.given[at]),
+            size(&self.assigned[at]),
             at,
         )
     }
@@ -115,19 +118,19 @@ impl Balance<'_> {
             let taken: BTreeSet<&str> = self
                 .candidates
                 .iter()
-                .zip(&self.given)
+                .zip(&self.assigned)
                 .filter(|(_, lists)| holds(lists))
                 .map(|(c, _)| c.process)
                 .collect();
             let free = |at: &usize| !taken.contains(self.candidates[*at].process);
             let had = |at: usize| {
-                let before = &self.candidates[at].before;
-                let had = before.standby.contains(task) || before.active.contains(task);
-                had && self.given[at].standby.len() < share
+                let previous = &self.candidates[at].previous;
+                let had = previous.standby.contains(task) || previous.active.contains(task);
+                had && self.assigned[at].standby.len() < share
             };
             let key = |at: &usize| (!had(*at), self.load(*at));
             if let Some(at) = (0..self.candidates.len()).filter(free).min_by_key(key) {
-                self.given[at].standby.push(*task);
+                self.assigned[at].standby.push(*task);
             }
         }
     }

@@ -32,7 +32,7 @@ impl Broker {
             let topology = validate::join(request)?;
             let streams = groups.streams_to_join(group_id, topology)?;
             streams.join(request, config, now_ms)?;
-            return Ok(streams.answer(request, config, topics, now_ms));
+            return Ok(streams.respond(request, config, topics, now_ms));
         }
         let known = groups.by_id.get_mut(group_id).and_then(|g| g.membership.streams_mut());
         let Some(streams) = known else {
@@ -49,7 +49,7 @@ impl Broker {
         }
         validate::live(request, &streams.topology)?;
         streams.update(request, config, now_ms)?;
-        Ok(streams.answer(request, config, topics, now_ms))
+        Ok(streams.respond(request, config, topics, now_ms))
     }
 }
 
@@ -162,7 +162,7 @@ impl StreamsGroup {
         self.epoch += i32::from(changed && !fresh);
     }
 
-    fn answer(
+    fn respond(
         &mut self,
         request: &HeartbeatRequest,
         config: &MemoryClusterConfig,
@@ -231,7 +231,7 @@ impl StreamsGroup {
             .map(|(id, member)| Candidate {
                 id,
                 process: &member.process_id,
-                before: before(id, member),
+                previous: before(id, member),
             })
             .collect();
         let target = assign(

@@ -128,8 +128,8 @@ impl Member {
         match self.state {
             State::Stable if self.epoch == target_epoch => return,
             State::Unrevoked => {
-                let gave_back = owned.is_some_and(|lists| !self.revoking.contains_any(lists));
-                if !gave_back {
+                let has_revoked = owned.is_some_and(|lists| !self.revoking.contains_any(lists));
+                if !has_revoked {
                     return;
                 }
                 self.revoking = OwnedTasks::default();

@@ -93,9 +93,9 @@ impl Groups {
     }
 
     /// Returns whether a member of a classic group is waiting for others.
-    pub(crate) fn somebody_waits(&self) -> bool {
+    pub(crate) fn has_waiting_member(&self) -> bool {
         let mut groups = self.by_id.values();
-        groups.any(|g| matches!(&g.membership, Membership::Classic(group) if group.somebody_waits()))
+        groups.any(|g| matches!(&g.membership, Membership::Classic(group) if group.has_waiting_member()))
     }
 
     pub(crate) fn sessions_expired(&self) -> u64 {
@@ -160,7 +160,7 @@ impl Groups {
     }
 
     /// StreamsGroupDescribe, falling back to DescribeGroups.
-    pub(crate) fn who_is_in(&self, group: &str) -> Option<GroupMembers> {
+    pub(crate) fn members_of(&self, group: &str) -> Option<GroupMembers> {
         let named = |id: &String| GroupMember {
             id: id.clone(),
             ..GroupMember::default()

@@ -1,7 +1,7 @@
 //! Tests what retention and compaction delete, and what they must keep.
 use millstream_cluster::{Isolation, Step};
 
-use super::{World, nobody, send};
+use super::{World, no_member, send};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
@@ -34,7 +34,7 @@ fn compaction_keeps_the_last_record_of_each_key_with_its_offset() {
 }
 
 #[test]
-fn a_tombstone_stays_for_its_retention_time_and_then_goes() {
+fn tombstone_is_removed_after_delete_retention() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact"), ("delete.retention.ms", "1000")]);
     let mut producer = world.producer(None);
     send(&mut *producer, "a", Some("1"), 0);
@@ -52,7 +52,7 @@ fn a_tombstone_stays_for_its_retention_time_and_then_goes() {
 }
 
 #[test]
-fn compaction_spares_open_transactions_and_forgets_aborted_ones() {
+fn compaction_keeps_open_transactions_and_removes_aborted_ones() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact")]);
     let mut plain = world.producer(None);
     send(&mut *plain, "a", Some("1"), 0);
@@ -73,13 +73,13 @@ fn compaction_spares_open_transactions_and_forgets_aborted_ones() {
     );
     producer.begin_transaction().unwrap();
     send(&mut *producer, "a", Some("2"), 0);
-    assert!(matches!(producer.poll_commit(&[], &nobody()), Ok(Step::Done(()))));
+    assert!(matches!(producer.poll_commit(&[], &no_member()), Ok(Step::Done(()))));
     world.cluster.clean_logs();
     assert_eq!(seen(&world), [row(3, "a", Some("2"))]);
 }
 
 #[test]
-fn a_compacted_topic_takes_no_record_without_key() {
+fn compacted_topic_rejects_null_keys() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact")]);
     let mut producer = world.producer(None);
     let topic = producer.topic("t").unwrap();
@@ -98,7 +98,7 @@ fn a_compacted_topic_takes_no_record_without_key() {
 }
 
 #[test]
-fn retention_drops_what_is_old_and_moves_the_start() {
+fn retention_deletes_old_batches_from_the_start() {
     let world = World::with_topic(1, &[("retention.ms", "86400000")]);
     let mut producer = world.producer(None);
     for (key, age_days) in [("a", 3), ("b", 2), ("c", 0), ("d", 5)] {

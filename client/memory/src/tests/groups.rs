@@ -33,7 +33,7 @@ impl Member {
         }
     }
 
-    pub(super) fn try_beat(&mut self) -> Result<HeartbeatResponse> {
+    pub(super) fn try_heartbeat(&mut self) -> Result<HeartbeatResponse> {
         let joining = self.epoch == 0;
         self.client.send(GroupRequest::Heartbeat(HeartbeatRequest {
             member_id: self.id.into(),
@@ -60,13 +60,13 @@ impl Member {
         }
     }
 
-    pub(super) fn beat(&mut self) -> HeartbeatResponse {
-        self.try_beat().unwrap()
+    pub(super) fn heartbeat(&mut self) -> HeartbeatResponse {
+        self.try_heartbeat().unwrap()
     }
 
     pub(super) fn leave(&mut self) {
         self.epoch = -1;
-        self.beat();
+        self.heartbeat();
     }
 
     /// Returns the partitions of the active and of the standby tasks.
@@ -101,7 +101,7 @@ pub(super) fn world(config: MemoryClusterConfig, partitions: i32) -> World {
 }
 
 #[test]
-fn nobody_gets_tasks_within_the_initial_delay() {
+fn no_tasks_are_assigned_during_the_initial_delay() {
     let config = MemoryClusterConfig {
         initial_rebalance_delay_ms: 3_000,
         ..MemoryClusterConfig::default()
@@ -111,15 +111,18 @@ fn nobody_gets_tasks_within_the_initial_delay() {
         Member::new(&world, "a", "p", &topology(false, &[])),
         Member::new(&world, "b", "q", &topology(false, &[])),
     );
-    let answer = a.beat();
-    assert_eq!((answer.member_epoch, answer.assigned), (1, Some(TaskLists::default())));
-    assert_eq!(answer.status.first().map(|s| s.0), Some(5));
+    let response = a.heartbeat();
+    assert_eq!(
+        (response.member_epoch, response.assigned),
+        (1, Some(TaskLists::default()))
+    );
+    assert_eq!(response.status.first().map(|s| s.0), Some(5));
     world.clock.advance(2_999);
-    b.beat();
-    assert_eq!(a.beat().assigned, None);
+    b.heartbeat();
+    assert_eq!(a.heartbeat().assigned, None);
     world.clock.advance(1);
-    a.beat();
-    b.beat();
+    a.heartbeat();
+    b.heartbeat();
     assert_eq!(
         (a.partitions().0, b.partitions().0),
         (vec![0, 2], vec![1, 3]),
@@ -137,14 +140,14 @@ fn a_second_assignment_waits_for_the_interval() {
     let world = world(config, 2);
     let mut a = Member::new(&world, "a", "p", &topology(false, &[]));
     let mut b = Member::new(&world, "b", "q", &topology(false, &[]));
-    a.beat();
-    assert_eq!(b.beat().status.first().map(|s| s.0), Some(5));
-    a.beat();
+    a.heartbeat();
+    assert_eq!(b.heartbeat().status.first().map(|s| s.0), Some(5));
+    a.heartbeat();
     assert_eq!(a.partitions().0, [0, 1]);
     world.clock.advance(1_000);
     for _ in 0..3 {
-        a.beat();
-        b.beat();
+        a.heartbeat();
+        b.heartbeat();
     }
     assert_eq!((a.partitions().0, b.partitions().0), (vec![0], vec![1]));
 }
@@ -154,9 +157,9 @@ fn internal_topics_get_the_configs_of_the_topology() {
     let world = world(MemoryClusterConfig::default(), 3);
     let configs = [("cleanup.policy", "compact"), ("message.timestamp.type", "CreateTime")];
     let mut member = Member::new(&world, "a", "p", &topology(true, &configs));
-    let answer = member.beat();
-    assert_eq!(answer.status, [(3, "Internal topics are missing: s".to_owned())]);
-    member.beat();
+    let response = member.heartbeat();
+    assert_eq!(response.status, [(3, "Internal topics are missing: s".to_owned())]);
+    member.heartbeat();
     assert_eq!(member.partitions().0, [0, 1, 2]);
     assert!(member.status.is_empty());
     let expected: Vec<(String, String)> = configs.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
@@ -167,12 +170,12 @@ fn internal_topics_get_the_configs_of_the_topology() {
 fn an_internal_topic_that_cannot_be_created_is_a_status_with_the_reason() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut member = Member::new(&world, "a", "p", &topology(true, &[("nonsense", "1")]));
-    member.beat();
-    member.beat();
+    member.heartbeat();
+    member.heartbeat();
     let expected = "Internal topics are missing: s; Creation failed: s (Unknown topic config name: nonsense).";
     assert_eq!(member.status, [(3, expected.to_owned())]);
     world.cluster.create_topic("s", 1, &[]).unwrap();
-    member.beat();
+    member.heartbeat();
     assert_eq!(member.partitions().0, [0]);
 }
 
@@ -181,27 +184,27 @@ fn a_changelog_of_the_wrong_size_is_a_status() {
     let world = world(MemoryClusterConfig::default(), 4);
     world.cluster.create_topic("s", 3, &[]).unwrap();
     let mut member = Member::new(&world, "a", "p", &topology(true, &[]));
-    member.beat();
+    member.heartbeat();
     let expected = "Existing topic s has different number of partitions: expected 4, found 3";
     assert_eq!(member.status, [(2, expected.to_owned())]);
     assert!(member.owned.active.is_empty());
 }
 
 #[test]
-fn a_deleted_changelog_takes_all_tasks_away_and_comes_back_empty() {
+fn deleted_changelog_revokes_all_tasks_and_is_recreated() {
     let world = world(MemoryClusterConfig::default(), 2);
     let mut member = Member::new(&world, "a", "p", &topology(true, &[]));
-    member.beat();
-    member.beat();
+    member.heartbeat();
+    member.heartbeat();
     assert_eq!(member.owned.active.len(), 2);
     let mut admin = world.cluster.admin("test").unwrap();
     admin
         .delete_topics(&["s".to_owned()], std::time::Duration::ZERO)
         .unwrap();
-    let answer = member.beat();
-    assert_eq!(answer.assigned, Some(TaskLists::default()));
-    assert_eq!(answer.status.first().map(|s| s.0), Some(3));
-    member.beat();
+    let response = member.heartbeat();
+    assert_eq!(response.assigned, Some(TaskLists::default()));
+    assert_eq!(response.status.first().map(|s| s.0), Some(3));
+    member.heartbeat();
     assert_eq!(member.owned.active.len(), 2);
     assert!(world.cluster.topic_configs("s").is_some());
 }
@@ -210,43 +213,43 @@ fn a_deleted_changelog_takes_all_tasks_away_and_comes_back_empty() {
 fn added_partitions_arrive_as_new_tasks() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut member = Member::new(&world, "a", "p", &topology(false, &[]));
-    let before = member.beat().member_epoch;
+    let before = member.heartbeat().member_epoch;
     world.cluster.add_partitions("t", 3).unwrap();
-    assert!(member.beat().member_epoch > before);
+    assert!(member.heartbeat().member_epoch > before);
     assert_eq!(member.partitions().0, [0, 1, 2]);
 }
 
 #[test]
-fn a_session_ends_exactly_at_its_time_out() {
+fn session_expires_exactly_at_its_timeout() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut member = Member::new(&world, "a", "p", &topology(false, &[]));
-    member.beat();
+    member.heartbeat();
     world.clock.advance(44_999);
-    member.beat();
+    member.heartbeat();
     world.clock.advance(45_000);
-    assert_eq!(member.try_beat().unwrap_err().code, 25);
+    assert_eq!(member.try_heartbeat().unwrap_err().code, 25);
     assert!(world.cluster.delete_group("g").is_ok(), "an empty group can be deleted");
 }
 
 #[test]
-fn a_topology_is_forgotten_with_its_group_only() {
+fn topology_is_kept_until_the_group_is_deleted() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut a = Member::new(&world, "a", "p", &topology(false, &[]));
-    a.beat();
+    a.heartbeat();
     assert_eq!(world.cluster.delete_group("g").unwrap_err().code, 68);
     a.leave();
     let mut b = Member::new(&world, "b", "p", &topology(true, &[]));
-    assert_eq!(b.try_beat().unwrap_err().code, 42);
+    assert_eq!(b.try_heartbeat().unwrap_err().code, 42);
     world.cluster.delete_group("g").unwrap();
-    assert!(b.try_beat().is_ok());
+    assert!(b.try_heartbeat().is_ok());
 }
 
 #[test]
-fn a_shutdown_is_told_to_everybody_until_the_group_is_empty() {
+fn shutdown_status_is_reported_until_the_group_is_empty() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut a = Member::new(&world, "a", "p", &topology(false, &[]));
     let mut b = Member::new(&world, "b", "q", &topology(false, &[]));
-    a.beat();
+    a.heartbeat();
     b.client.send(GroupRequest::Heartbeat(HeartbeatRequest {
         member_id: "b".into(),
         rebalance_timeout_ms: 5_000,
@@ -255,12 +258,12 @@ fn a_shutdown_is_told_to_everybody_until_the_group_is_empty() {
         shutdown_application: true,
         ..HeartbeatRequest::default()
     }));
-    a.beat();
+    a.heartbeat();
     assert_eq!(a.status.first().map(|s| s.0), Some(4));
     b.epoch = -1;
     b.client.poll();
-    b.beat();
-    a.beat();
+    b.heartbeat();
+    a.heartbeat();
     assert_eq!(
         a.status.first().map(|s| s.0),
         Some(4),
@@ -269,6 +272,6 @@ fn a_shutdown_is_told_to_everybody_until_the_group_is_empty() {
     a.leave();
     a.epoch = 0;
     a.owned = TaskLists::default();
-    a.beat();
+    a.heartbeat();
     assert!(a.status.is_empty());
 }

@@ -118,7 +118,7 @@ fn send(producer: &mut dyn Producer, key: &str, value: Option<&str>, timestamp: 
     producer.send(&record).unwrap();
 }
 
-fn nobody() -> GroupIdentity {
+fn no_member() -> GroupIdentity {
     GroupIdentity {
         group_id: "g".into(),
         member_id: String::new(),

@@ -18,7 +18,7 @@ fn with_standbys(partitions: i32) -> World {
 fn settle(members: &mut [&mut Member]) {
     for _ in 0..6 {
         for member in members.iter_mut() {
-            member.beat();
+            member.heartbeat();
         }
     }
 }
@@ -38,7 +38,7 @@ fn a_process_with_two_members_gets_two_shares() {
 }
 
 #[test]
-fn more_members_than_tasks_leave_some_idle_and_keepers_keep() {
+fn extra_member_stays_idle_and_no_task_moves() {
     let world = world(MemoryClusterConfig::default(), 2);
     let plain = topology(false, &[]);
     let mut a = Member::new(&world, "a", "p", &plain);
@@ -57,7 +57,7 @@ fn standbys_go_to_the_other_process_and_vanish_with_it() {
     let world = with_standbys(4);
     let stateful = topology(true, &[]);
     let mut a = Member::new(&world, "a", "p", &stateful);
-    a.beat();
+    a.heartbeat();
     assert_eq!(a.partitions(), (vec![0, 1, 2, 3], vec![]), "nowhere to put them");
     let mut b = Member::new(&world, "b", "q", &stateful);
     settle(&mut [&mut a, &mut b]);
@@ -86,9 +86,9 @@ fn a_standby_becomes_active_in_two_steps() {
     settle(&mut [&mut a, &mut b]);
     assert_eq!(b.partitions(), (vec![1], vec![0]));
     a.leave();
-    b.beat();
+    b.heartbeat();
     assert_eq!(b.partitions(), (vec![1], vec![]), "first the standby is given back");
-    b.beat();
+    b.heartbeat();
     assert_eq!(b.partitions(), (vec![0, 1], vec![]));
 }
 
@@ -104,12 +104,12 @@ fn a_task_without_owner_goes_to_its_standby() {
         assert_eq!((member.owned.active.len(), member.owned.standby.len()), (1, 1));
     }
     let orphan = a.owned.active[0];
-    let heir_is_b = b.owned.standby.contains(&orphan);
+    let successor_is_b = b.owned.standby.contains(&orphan);
     a.leave();
     settle(&mut [&mut b, &mut c]);
-    let heir = if heir_is_b { &b } else { &c };
+    let successor = if successor_is_b { &b } else { &c };
     assert!(
-        heir.owned.active.contains(&orphan),
+        successor.owned.active.contains(&orphan),
         "{:?} {:?}",
         b.partitions(),
         c.partitions()

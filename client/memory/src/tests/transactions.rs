@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream_cluster::{Cluster, ErrorClass, GroupRequest, GroupResponse, Isolation, OffsetToCommit, Step};
 
-use super::{World, drain, nobody, partition, send};
+use super::{World, drain, no_member, partition, send};
 use crate::{
     batch::Batch,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, Produce},
@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[test]
-fn a_transaction_is_aborted_when_its_time_is_over_and_not_before() {
+fn transaction_is_aborted_exactly_at_its_timeout() {
     let world = World::with_topic(1, &[]);
     let mut producer = world.producer(Some("id"));
     producer.begin_transaction().unwrap();
@@ -31,7 +31,7 @@ fn a_transaction_is_aborted_when_its_time_is_over_and_not_before() {
     world.cluster.run_timers();
     assert_eq!(end(), [(0, 2)]);
     assert!(world.read(Isolation::ReadCommitted).is_empty());
-    let late = producer.poll_commit(&[], &nobody());
+    let late = producer.poll_commit(&[], &no_member());
     assert!(matches!(late, Err(e) if e.class == ErrorClass::Migrated));
 }
 
@@ -46,7 +46,7 @@ fn a_committed_reader_is_woken_by_the_marker_and_an_uncommitted_one_by_the_recor
     send(&mut *producer, "k", Some("v"), 0);
     assert!(matches!(producer.poll_flush(), Ok(Step::Done(()))));
     assert_eq!(world.wakes(), 1);
-    assert!(matches!(producer.poll_commit(&[], &nobody()), Ok(Step::Done(()))));
+    assert!(matches!(producer.poll_commit(&[], &no_member()), Ok(Step::Done(()))));
     assert_eq!(world.wakes(), 2);
     assert_eq!(drain(&mut *committed).len(), 1);
 
@@ -93,7 +93,7 @@ fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
         let add = AddOffsets {
             transactional_id: "id".into(),
             producer,
-            group: nobody(),
+            group: no_member(),
             offsets: offsets.clone().into(),
         };
         cluster.apply(add).unwrap();
@@ -111,7 +111,7 @@ fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
 }
 
 #[test]
-fn epochs_that_are_used_up_give_a_new_producer_id() {
+fn epoch_exhaustion_assigns_a_new_producer_id() {
     let world = World::with_topic(1, &[]);
     let init = || {
         let init = InitProducer {
@@ -133,7 +133,7 @@ fn epochs_that_are_used_up_give_a_new_producer_id() {
 }
 
 #[test]
-fn a_repeated_batch_is_stored_once_and_a_gap_or_an_old_epoch_is_refused() {
+fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     let world = World::with_topic(1, &[]);
     let init = || InitProducer {
         transactional_id: Some("id".into()),
@@ -177,7 +177,7 @@ fn a_repeated_batch_is_stored_once_and_a_gap_or_an_old_epoch_is_refused() {
     assert_eq!(produce(0, 0), Ok(0), "the answer was lost, the batch was not");
     assert_eq!(produce(0, 6), Err((ErrorClass::AbortTransaction, 45)));
     assert_eq!(produce(0, 4), Ok(4), "a gap does not harm the partition");
-    let heir = world.cluster.apply(init()).unwrap();
+    let successor = world.cluster.apply(init()).unwrap();
     assert_eq!(produce(0, 6), Err((ErrorClass::Migrated, 47)));
-    assert_eq!(produce(heir.epoch, 0), Ok(7), "behind the abort marker");
+    assert_eq!(produce(successor.epoch, 0), Ok(7), "behind the abort marker");
 }

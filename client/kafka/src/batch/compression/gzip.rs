@@ -3,7 +3,7 @@ use std::io::Write;
 
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 
-use super::{Unreadable, read_bounded};
+use super::{DecompressError, read_bounded};
 
 pub(crate) struct Encoder(Compression);
 
@@ -19,6 +19,6 @@ impl Encoder {
     }
 }
 
-pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
     read_bounded(MultiGzDecoder::new(input), limit, out)
 }

@@ -1,12 +1,12 @@
 //! The zstd codec on the C library, which builds with librdkafka link anyway.
 use zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, ResetDirective, compress_bound};
 
-use super::Unreadable;
+use super::DecompressError;
 
 /// The default level of both zstd and Kafka's clients.
 const LEVEL: i32 = 3;
 /// The initial size of the output buffer, which grows as it fills.
-const FIRST_BYTES: usize = 64 << 10;
+const INITIAL_BYTES: usize = 64 << 10;
 
 pub(crate) struct Encoder {
     context: CCtx<'static>,
@@ -40,21 +40,21 @@ impl Default for Decoder {
 
 impl Decoder {
     /// Decompresses incrementally, because frames written by other clients do not declare their content size.
-    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
-        let damaged = |_| Unreadable::Damaged;
-        self.0.reset(ResetDirective::SessionOnly).map_err(damaged)?;
+    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
+        let corrupt = |_| DecompressError::Corrupt;
+        self.0.reset(ResetDirective::SessionOnly).map_err(corrupt)?;
         let mut from = InBuffer::around(input);
         let mut filled = 0;
         loop {
             if filled == out.len() {
                 if filled > limit {
-                    return Err(Unreadable::TooLarge);
+                    return Err(DecompressError::TooLarge);
                 }
-                let more = filled.max(FIRST_BYTES);
+                let more = filled.max(INITIAL_BYTES);
                 out.resize((filled + more).min(limit + 1), 0);
             }
             let mut to = OutBuffer::around(&mut out[filled..]);
-            let expected = self.0.decompress_stream(&mut to, &mut from).map_err(damaged)?;
+            let expected = self.0.decompress_stream(&mut to, &mut from).map_err(corrupt)?;
             let written = to.pos();
             filled += written;
             let all_read = from.pos() == input.len();
@@ -63,12 +63,12 @@ impl Decoder {
             }
             if all_read && filled < out.len() {
                 // The input is exhausted and the output has room, so the frame is truncated.
-                return Err(Unreadable::Damaged);
+                return Err(DecompressError::Corrupt);
             }
         }
         out.truncate(filled);
         if filled > limit {
-            Err(Unreadable::TooLarge)
+            Err(DecompressError::TooLarge)
         } else {
             Ok(())
         }

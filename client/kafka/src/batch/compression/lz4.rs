@@ -1,7 +1,7 @@
 //! The LZ4 codec. Kafka uses the frame format, and allows only independent blocks.
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 
-use super::Unreadable;
+use super::DecompressError;
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 /// The frame descriptor: version 1, independent blocks of at most 64 KiB, and no checksums, because the batch has its
@@ -10,9 +10,9 @@ const HEADER: [u8; 3] = [0x60, 0x40, 0x82];
 /// The largest input for the small `CompressTable`, slightly below the block size of the frame.
 const BLOCK_BYTES: usize = (64 << 10) - 2;
 /// The bit in a block's length that marks it as uncompressed.
-const PLAIN: u32 = 1 << 31;
+const UNCOMPRESSED: u32 = 1 << 31;
 /// The maximum compression ratio: each length byte extends a match by 255 bytes.
-const MOST_FOR_A_BYTE: usize = 255;
+const MAX_RATIO: usize = 255;
 
 #[derive(Default)]
 pub(crate) struct Encoder(CompressTable);
@@ -28,13 +28,13 @@ impl Encoder {
             let Ok(mut length) = compress_into_with_table(block, &mut out[begin..], &mut self.0) else {
                 return false;
             };
-            let mut coded = length as u32;
+            let mut length_field = length as u32;
             if length >= block.len() {
                 length = block.len();
-                coded = length as u32 | PLAIN;
+                length_field = length as u32 | UNCOMPRESSED;
                 out[begin..begin + length].copy_from_slice(block);
             }
-            out[length_at..begin].copy_from_slice(&coded.to_le_bytes());
+            out[length_at..begin].copy_from_slice(&length_field.to_le_bytes());
             out.truncate(begin + length);
         }
         out.extend_from_slice(&[0; 4]);
@@ -48,36 +48,36 @@ struct Frame {
     block_checksums: bool,
 }
 
-pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
-    let (frame, mut rest) = header(input).ok_or(Unreadable::Damaged)?;
+pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
+    let (frame, mut rest) = header(input).ok_or(DecompressError::Corrupt)?;
     loop {
-        let (coded, behind) = rest.split_first_chunk().ok_or(Unreadable::Damaged)?;
-        let coded = u32::from_le_bytes(*coded);
-        if coded == 0 {
+        let (length_field, tail) = rest.split_first_chunk().ok_or(DecompressError::Corrupt)?;
+        let length_field = u32::from_le_bytes(*length_field);
+        if length_field == 0 {
             return Ok(());
         }
-        let length = (coded & !PLAIN) as usize;
-        let (block, behind) = behind.split_at_checked(length).ok_or(Unreadable::Damaged)?;
-        rest = behind;
+        let length = (length_field & !UNCOMPRESSED) as usize;
+        let (block, tail) = tail.split_at_checked(length).ok_or(DecompressError::Corrupt)?;
+        rest = tail;
         if frame.block_checksums {
-            rest = rest.get(4..).ok_or(Unreadable::Damaged)?;
+            rest = rest.get(4..).ok_or(DecompressError::Corrupt)?;
         }
         let begin = out.len();
         let room = limit - begin;
-        if coded & PLAIN != 0 {
+        if length_field & UNCOMPRESSED != 0 {
             if length > room {
-                return Err(Unreadable::TooLarge);
+                return Err(DecompressError::TooLarge);
             }
             out.extend_from_slice(block);
             continue;
         }
-        let largest = frame.block_bytes.min(length.saturating_mul(MOST_FOR_A_BYTE));
+        let largest = frame.block_bytes.min(length.saturating_mul(MAX_RATIO));
         out.resize(begin + largest.min(room), 0);
         // If there was room for the largest possible block, a failure means that the input is corrupt.
         let too_small = if largest > room {
-            Unreadable::TooLarge
+            DecompressError::TooLarge
         } else {
-            Unreadable::Damaged
+            DecompressError::Corrupt
         };
         let written = decompress_into(block, &mut out[begin..]).map_err(|_| too_small)?;
         out.truncate(begin + written);

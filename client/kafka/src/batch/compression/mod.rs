@@ -55,9 +55,9 @@ impl Codec {
 
 /// A decompression failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unreadable {
+pub(crate) enum DecompressError {
     /// The input is not valid for the codec.
-    Damaged,
+    Corrupt,
     /// The output exceeds the limit.
     TooLarge,
 }
@@ -77,10 +77,10 @@ impl Decompressor {
         input: &[u8],
         limit: usize,
         out: &mut Vec<u8>,
-    ) -> Result<(), Unreadable> {
+    ) -> Result<(), DecompressError> {
         out.clear();
         match codec {
-            Codec::None if input.len() > limit => Err(Unreadable::TooLarge),
+            Codec::None if input.len() > limit => Err(DecompressError::TooLarge),
             Codec::None => {
                 out.extend_from_slice(input);
                 Ok(())
@@ -134,12 +134,14 @@ impl Compressor {
 }
 
 /// Reads to the end, and fails if `out` would exceed `limit` bytes.
-fn read_bounded(from: impl Read, limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+fn read_bounded(from: impl Read, limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
     let before = out.len();
     let bound = u64::try_from(limit - before).unwrap_or(u64::MAX).saturating_add(1);
-    from.take(bound).read_to_end(out).map_err(|_| Unreadable::Damaged)?;
+    from.take(bound)
+        .read_to_end(out)
+        .map_err(|_| DecompressError::Corrupt)?;
     if out.len() > limit {
-        return Err(Unreadable::TooLarge);
+        return Err(DecompressError::TooLarge);
     }
     Ok(())
 }

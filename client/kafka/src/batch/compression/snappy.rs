@@ -1,7 +1,7 @@
 //! The Snappy codec: framed like Java's `SnappyOutputStream`, or unframed as librdkafka writes it.
 use snap::raw::{self, decompress_len, max_compress_len};
 
-use super::Unreadable;
+use super::DecompressError;
 
 /// Starts a framed stream. It is followed by the version and the oldest compatible version, four bytes each, and then
 /// by length-prefixed chunks.
@@ -9,7 +9,7 @@ const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const CHUNK_BYTES: usize = 64 << 10;
 /// An upper bound on the compression ratio: the longest copy yields 64 bytes from 3.
-const MOST_FOR_A_BYTE: usize = 64;
+const MAX_RATIO: usize = 64;
 
 pub(crate) struct Encoder(raw::Encoder);
 
@@ -36,34 +36,34 @@ impl Encoder {
     }
 }
 
-pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
     let Some(framed) = input.strip_prefix(MAGIC) else {
         return chunk(input, limit, out);
     };
-    let mut rest = framed.get(VERSIONS.len()..).ok_or(Unreadable::Damaged)?;
+    let mut rest = framed.get(VERSIONS.len()..).ok_or(DecompressError::Corrupt)?;
     while !rest.is_empty() {
-        let (length, behind) = rest.split_first_chunk().ok_or(Unreadable::Damaged)?;
+        let (length, tail) = rest.split_first_chunk().ok_or(DecompressError::Corrupt)?;
         let length = u32::from_be_bytes(*length) as usize;
-        let (compressed, behind) = behind.split_at_checked(length).ok_or(Unreadable::Damaged)?;
+        let (compressed, tail) = tail.split_at_checked(length).ok_or(DecompressError::Corrupt)?;
         chunk(compressed, limit, out)?;
-        rest = behind;
+        rest = tail;
     }
     Ok(())
 }
 
-fn chunk(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
-    let length = decompress_len(input).map_err(|_| Unreadable::Damaged)?;
-    if length > input.len().saturating_mul(MOST_FOR_A_BYTE) {
-        return Err(Unreadable::Damaged);
+fn chunk(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
+    let length = decompress_len(input).map_err(|_| DecompressError::Corrupt)?;
+    if length > input.len().saturating_mul(MAX_RATIO) {
+        return Err(DecompressError::Corrupt);
     }
     let begin = out.len();
     if length > limit - begin {
-        return Err(Unreadable::TooLarge);
+        return Err(DecompressError::TooLarge);
     }
     out.resize(begin + length, 0);
     let written = raw::Decoder::new().decompress(input, &mut out[begin..]);
     match written {
         Ok(written) if written == length => Ok(()),
-        _ => Err(Unreadable::Damaged),
+        _ => Err(DecompressError::Corrupt),
     }
 }

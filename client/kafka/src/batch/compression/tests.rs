@@ -1,5 +1,5 @@
 //! Tests that every codec round-trips, and rejects corrupt or oversized input.
-use super::{Codec, Compressor, Decompressor, Unreadable};
+use super::{Codec, Compressor, DecompressError, Decompressor};
 
 const ALL: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 const LIMIT: usize = 1 << 20;
@@ -16,14 +16,14 @@ fn compressed(codec: Codec, input: &[u8]) -> Vec<u8> {
     out.split_off(8)
 }
 
-fn decompressed(codec: Codec, input: &[u8], limit: usize) -> Result<Vec<u8>, Unreadable> {
+fn decompressed(codec: Codec, input: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
     let mut out = b"old".to_vec();
     Decompressor::default().decompress(codec, input, limit, &mut out)?;
     Ok(out)
 }
 
 #[test]
-fn every_codec_gives_back_what_it_took_also_when_used_again() {
+fn every_codec_round_trips_when_reused() {
     for codec in ALL {
         let (mut compressor, mut decompressor) = (Compressor::new(codec, None), Decompressor::default());
         let (mut small, mut large) = (Vec::new(), Vec::new());
@@ -40,7 +40,7 @@ fn every_codec_gives_back_what_it_took_also_when_used_again() {
 }
 
 #[test]
-fn what_does_not_become_smaller_is_left_as_it_is() {
+fn incompressible_input_is_not_compressed() {
     let mut state = 1_u64;
     let noise = std::iter::repeat_with(|| {
         state = state
@@ -57,7 +57,7 @@ fn what_does_not_become_smaller_is_left_as_it_is() {
 }
 
 #[test]
-fn a_part_that_cannot_be_compressed_does_not_keep_the_rest_from_it() {
+fn partly_incompressible_input_round_trips() {
     let mut input = text(65_534);
     input.extend((0..65_534_u64).map(|n| (n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 51) as u8));
     input.extend(text(65_534));
@@ -71,7 +71,7 @@ fn a_part_that_cannot_be_compressed_does_not_keep_the_rest_from_it() {
 }
 
 #[test]
-fn no_more_is_unpacked_than_allowed() {
+fn output_above_the_limit_is_rejected() {
     let zeros = vec![0; 3 << 20];
     for codec in ALL {
         let small = compressed(codec, &zeros);
@@ -83,7 +83,7 @@ fn no_more_is_unpacked_than_allowed() {
         for limit in [zeros.len() - 1, 100_000, 10, 0] {
             assert_eq!(
                 decompressed(codec, &small, limit),
-                Err(Unreadable::TooLarge),
+                Err(DecompressError::TooLarge),
                 "{codec:?} {limit}"
             );
         }
@@ -91,7 +91,7 @@ fn no_more_is_unpacked_than_allowed() {
 }
 
 #[test]
-fn bytes_that_are_cut_or_changed_are_an_error_or_something_else_but_never_a_panic() {
+fn truncated_or_corrupt_input_never_panics() {
     let input = text(5_000);
     for codec in ALL {
         let good = compressed(codec, &input);
@@ -116,7 +116,7 @@ fn bytes_that_are_cut_or_changed_are_an_error_or_something_else_but_never_a_pani
 
 /// The vectors come from Kafka's Java client, librdkafka (unframed Snappy) and the `lz4` program.
 #[test]
-fn what_others_wrote_is_read() {
+fn decodes_the_output_of_other_clients() {
     let of = |text: &str| -> Vec<u8> {
         let digit = |at| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
         (0..text.len()).step_by(2).map(digit).collect()

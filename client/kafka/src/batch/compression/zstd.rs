@@ -5,7 +5,7 @@ use ruzstd::{
     encoding::{CompressionLevel, compress},
 };
 
-use super::{Unreadable, read_bounded};
+use super::{DecompressError, read_bounded};
 
 /// The largest window for the reused decoder, which allocates the whole window before it reads a frame.
 const WINDOW_BYTES: u64 = 8 << 20;
@@ -36,7 +36,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
         let mut rest = input;
         while !rest.is_empty() {
             match StreamingDecoder::new_with_decoder(&mut rest, &mut self.0) {
@@ -45,9 +45,9 @@ impl Decoder {
                 Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
                     let decoder =
                         StreamingDecoder::new_with_max_window_size(input, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));
-                    return read_bounded(decoder.map_err(|_| Unreadable::Damaged)?, limit, out);
+                    return read_bounded(decoder.map_err(|_| DecompressError::Corrupt)?, limit, out);
                 }
-                Err(_) => return Err(Unreadable::Damaged),
+                Err(_) => return Err(DecompressError::Corrupt),
             }
         }
         Ok(())

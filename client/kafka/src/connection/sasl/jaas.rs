@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_read_as_people_write_them() {
+    fn parses_common_variants() {
         let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
         let expected = |password: &str| ("PlainLoginModule".into(), Some("me".into()), Some(password.to_owned()));
         for (options, password) in [
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_without_a_word_of_it() {
+    fn syntax_errors_do_not_quote_the_input() {
         for bad in [
             "",
             "canary",
@@ -177,13 +177,13 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
         #[test]
-        fn any_text_is_survived(text in "[a\\\\\"'=; 0-9\\n]{0,40}", any in ".{0,40}") {
+        fn arbitrary_text_never_panics(text in "[a\\\\\"'=; 0-9\\n]{0,40}", any in ".{0,40}") {
             let _ = Login::parse(&text);
             let _ = Login::parse(&format!("a required {any}"));
         }
 
         #[test]
-        fn any_password_in_quotes_comes_out_as_it_was(password in ".{0,20}") {
+        fn quoted_password_round_trips(password in ".{0,20}") {
             let quoted = password.replace('\\', "\\\\").replace('"', "\\\"");
             prop_assert_eq!(parsed(&format!("M required password=\"{quoted}\";")).2, Some(password));
         }

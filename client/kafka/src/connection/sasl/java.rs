@@ -13,7 +13,7 @@ const KERBEROS: [(&str, &str); 3] = [
     ("serviceName", "sasl.kerberos.service.name"),
 ];
 /// The options of Apache Kafka, Strimzi (`oauth.*`) and AWS, with their property.
-const OF_TOKENS: [(&str, &str); 17] = [
+const TOKEN_OPTIONS: [(&str, &str); 17] = [
     ("clientId oauth.client.id", "sasl.oauthbearer.client.id"),
     ("clientSecret oauth.client.secret", "sasl.oauthbearer.client.secret"),
     ("scope oauth.scope", "sasl.oauthbearer.scope"),
@@ -59,7 +59,7 @@ pub(crate) fn mechanism(name: &str) -> Pairs {
 }
 
 /// Other vendors use the same class names, and their brokers must not receive a token signed with AWS credentials.
-fn is_of_aws(class: &str) -> bool {
+fn is_aws_class(class: &str) -> bool {
     class.contains("software.amazon.msk.")
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn handler(class: &str) -> Result<Pairs, String> {
         | "DefaultJwtRetriever"
         | "ClientCredentialsJwtRetriever"
         | "FileJwtRetriever" => Ok(vec![pair(METHOD, "oidc")]),
-        "IAMClientCallbackHandler" | "IAMOAuthBearerLoginCallbackHandler" if is_of_aws(class) => {
+        "IAMClientCallbackHandler" | "IAMOAuthBearerLoginCallbackHandler" if is_aws_class(class) => {
             Ok(vec![pair(METHOD, MSK_IAM)])
         }
         "GcpLoginCallbackHandler" => Err(format!(
@@ -98,7 +98,7 @@ pub(crate) fn login(jaas: &str) -> Result<Pairs, String> {
             }
         }
         "OAuthBearerLoginModule" => token_options(&login),
-        "IAMLoginModule" if is_of_aws(jaas) => Ok([token_options(&login)?, vec![pair(METHOD, MSK_IAM)]].concat()),
+        "IAMLoginModule" if is_aws_class(jaas) => Ok([token_options(&login)?, vec![pair(METHOD, MSK_IAM)]].concat()),
         // The Kerberos library finds its tickets without `useTicketCache` and similar options.
         "Krb5LoginModule" => Ok(KERBEROS
             .into_iter()
@@ -116,7 +116,7 @@ fn token_options(login: &Login) -> Result<Pairs, String> {
     let (mut pairs, mut extensions) = (Vec::new(), Vec::new());
     for (number, (option, value)) in (1..).zip(&login.options) {
         let is_in = |names: &str| names.split_whitespace().any(|name| name == option);
-        if let Some((_, property)) = OF_TOKENS.iter().find(|(names, _)| is_in(names)) {
+        if let Some((_, property)) = TOKEN_OPTIONS.iter().find(|(names, _)| is_in(names)) {
             pairs.push(pair(property, value));
         } else if let Some(name) = option
             .strip_prefix("extension_")

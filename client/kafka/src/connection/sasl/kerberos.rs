@@ -10,7 +10,7 @@ use libgssapi::{
 };
 use millstream_cluster::Result;
 
-use super::{Mechanism, missing, say, unexpected};
+use super::{Mechanism, missing, send_message, unexpected};
 use crate::connection::Connection;
 
 /// The service and client principals.
@@ -32,26 +32,26 @@ pub(super) async fn authenticate(
     mechanism: &Mechanism,
     kerberos: &Kerberos,
 ) -> Result<SaslAuthenticateResponse> {
-    let (asked, host) = (kerberos.clone(), connection.host().to_owned());
-    let mut context = system(kerberos, connection.host(), move || asked.context(&host)).await?;
-    let mut heard = None;
+    let (principals, host) = (kerberos.clone(), connection.host().to_owned());
+    let mut context = call_gssapi(kerberos, connection.host(), move || principals.context(&host)).await?;
+    let mut challenge = None;
     let offer = loop {
-        let (word, is_complete);
-        (context, word, is_complete) = system(kerberos, connection.host(), move || {
-            let word = context.step(heard.as_deref(), None)?;
+        let (token, is_complete);
+        (context, token, is_complete) = call_gssapi(kerberos, connection.host(), move || {
+            let token = context.step(challenge.as_deref(), None)?;
             // The client must send a message even if it has no token.
-            let word = word.map_or_else(Bytes::new, |word| Bytes::copy_from_slice(&word));
+            let token = token.map_or_else(Bytes::new, |token| Bytes::copy_from_slice(&token));
             let is_complete = context.is_complete();
-            Ok((context, word, is_complete))
+            Ok((context, token, is_complete))
         })
         .await?;
-        let answer = say(connection, mechanism, word, TICKET).await?;
+        let response = send_message(connection, mechanism, token, TICKET).await?;
         if is_complete {
-            break answer.auth_bytes;
+            break response.auth_bytes;
         }
-        heard = Some(answer.auth_bytes);
+        challenge = Some(response.auth_bytes);
     };
-    let (offered, choice) = system(kerberos, connection.host(), move || {
+    let (offered, choice) = call_gssapi(kerberos, connection.host(), move || {
         let offered = context.unwrap(&offer)?.first().copied();
         // Without a security layer, the maximum message size is zero.
         Ok((offered, context.wrap(false, &[UNPROTECTED, 0, 0, 0])?))
@@ -61,7 +61,7 @@ pub(super) async fn authenticate(
         let what = "a demand to encrypt by Kerberos (sasl.qop); SASL_SSL encrypts";
         return Err(unexpected(connection.address(), what));
     }
-    say(connection, mechanism, Bytes::copy_from_slice(&choice), TICKET).await
+    send_message(connection, mechanism, Bytes::copy_from_slice(&choice), TICKET).await
 }
 
 impl Kerberos {
@@ -84,15 +84,15 @@ impl Kerberos {
 /// Calls the Kerberos library on a blocking thread, because it reads files and contacts the KDC.
 ///
 /// Its errors are retriable: a ticket may be renewed, or the KDC may recover.
-async fn system<T: Send + 'static>(
+async fn call_gssapi<T: Send + 'static>(
     kerberos: &Kerberos,
     host: &str,
-    ask: impl FnOnce() -> std::result::Result<T, Error> + Send + 'static,
+    call: impl FnOnce() -> std::result::Result<T, Error> + Send + 'static,
 ) -> Result<T> {
     // Format the error here, because the library keeps error text in thread-local storage.
-    let answer = tokio::task::spawn_blocking(move || ask().map_err(|error| error.to_string())).await;
-    let answer = answer.unwrap_or_else(|ended| Err(ended.to_string()));
-    answer.map_err(|why| {
+    let response = tokio::task::spawn_blocking(move || call().map_err(|error| error.to_string())).await;
+    let response = response.unwrap_or_else(|ended| Err(ended.to_string()));
+    response.map_err(|why| {
         let service = &kerberos.service;
         missing(format!(
             "no Kerberos ticket for {service}/{host}: {}; get one with kinit, or name a keytab in KRB5_CLIENT_KTNAME",

@@ -62,20 +62,20 @@ const TOKEN: &str = "the token: it may have expired, or be intended for another 
 
 /// Authenticates the connection, and returns the session lifetime if it is limited.
 pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechanism) -> Result<Option<Duration>> {
-    shake_hands(connection, mechanism.name()).await?;
+    handshake(connection, mechanism.name()).await?;
     let last = match mechanism {
         Mechanism::Plain { user, password } => {
-            say(connection, mechanism, format!("\0{user}\0{password}"), CREDENTIALS).await?
+            send_message(connection, mechanism, format!("\0{user}\0{password}"), CREDENTIALS).await?
         }
         Mechanism::Scram(credentials) => {
             let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
             let scram = scram::Scram::new(credentials, nonce);
-            let challenge = say(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
-            let odd = |what: String| unexpected(connection.address(), &what);
-            let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(odd)?;
-            let last = say(connection, mechanism, proof, CREDENTIALS).await?;
-            let odd = |what: String| unexpected(connection.address(), &what);
-            expected.check(&last.auth_bytes).map_err(odd)?;
+            let challenge = send_message(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
+            let violation = |what: String| unexpected(connection.address(), &what);
+            let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(violation)?;
+            let last = send_message(connection, mechanism, proof, CREDENTIALS).await?;
+            let violation = |what: String| unexpected(connection.address(), &what);
+            expected.check(&last.auth_bytes).map_err(violation)?;
             last
         }
         Mechanism::OauthBearer(tokens) => {
@@ -84,11 +84,11 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
                 true => fatal(AUTHENTICATION, why),
                 false => missing(format!("no token for SASL OAUTHBEARER: {why}")),
             })?;
-            let told = bearer(connection, mechanism, &token).await;
-            if told.is_err() {
+            let result = bearer(connection, mechanism, &token).await;
+            if result.is_err() {
                 tokens.forget().await;
             }
-            told?
+            result?
         }
         #[cfg(feature = "kerberos")]
         Mechanism::Gssapi(kerberos) => kerberos::authenticate(connection, mechanism, kerberos).await?,
@@ -100,26 +100,26 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
 /// Returns the mechanisms that the broker offers, or `None` if the listener does not use SASL.
 pub(super) async fn offered(connection: &mut Connection) -> Result<Option<String>> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
-    let answer = connection.request(&request, (1, 1)).await?;
+    let response = connection.request(&request, (1, 1)).await?;
     let offers = || {
-        answer
+        response
             .mechanisms
             .iter()
             .map(|name| name.as_str())
             .collect::<Vec<_>>()
             .join(", ")
     };
-    Ok((i32::from(answer.error_code) != ILLEGAL_SASL_STATE).then(offers))
+    Ok((i32::from(response.error_code) != ILLEGAL_SASL_STATE).then(offers))
 }
 
-async fn shake_hands(connection: &mut Connection, mechanism: &'static str) -> Result<()> {
+async fn handshake(connection: &mut Connection, mechanism: &'static str) -> Result<()> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-    let answer = connection.request(&request, (1, 1)).await?;
+    let response = connection.request(&request, (1, 1)).await?;
     let address = connection.address();
-    let message = match i32::from(answer.error_code) {
+    let message = match i32::from(response.error_code) {
         0 => return Ok(()),
         UNSUPPORTED_SASL_MECHANISM => {
-            let offers: Vec<_> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+            let offers: Vec<_> = response.mechanisms.iter().map(|name| name.as_str()).collect();
             format!(
                 "the broker at {address} does not accept SASL {mechanism}; set sasl.mechanism to what it offers: {}",
                 offers.join(", ")
@@ -133,20 +133,20 @@ async fn shake_hands(connection: &mut Connection, mechanism: &'static str) -> Re
             super::codes::name(code)
         ),
     };
-    Err(fatal(i32::from(answer.error_code), message))
+    Err(fatal(i32::from(response.error_code), message))
 }
 
-async fn say(
+async fn send_message(
     connection: &mut Connection,
     mechanism: &Mechanism,
     message: impl Into<Bytes>,
-    refused: &str,
+    credential: &str,
 ) -> Result<SaslAuthenticateResponse> {
     let secret = match mechanism {
         Mechanism::Plain { password, .. } | Mechanism::Scram(Credentials { password, .. }) => password.as_str(),
         _ => "",
     };
-    exchange(connection, mechanism, message, refused, secret).await
+    exchange(connection, mechanism, message, credential, secret).await
 }
 
 /// Sends one SASL message. `secret` is kept out of the error.
@@ -154,17 +154,17 @@ async fn exchange(
     connection: &mut Connection,
     mechanism: &Mechanism,
     message: impl Into<Bytes>,
-    refused: &str,
+    credential: &str,
     secret: &str,
 ) -> Result<SaslAuthenticateResponse> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-    let answer = connection.request(&request, (0, 2)).await?;
-    if answer.error_code == 0 {
-        return Ok(answer);
+    let response = connection.request(&request, (0, 2)).await?;
+    if response.error_code == 0 {
+        return Ok(response);
     }
     let (address, reason) = (
         connection.address(),
-        answer.error_message.as_deref().unwrap_or_default(),
+        response.error_message.as_deref().unwrap_or_default(),
     );
     // MSK reports its connection rate limit as a failed login, also for the first one.
     if reason.contains("Too many connects") {
@@ -173,9 +173,9 @@ async fn exchange(
         )));
     }
     let message = format!(
-        "the broker at {address} refused {refused} (SASL {}, {}){}",
+        "the broker at {address} refused {credential} (SASL {}, {}){}",
         mechanism.name(),
-        super::codes::name(answer.error_code),
+        super::codes::name(response.error_code),
         reason::quoted(reason, &[secret])
     );
     Err(fatal(AUTHENTICATION, message))
@@ -193,9 +193,9 @@ async fn bearer(
         .map(|(name, value)| format!("{name}={value}\u{1}"))
         .collect();
     let first = format!("n,,\u{1}auth=Bearer {}\u{1}{extensions}\u{1}", token.value);
-    let answer = exchange(connection, mechanism, first, TOKEN, &token.value).await?;
-    if answer.auth_bytes.is_empty() {
-        return Ok(answer);
+    let response = exchange(connection, mechanism, first, TOKEN, &token.value).await?;
+    if response.auth_bytes.is_empty() {
+        return Ok(response);
     }
     // The response is an error challenge. The broker sends the error code only after the client acknowledges it.
     exchange(connection, mechanism, "\u{1}", TOKEN, &token.value).await?;

@@ -9,8 +9,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 
 /// Kafka allows at most 16,384 iterations. More than this limit would occupy a core for seconds.
-const MOST_ITERATIONS: u32 = 1_000_000;
-const FEWEST_ITERATIONS: u32 = 4096;
+const MAX_ITERATIONS: u32 = 1_000_000;
+const MIN_ITERATIONS: u32 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hash {
@@ -124,9 +124,9 @@ impl<'a> Scram<'a> {
         }
         let salt = BASE64.decode(salt).map_err(|_| "a salt that cannot be read")?;
         let iterations: u32 = iterations.parse().map_err(|_| "an invalid number of iterations")?;
-        if !(FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(&iterations) {
+        if !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations) {
             return Err(format!(
-                "{iterations} iterations, where {FEWEST_ITERATIONS} to {MOST_ITERATIONS} are accepted"
+                "{iterations} iterations, where {MIN_ITERATIONS} to {MAX_ITERATIONS} are accepted"
             ));
         }
         let last_bare = format!("c=biws,r={nonce}");
@@ -179,7 +179,7 @@ mod tests {
 
     /// RFC 7677, section 3.
     #[test]
-    fn the_example_of_the_standard_for_sha_256() {
+    fn matches_the_rfc_7677_example() {
         let credentials = Credentials::new(Hash::Sha256, "user", "pencil");
         let scram = Scram::new(&credentials, "rOprNGfwEbeRWgbNEkqO".into());
         assert_eq!(scram.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_challenge_that_is_not_an_answer_to_ours_or_costs_too_much_is_refused() {
+    fn malformed_mismatched_or_expensive_challenge_is_rejected() {
         let credentials = Credentials::new(Hash::Sha256, "u", "p");
         let scram = Scram::new(&credentials, "abc".into());
         for bad in [
@@ -246,7 +246,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
         #[test]
-        fn any_bytes_of_a_broker_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..64), text in "[rsiev=,0-9A]{0,40}") {
+        fn arbitrary_broker_message_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64), text in "[rsiev=,0-9A]{0,40}") {
             let credentials = Credentials::new(Hash::Sha256, "u", "p");
             let scram = Scram::new(&credentials, "r".into());
             for message in [&bytes[..], text.as_bytes()] {

@@ -13,9 +13,9 @@ use tokio::{
 
 use crate::connection::token::{SaslToken, SaslTokens};
 
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The renewal margin, so that no session starts with a token that is about to expire.
-const LEAST_LIFE: Duration = Duration::from_secs(60);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 type PendingToken = JoinHandle<Result<SaslToken, String>>;
@@ -24,7 +24,7 @@ type PendingToken = JoinHandle<Result<SaslToken, String>>;
 struct State {
     token: Option<(SaslToken, SystemTime)>,
     /// The provider call in flight. No second call is made until it completes.
-    asked: Option<PendingToken>,
+    pending: Option<PendingToken>,
 }
 
 #[derive(Clone)]
@@ -65,18 +65,18 @@ impl Tokens {
     }
 
     async fn renew(&self, state: &mut State) -> Result<SaslToken, String> {
-        let asked = state.asked.get_or_insert_with(|| ask(&self.source));
-        let answer = timeout(LONGEST_WAIT, asked)
+        let pending = state.pending.get_or_insert_with(|| spawn_provider(&self.source));
+        let result = timeout(PROVIDER_TIMEOUT, pending)
             .await
-            .map_err(|_| format!("no answer within {LONGEST_WAIT:?}"))?;
-        state.asked = None;
-        let token = answer.map_err(|_| "the token provider panicked")??;
-        let life = token.expires.duration_since(SystemTime::now()).unwrap_or_default();
-        if life.is_zero() {
+            .map_err(|_| format!("no answer within {PROVIDER_TIMEOUT:?}"))?;
+        state.pending = None;
+        let token = result.map_err(|_| "the token provider panicked")??;
+        let lifetime = token.expires.duration_since(SystemTime::now()).unwrap_or_default();
+        if lifetime.is_zero() {
             return Err("the token that was provided has expired already".into());
         }
         // Short-lived tokens are renewed in their last quarter.
-        let renew = token.expires - LEAST_LIFE.min(life / 4);
+        let renew = token.expires - RENEWAL_MARGIN.min(lifetime / 4);
         state.token = Some((token.clone(), renew));
         Ok(token)
     }
@@ -88,10 +88,10 @@ impl Tokens {
 }
 
 /// Calls the provider on a separate thread, because it may block.
-fn ask(source: &SaslTokens) -> PendingToken {
+fn spawn_provider(source: &SaslTokens) -> PendingToken {
     let source = source.clone();
     let runtime = Handle::current();
-    spawn_blocking(move || runtime.block_on(source.ask()).map_err(|error| error.to_string()))
+    spawn_blocking(move || runtime.block_on(source.provide()).map_err(|error| error.to_string()))
 }
 
 #[cfg(test)]
@@ -107,35 +107,35 @@ mod tests {
     use super::Tokens;
     use crate::connection::token::{SaslToken, SaslTokens};
 
-    fn counted(life: Duration) -> (Tokens, Arc<AtomicUsize>) {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let count = asked.clone();
+    fn counted(lifetime: Duration) -> (Tokens, Arc<AtomicUsize>) {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let count = calls.clone();
         let source = SaslTokens::new(move || {
             let number = count.fetch_add(1, Ordering::SeqCst);
             async move {
                 match number {
                     1 => Err("the second one is missing".into()),
-                    _ => Ok(SaslToken::new(format!("token {number}"), SystemTime::now() + life)),
+                    _ => Ok(SaslToken::new(format!("token {number}"), SystemTime::now() + lifetime)),
                 }
             }
         });
-        (Tokens::new(source), asked)
+        (Tokens::new(source), calls)
     }
 
     #[tokio::test]
     async fn a_token_is_used_until_it_is_about_to_expire_and_a_failure_is_not_kept() {
-        let (long, asked) = counted(Duration::from_secs(900));
+        let (long, calls) = counted(Duration::from_secs(900));
         for _ in 0..3 {
             assert_eq!(long.current().await.expect("a token").value, "token 0");
         }
-        assert_eq!(asked.load(Ordering::SeqCst), 1);
+        assert_eq!(calls.load(Ordering::SeqCst), 1);
         long.forget().await;
         assert_eq!(long.current().await.expect_err("none"), "the second one is missing");
         assert_eq!(long.current().await.expect("a token").value, "token 2");
 
-        let (short, asked) = counted(Duration::ZERO);
+        let (short, calls) = counted(Duration::ZERO);
         assert!(short.current().await.expect_err("old").contains("expired already"));
-        assert_eq!(asked.load(Ordering::SeqCst), 1);
+        assert_eq!(calls.load(Ordering::SeqCst), 1);
     }
 
     #[tokio::test]

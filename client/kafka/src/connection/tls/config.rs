@@ -27,7 +27,7 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
     let identity = files::identity(properties)?;
     let (roots, trusted) = match check {
         Check::Nothing => (RootCertStore::empty(), Vec::new()),
-        _ => authorities(properties)?,
+        _ => trust_anchors(properties)?,
     };
     let revocation = |path| Revocation::new(path, Arc::new(roots.clone()), provider.clone());
     let verifier = Verifier {
@@ -83,7 +83,7 @@ fn certified((chain, key): files::Identity, provider: &CryptoProvider) -> Result
     Ok(CertifiedKey::new(chain, key).into())
 }
 
-fn authorities(properties: &Properties) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
+fn trust_anchors(properties: &Properties) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
     let mut roots = RootCertStore::empty();
     let Some(trusted) = files::trusted(properties, ["ssl.ca.pem", "ssl.ca.location", "ssl.truststore.password"])?
     else {

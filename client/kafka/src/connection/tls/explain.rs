@@ -1,7 +1,7 @@
 //! Turns TLS handshake failures into messages with a remedy.
 use rustls::{AlertDescription, CertificateError, Error};
 
-use super::verify::{is_authority, reason};
+use super::verify::{is_ca_certificate, reason};
 
 const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.cipher.suites and ssl.curves.list";
 const REISSUE: &str = "reissue it with `openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -days 365 -out \
@@ -15,7 +15,7 @@ pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
             let what = certificate(error, why);
             format!("presented a certificate that is not accepted: {what}")
         }
-        Error::AlertReceived(alert) => refused(*alert),
+        Error::AlertReceived(alert) => describe_alert(*alert),
         Error::InvalidMessage(_) => {
             "does not speak TLS there: set security.protocol to PLAINTEXT or SASL_PLAINTEXT, or use the port for TLS"
                 .into()
@@ -54,7 +54,7 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
             )
         }
         CertificateError::BadSignature => format!("it was not signed by the authority it names; {AUTHORITY}"),
-        _ if is_authority(error) => {
+        _ if is_ca_certificate(error) => {
             format!("it is self-signed and is not trusted; {AUTHORITY}, or with this certificate itself")
         }
         _ => match reason(error) {
@@ -73,7 +73,7 @@ fn bare(name: &str) -> &str {
     inner.unwrap_or(name).trim_matches('"')
 }
 
-fn refused(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateRequired
         | AlertDescription::BadCertificate

@@ -94,7 +94,7 @@ pub(crate) fn trusted(
     let source = match Source::of(properties, text, file) {
         // `probe` is librdkafka's name for the default.
         None | Some(Source::File(_, "probe")) => return Ok(None),
-        Some(Source::File(_, path)) if Path::new(path).is_dir() => return of_directory(file, path).map(Some),
+        Some(Source::File(_, path)) if Path::new(path).is_dir() => return read_directory(file, path).map(Some),
         Some(source) => source,
     };
     let found = match source.read()? {
@@ -122,9 +122,9 @@ pub(super) fn identity(properties: &Properties) -> Result<Option<Identity>, Stri
     let [password, key_password] =
         ["ssl.keystore.password", "ssl.key.password"].map(|name| Password { name, properties });
     match (chain.read()?, key.read()?) {
-        (Content::Pem(of_chain), Content::Pem(of_key)) => Ok(Some((
-            certificates(&of_chain).map_err(|what| chain.named(&what))?,
-            private_key(&of_key, key_password).map_err(|what| key.named(&what))?,
+        (Content::Pem(chain_pem), Content::Pem(key_pem)) => Ok(Some((
+            certificates(&chain_pem).map_err(|what| chain.named(&what))?,
+            private_key(&key_pem, key_password).map_err(|what| key.named(&what))?,
         ))),
         (Content::Store(bytes), Content::Store(same)) if bytes == same => {
             let mut store = read_store(&bytes, password, Some(key_password)).map_err(|what| key.named(&what))?;
@@ -156,7 +156,7 @@ fn certificates(pem: &str) -> Result<Certificates, String> {
     at_least_one(found.map(|block| block.der.into()).collect())
 }
 
-fn of_directory(property: &str, path: &str) -> Result<Certificates, String> {
+fn read_directory(property: &str, path: &str) -> Result<Certificates, String> {
     let entries = fs::read_dir(path).map_err(|error| format!("{property}: {path} cannot be read: {error}"))?;
     let mut found = Vec::new();
     for entry in entries.flatten().filter(|entry| entry.path().is_file()) {

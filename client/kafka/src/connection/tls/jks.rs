@@ -89,7 +89,7 @@ fn digest(password: &str, parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_decoder_survives_everything() {
+    fn decoder_never_panics() {
         crate::replay::decode_everything("jks", |bytes| {
             let content = &bytes[..bytes.len().saturating_sub(super::DIGEST_BYTES)];
             for entry in super::entries(content).unwrap_or_default() {

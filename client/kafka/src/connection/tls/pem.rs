@@ -48,7 +48,7 @@ mod tests {
     use super::blocks;
 
     #[test]
-    fn blocks_are_found_however_they_are_written() {
+    fn parses_blocks_in_any_layout() {
         for text in [
             "-----BEGIN X-----\nAQID\nBA==\n-----END X-----\n",
             "-----BEGIN X----- AQID BA== -----END X-----",
@@ -60,19 +60,19 @@ mod tests {
             assert_eq!((found[0].label, &found[0].der[..]), ("X", &[1, 2, 3, 4][..]), "{text}");
         }
         assert!(blocks("nothing").expect("legal").is_empty());
-        for damaged in [
+        for corrupt in [
             "-----BEGIN X-----\nAQ",
             "-----BEGIN X-----\n!-----END X-----",
             "-----BEGIN X-----A-----END Y-----",
         ] {
-            assert!(blocks(damaged).is_err(), "{damaged}");
+            assert!(blocks(corrupt).is_err(), "{corrupt}");
         }
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
         #[test]
-        fn any_text_is_survived(parts in proptest::collection::vec("(-----|BEGIN |END |X|[A-Z]{0,5}|\\PC{0,5})", 0..12)) {
+        fn arbitrary_text_never_panics(parts in proptest::collection::vec("(-----|BEGIN |END |X|[A-Z]{0,5}|\\PC{0,5})", 0..12)) {
             let _ = blocks(&parts.concat());
         }
     }

@@ -14,7 +14,7 @@ pub fn provider() -> Result<Arc<CryptoProvider>> {
     if let Some(installed) = CryptoProvider::get_default() {
         return Ok(installed.clone());
     }
-    own().ok_or_else(|| {
+    graviola().ok_or_else(|| {
         let message = "TLS needs a processor of 2015 or later here (x86-64 with AVX2, ADX, BMI2, AES and PCLMULQDQ, or 64-bit ARM \
                        with AES, SHA2 and PMULL). On others, call `rustls::crypto::CryptoProvider::install_default` with a \
                        provider of your choice (rustls 0.23 with `ring` or `aws-lc-rs`) before the application starts";
@@ -24,8 +24,8 @@ pub fn provider() -> Result<Arc<CryptoProvider>> {
 
 /// Checks the CPU features first, because graviola panics without them.
 #[cfg(target_arch = "x86_64")]
-fn own() -> Option<Arc<CryptoProvider>> {
-    let fits = is_x86_feature_detected!("aes")
+fn graviola() -> Option<Arc<CryptoProvider>> {
+    let is_supported = is_x86_feature_detected!("aes")
         && is_x86_feature_detected!("pclmulqdq")
         && is_x86_feature_detected!("ssse3")
         && is_x86_feature_detected!("avx")
@@ -33,21 +33,21 @@ fn own() -> Option<Arc<CryptoProvider>> {
         && is_x86_feature_detected!("adx")
         && is_x86_feature_detected!("bmi1")
         && is_x86_feature_detected!("bmi2");
-    fits.then(|| Arc::new(rustls_graviola::default_provider()))
+    is_supported.then(|| Arc::new(rustls_graviola::default_provider()))
 }
 
 /// Checks the CPU features first, because graviola panics without them.
 #[cfg(target_arch = "aarch64")]
-fn own() -> Option<Arc<CryptoProvider>> {
+fn graviola() -> Option<Arc<CryptoProvider>> {
     use std::arch::is_aarch64_feature_detected;
-    let fits = is_aarch64_feature_detected!("neon")
+    let is_supported = is_aarch64_feature_detected!("neon")
         && is_aarch64_feature_detected!("aes")
         && is_aarch64_feature_detected!("pmull")
         && is_aarch64_feature_detected!("sha2");
-    fits.then(|| Arc::new(rustls_graviola::default_provider()))
+    is_supported.then(|| Arc::new(rustls_graviola::default_provider()))
 }
 
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-fn own() -> Option<Arc<CryptoProvider>> {
+fn graviola() -> Option<Arc<CryptoProvider>> {
     None
 }

@@ -111,7 +111,7 @@ fn a_store_needs_a_feature() {
 
 #[cfg(feature = "keystores")]
 #[test]
-fn stores_yield_what_was_put_into_them() {
+fn stores_yield_their_keys_and_certificates() {
     let key = PrivateKeyDer::from_pem_file("testdata/client.key").unwrap();
     let expected = Ok(Some((vec![certificate("client.pem"), certificate("ca.pem")], key)));
     for name in ["openssl.p12", "openssl-legacy.p12", "keytool.p12", "keytool.jks"] {

@@ -49,7 +49,7 @@ impl ServerCertVerifier for Verifier {
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms) {
             // `openssl req -x509` creates self-signed CA certificates. Accept one as a server certificate if the user
             // trusts it explicitly. webpki checks the validity period before it reports this error.
-            Err(error) if is_authority(&error) && self.trusted.iter().any(|own| own == certificate) => {}
+            Err(error) if is_ca_certificate(&error) && self.trusted.iter().any(|own| own == certificate) => {}
             other => other?,
         }
         if let Some(revocation) = &self.revocation {
@@ -60,7 +60,7 @@ impl ServerCertVerifier for Verifier {
             {
                 // rustls checks the name last, so the revocation check has passed. The name is handled below.
                 Ok(_) | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {}
-                Err(error) if is_authority(&error) => return Err(CertificateError::UnknownRevocationStatus.into()),
+                Err(error) if is_ca_certificate(&error) => return Err(CertificateError::UnknownRevocationStatus.into()),
                 Err(error) => return Err(error),
             }
         }
@@ -94,7 +94,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 /// Returns whether a CA certificate was presented as the server certificate.
-pub(super) fn is_authority(error: &Error) -> bool {
+pub(super) fn is_ca_certificate(error: &Error) -> bool {
     matches!(reason(error), Some(webpki::Error::CaUsedAsEndEntity))
 }
 

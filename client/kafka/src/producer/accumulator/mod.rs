@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millstream_cluster::{ProducerRecord, codes::*};
-pub(super) use slot::Flight;
+pub(super) use slot::InFlightBatch;
 use slot::{Batch, IN_FLIGHT, Slot};
 
 use super::errors::{Call, Verdict, verdict};
@@ -55,7 +55,7 @@ impl Limits {
 pub(super) enum Pushed {
     Taken,
     /// The record was accepted and closed a full batch, which may now be sent.
-    Ripe,
+    BatchReady,
     Full,
     NoSuchPartition,
     /// The record has this many bytes, which exceeds the request size limit.
@@ -88,7 +88,7 @@ pub(super) struct Failure {
 /// The batches for one broker: at most one per partition, sorted by topic and partition.
 pub(super) struct Request {
     pub(super) node: i32,
-    pub(super) batches: Vec<(Flight, Bytes)>,
+    pub(super) batches: Vec<(InFlightBatch, Bytes)>,
 }
 
 pub(super) struct RecordAccumulator {
@@ -107,7 +107,7 @@ pub(super) struct RecordAccumulator {
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
     /// The size of the open batches; `waiting_bytes` is that of the closed ones.
-    growing_bytes: usize,
+    open_bytes: usize,
     waiting_bytes: usize,
     identity: Option<ProducerIdentity>,
     /// Nothing is sent before this time.
@@ -133,7 +133,7 @@ impl RecordAccumulator {
             turn: 0,
             in_flight: Vec::new(),
             buffers: Vec::new(),
-            growing_bytes: 0,
+            open_bytes: 0,
             waiting_bytes: 0,
             identity: None,
             held_until: None,
@@ -159,13 +159,13 @@ impl RecordAccumulator {
     }
 
     /// Updates the leaders of a topic's partitions, and adds any new partitions.
-    pub(super) fn lead(&mut self, topic: u32, leaders: impl Iterator<Item = Option<i32>>) {
+    pub(super) fn set_leader(&mut self, topic: u32, leaders: impl Iterator<Item = Option<i32>>) {
         let Some(slots) = self.topics.get_mut(topic as usize) else {
             return;
         };
         for (at, leader) in leaders.enumerate() {
             match slots.get_mut(at) {
-                Some(slot) => slot.lead(leader),
+                Some(slot) => slot.set_leader(leader),
                 None => slots.push(Slot::new(leader)),
             }
         }
@@ -201,11 +201,11 @@ impl RecordAccumulator {
             + RECORD_OVERHEAD;
         if let Some((builder, _)) = &mut slot.open
             && builder.len() + size <= self.limits.batch_bytes.min(slot.size_limit)
-            && self.growing_bytes + self.waiting_bytes + size <= self.limits.memory_bytes
+            && self.open_bytes + self.waiting_bytes + size <= self.limits.memory_bytes
         {
             let before = builder.len();
             builder.push(timestamp, record.key, record.value, record.headers);
-            self.growing_bytes += builder.len() - before;
+            self.open_bytes += builder.len() - before;
             return Pushed::Taken;
         }
         self.push_into_new(record, timestamp, size)
@@ -216,7 +216,7 @@ impl RecordAccumulator {
         if size > self.limits.request_bytes {
             return Pushed::TooLarge(size);
         }
-        let used = self.growing_bytes + self.waiting_bytes;
+        let used = self.open_bytes + self.waiting_bytes;
         if used > 0 && used + size > self.limits.memory_bytes {
             // A caller that waits for memory must not also wait for the linger time.
             if self.waiting_bytes < used / 2 {
@@ -227,7 +227,7 @@ impl RecordAccumulator {
         let ripe = self.close(record.topic.0, record.partition);
         let mut builder = Builder::new(self.buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
-        self.growing_bytes += builder.len();
+        self.open_bytes += builder.len();
         let now = self.now;
         if let Some(slot) = slot_of(&mut self.topics, record.topic.0, record.partition) {
             slot.open = Some((builder, now));
@@ -235,7 +235,7 @@ impl RecordAccumulator {
                 self.busy.push((record.topic.0, record.partition));
             }
         }
-        if ripe { Pushed::Ripe } else { Pushed::Taken }
+        if ripe { Pushed::BatchReady } else { Pushed::Taken }
     }
 
     /// Closes the open batch of a partition. Returns `false` if there is none.
@@ -246,7 +246,7 @@ impl RecordAccumulator {
         let Some((builder, since)) = slot.open.take() else {
             return false;
         };
-        self.growing_bytes -= builder.len();
+        self.open_bytes -= builder.len();
         let sealed = builder.seal(&mut self.compressor, &mut self.spare);
         self.waiting_bytes += sealed.bytes.len();
         slot.enqueue(Batch::new(sealed, since));
@@ -255,7 +255,7 @@ impl RecordAccumulator {
 
     /// Closes all open batches, so that they are sent without lingering.
     pub(super) fn close_all(&mut self) {
-        if self.growing_bytes > 0 {
+        if self.open_bytes > 0 {
             for at in 0..self.busy.len() {
                 let (topic, partition) = self.busy[at];
                 self.close(topic, partition);
@@ -265,7 +265,7 @@ impl RecordAccumulator {
 
     /// Returns whether every accepted record has been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
-        self.growing_bytes + self.waiting_bytes == 0
+        self.open_bytes + self.waiting_bytes == 0
     }
 
     /// Returns whether no request is in flight, including those with discarded batches.
@@ -363,7 +363,7 @@ impl RecordAccumulator {
                 continue;
             };
             total += length;
-            let flight = Flight {
+            let flight = InFlightBatch {
                 topic,
                 partition,
                 sequence,
@@ -388,19 +388,19 @@ impl RecordAccumulator {
     }
 
     /// Applies the response for one batch. Returns the verdict if it affects more than this partition.
-    pub(super) fn answered(&mut self, flight: Flight, reply: Reply, now: Instant) -> Option<Verdict> {
+    pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<Verdict> {
         self.lost |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
         if flight.round != self.round {
             return None;
         }
         let slot = slot_of(&mut self.topics, flight.topic, flight.partition)?;
-        slot.landed();
+        slot.request_completed();
         let (verdict, code) = match reply {
-            Reply::Lost => (Verdict::Again, 0),
+            Reply::Lost => (Verdict::Retry, 0),
             // An earlier batch was rejected, or is still in flight on another connection.
             Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
-                (Verdict::Again, 0)
+                (Verdict::Retry, 0)
             }
             Reply::Code(code, _) => (verdict(Call::Produce, code), code),
         };
@@ -420,18 +420,18 @@ impl RecordAccumulator {
             }
             _ => {
                 slot.refused = Some(code);
-                slot.go_back();
+                slot.rewind();
             }
         }
         if let Some(slot) = slot_of(&mut self.topics, flight.topic, flight.partition) {
             slot.turn(now);
         }
-        matches!(verdict, Verdict::Elsewhere | Verdict::Ambiguous).then_some(verdict)
+        matches!(verdict, Verdict::Rediscover | Verdict::Ambiguous).then_some(verdict)
     }
 
     /// Completes a request, with or without a response, after [`Self::handle_response`] was called for each of its
     /// batches.
-    pub(super) fn landed(&mut self, node: i32) {
+    pub(super) fn request_completed(&mut self, node: i32) {
         if let Some((_, requests)) = self.in_flight.iter_mut().find(|(known, _)| *known == node) {
             *requests = requests.saturating_sub(1);
         }
@@ -446,8 +446,8 @@ impl RecordAccumulator {
     }
 
     /// Handles a first batch that exceeds the size limit of its topic.
-    fn too_large(&mut self, flight: Flight) {
-        let Flight { topic, partition, .. } = flight;
+    fn too_large(&mut self, flight: InFlightBatch) {
+        let InFlightBatch { topic, partition, .. } = flight;
         let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
             return;
         };
@@ -460,7 +460,7 @@ impl RecordAccumulator {
             slot.size_limit = slot.size_limit.min(length / 2);
         }
         if let Some(slot) = slot_of(&mut self.topics, topic, partition) {
-            slot.go_back();
+            slot.rewind();
         }
     }
 
@@ -557,7 +557,7 @@ impl RecordAccumulator {
             }
         }
         self.busy.clear();
-        (self.growing_bytes, self.waiting_bytes) = (0, 0);
+        (self.open_bytes, self.waiting_bytes) = (0, 0);
         self.failure = None;
     }
 

@@ -17,8 +17,8 @@ use crate::{
 /// Brokers detect duplicates among the last five batches of a producer.
 pub(super) const IN_FLIGHT: usize = 5;
 /// The initial retry backoff of a partition. It doubles with each consecutive failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 enum Content {
     Unstamped(Vec<u8>),
@@ -75,7 +75,7 @@ impl Batch {
 
 /// Identifies a batch in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::producer) struct Flight {
+pub(in crate::producer) struct InFlightBatch {
     pub(in crate::producer) topic: u32,
     pub(in crate::producer) partition: i32,
     pub(super) sequence: i32,
@@ -101,7 +101,7 @@ pub(super) struct Slot {
     /// Whether the broker has acknowledged a batch under this identity. Until then it accepts any sequence number as
     /// the first, so a batch that overtook another would prevent the earlier one from ever being written.
     known: bool,
-    going_back: bool,
+    rewinding: bool,
     failures: u32,
     /// The cause of the last retry: Kafka's error code, or 0 for a lost connection.
     pub(super) refused: Option<i16>,
@@ -126,7 +126,7 @@ impl Slot {
             sequence: 0,
             identity: None,
             known: false,
-            going_back: false,
+            rewinding: false,
             failures: 0,
             refused: None,
             not_before: None,
@@ -138,7 +138,7 @@ impl Slot {
     }
 
     /// Sets the leader. A new leader cancels the backoff.
-    pub(super) fn lead(&mut self, leader: Option<i32>) {
+    pub(super) fn set_leader(&mut self, leader: Option<i32>) {
         if self.leader != leader {
             self.leader = leader;
             self.not_before = None;
@@ -161,7 +161,7 @@ impl Slot {
     /// Returns whether another batch may be sent.
     pub(super) fn may_send(&self, now: Instant) -> bool {
         let most = if self.known { IN_FLIGHT } else { 1 };
-        !self.going_back && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
+        !self.rewinding && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
     }
 
     /// Stamps the next batch and marks it as sent. Returns its bytes, its base sequence, and whether it is the first
@@ -191,7 +191,7 @@ impl Slot {
     }
 
     /// Counts a request as completed, whatever its result.
-    pub(super) fn landed(&mut self) {
+    pub(super) fn request_completed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
@@ -199,15 +199,15 @@ impl Slot {
     /// omits.
     ///
     /// Returns the batch if it was the first unacknowledged one. Any other batch is resent.
-    pub(super) fn written(&mut self, flight: Flight, offset: Option<i64>) -> Option<Batch> {
+    pub(super) fn written(&mut self, flight: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
         self.known = true;
         self.failures = 0;
         self.refused = None;
-        if self.going_back {
+        if self.rewinding {
             return None;
         }
         if !self.is_front(flight) {
-            self.go_back();
+            self.rewind();
             return None;
         }
         let batch = self.queue.pop_front()?;
@@ -220,7 +220,7 @@ impl Slot {
     }
 
     /// Returns whether `flight` is the oldest unacknowledged batch.
-    pub(super) fn is_front(&self, flight: Flight) -> bool {
+    pub(super) fn is_front(&self, flight: InFlightBatch) -> bool {
         self.sent > 0 && self.front().is_some_and(|batch| batch.sequence == flight.sequence)
     }
 
@@ -254,18 +254,18 @@ impl Slot {
         }
     }
 
-    pub(super) fn go_back(&mut self) {
-        self.going_back = true;
+    pub(super) fn rewind(&mut self) {
+        self.rewinding = true;
     }
 
     /// Completes a pending rewind once no request is in flight, and starts the backoff.
     pub(super) fn turn(&mut self, now: Instant) {
-        if self.going_back && self.in_flight == 0 {
-            self.going_back = false;
+        if self.rewinding && self.in_flight == 0 {
+            self.rewinding = false;
             self.sent = 0;
-            let pause = exponential(FIRST_PAUSE, LONGEST_PAUSE, self.failures);
+            let delay = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures);
             self.failures += 1;
-            self.not_before = Some(now + pause);
+            self.not_before = Some(now + delay);
         }
     }
 
@@ -278,7 +278,7 @@ impl Slot {
     /// Returns the end of the backoff, if there is a batch to send then.
     pub(super) fn resumes_at(&self) -> Option<Instant> {
         self.not_before
-            .filter(|_| !self.going_back && self.sent < self.queue.len())
+            .filter(|_| !self.rewinding && self.sent < self.queue.len())
     }
 
     /// Returns the number of unacknowledged records.
@@ -295,7 +295,7 @@ impl Slot {
         self.queue.clear();
         self.sent = 0;
         self.in_flight = 0;
-        self.going_back = false;
+        self.rewinding = false;
         self.not_before = None;
         self.added = false;
     }

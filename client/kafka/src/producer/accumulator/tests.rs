@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
-use super::{Codec, Failure, Flight, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply};
+use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply};
 
 const IDENTITY: ProducerIdentity = ProducerIdentity { id: 7, epoch: 1 };
 const PARTITIONS: i32 = 3;
@@ -28,19 +28,19 @@ fn limits() -> Limits {
     }
 }
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % sides
+        (self.0 >> 33) % bound
     }
 
-    fn one_in(&mut self, sides: u64) -> bool {
-        self.roll(sides) == 0
+    fn one_in(&mut self, bound: u64) -> bool {
+        self.below(bound) == 0
     }
 }
 
@@ -82,14 +82,14 @@ impl Log {
 /// A connection, which delivers requests and responses in order.
 struct Connection {
     node: i32,
-    requests: VecDeque<Vec<(Flight, Bytes)>>,
-    answers: VecDeque<Vec<(Flight, Reply)>>,
+    requests: VecDeque<Vec<(InFlightBatch, Bytes)>>,
+    responses: VecDeque<Vec<(InFlightBatch, Reply)>>,
     /// Whether the client has closed it. Requests that were already sent may still arrive.
     broken: bool,
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     accumulator: RecordAccumulator,
     now: Instant,
     logs: Vec<Log>,
@@ -106,7 +106,7 @@ impl World {
         accumulator.add_topic();
         accumulator.identify(IDENTITY);
         let mut world = Self {
-            dice: Dice(seed),
+            rng: Rng(seed),
             accumulator,
             now,
             logs: (0..PARTITIONS).map(|_| Log::default()).collect(),
@@ -115,18 +115,19 @@ impl World {
             faults: true,
             largest: 10_000,
         };
-        world.tell_leaders();
+        world.update_leaders();
         world
     }
 
-    fn tell_leaders(&mut self) {
-        self.accumulator.lead(0, self.logs.iter().map(|log| Some(log.leader)));
+    fn update_leaders(&mut self) {
+        self.accumulator
+            .set_leader(0, self.logs.iter().map(|log| Some(log.leader)));
     }
 
     fn push(&mut self, number: u64) {
-        let partition = self.dice.roll(PARTITIONS as u64) as i32;
+        let partition = self.rng.below(PARTITIONS as u64) as i32;
         let mut value = number.to_be_bytes().to_vec();
-        value.resize(8 + self.dice.roll(120) as usize, 0);
+        value.resize(8 + self.rng.below(120) as usize, 0);
         let record = ProducerRecord {
             topic: TopicHandle(0),
             partition,
@@ -136,7 +137,7 @@ impl World {
             headers: None,
         };
         match self.accumulator.push(&record, 1) {
-            Pushed::Taken | Pushed::Ripe => self.pushed[partition as usize].push(number),
+            Pushed::Taken | Pushed::BatchReady => self.pushed[partition as usize].push(number),
             Pushed::Full => {}
             other => panic!("{other:?}"),
         }
@@ -150,12 +151,12 @@ impl World {
                 .rposition(|c| c.node == request.node && !c.broken);
             // Sometimes a second connection takes over while the first still has requests.
             let at = open
-                .filter(|_| !self.faults || !self.dice.one_in(15))
+                .filter(|_| !self.faults || !self.rng.one_in(15))
                 .unwrap_or_else(|| {
                     self.connections.push(Connection {
                         node: request.node,
                         requests: VecDeque::new(),
-                        answers: VecDeque::new(),
+                        responses: VecDeque::new(),
                         broken: false,
                     });
                     self.connections.len() - 1
@@ -170,10 +171,10 @@ impl World {
         let Some(request) = connection.requests.pop_front() else {
             return;
         };
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for (flight, batch) in request {
             let log = &mut self.logs[flight.partition as usize];
-            let fault = if self.faults { self.dice.roll(20) } else { 99 };
+            let fault = if self.faults { self.rng.below(20) } else { 99 };
             let reply = match fault {
                 _ if log.leader != connection.node => Reply::Code(6, -1),
                 0 => Reply::Code(19, -1),
@@ -181,67 +182,67 @@ impl World {
                 1 if matches!(log.append(&batch, self.largest), Reply::Code(0, _)) => Reply::Code(20, -1),
                 _ => log.append(&batch, self.largest),
             };
-            answer.push((flight, reply));
+            response.push((flight, reply));
         }
         if !connection.broken {
-            connection.answers.push_back(answer);
+            connection.responses.push_back(response);
         }
     }
 
-    fn answer(&mut self, at: usize) {
+    fn respond(&mut self, at: usize) {
         let node = self.connections[at].node;
-        let Some(answer) = self.connections[at].answers.pop_front() else {
+        let Some(response) = self.connections[at].responses.pop_front() else {
             return;
         };
-        for (flight, reply) in answer {
-            self.accumulator.answered(flight, reply, self.now);
+        for (flight, reply) in response {
+            self.accumulator.handle_response(flight, reply, self.now);
         }
-        self.accumulator.landed(node);
+        self.accumulator.request_completed(node);
     }
 
-    fn break_off(&mut self, at: usize) {
+    fn disconnect(&mut self, at: usize) {
         let connection = &mut self.connections[at];
         if std::mem::replace(&mut connection.broken, true) {
             return;
         }
-        let (node, answers) = (connection.node, std::mem::take(&mut connection.answers));
-        let unanswered = connection
+        let (node, responses) = (connection.node, std::mem::take(&mut connection.responses));
+        let pending = connection
             .requests
             .iter()
             .map(|r| r.iter().map(|(f, _)| *f).collect::<Vec<_>>());
-        let lost = answers
+        let lost = responses
             .into_iter()
             .map(|a| a.into_iter().map(|(f, _)| f).collect())
-            .chain(unanswered);
-        for flights in lost.collect::<Vec<Vec<Flight>>>() {
+            .chain(pending);
+        for flights in lost.collect::<Vec<Vec<InFlightBatch>>>() {
             for flight in flights {
-                self.accumulator.answered(flight, Reply::Lost, self.now);
+                self.accumulator.handle_response(flight, Reply::Lost, self.now);
             }
-            self.accumulator.landed(node);
+            self.accumulator.request_completed(node);
         }
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             self.connections[at].requests.clear();
         }
     }
 
     fn step(&mut self) {
-        self.now += Duration::from_millis(self.dice.roll(4));
+        self.now += Duration::from_millis(self.rng.below(4));
         self.accumulator.tick(self.now);
         self.send();
         if self.connections.is_empty() {
             return;
         }
-        let at = self.dice.roll(self.connections.len() as u64) as usize;
-        match self.dice.roll(40) {
-            0 if self.faults => self.break_off(at),
+        let at = self.rng.below(self.connections.len() as u64) as usize;
+        match self.rng.below(40) {
+            0 if self.faults => self.disconnect(at),
             1 if self.faults => {
-                let moved = self.dice.roll(PARTITIONS as u64) as usize;
-                self.logs[moved].leader = self.dice.roll(NODES as u64) as i32;
+                let moved = self.rng.below(PARTITIONS as u64) as usize;
+                self.logs[moved].leader = self.rng.below(NODES as u64) as i32;
             }
             // Metadata updates arrive late.
-            2 | 3 => self.tell_leaders(),
+            2 | 3 => self.update_leaders(),
             n if n % 2 == 0 => self.arrive(at),
-            _ => self.answer(at),
+            _ => self.respond(at),
         }
         if self.accumulator.is_quiet() {
             self.connections.retain(|c| !c.requests.is_empty());
@@ -267,13 +268,13 @@ impl World {
 }
 
 #[test]
-fn every_record_arrives_once_and_in_order_whatever_happens_on_the_way() {
+fn records_are_written_once_and_in_order_despite_faults() {
     let mut total = 0;
     for seed in 0..400 {
         let mut world = World::new(seed);
         for number in 0..300 {
             world.push(number);
-            for _ in 0..world.dice.roll(5) {
+            for _ in 0..world.rng.below(5) {
                 world.step();
             }
         }
@@ -302,7 +303,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
         world.largest = 61 + 140;
         for number in 0..100 {
             world.push(number);
-            for _ in 0..world.dice.roll(6) {
+            for _ in 0..world.rng.below(6) {
                 world.step();
             }
         }
@@ -328,7 +329,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
 }
 
 #[test]
-fn records_that_wait_for_too_long_are_one_failure() {
+fn delivery_timeout_is_reported_as_one_failure() {
     let mut world = World::new(1);
     for number in 0..10 {
         world.push(number);
@@ -340,7 +341,9 @@ fn records_that_wait_for_too_long_are_one_failure() {
     world.accumulator.close_all();
     let request = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
     for (flight, _) in request.batches {
-        world.accumulator.answered(flight, Reply::Code(19, -1), world.now);
+        world
+            .accumulator
+            .handle_response(flight, Reply::Code(19, -1), world.now);
     }
     world.accumulator.expire(world.now);
     let failure = world.accumulator.failure().unwrap().clone();
@@ -356,7 +359,7 @@ fn records_that_wait_for_too_long_are_one_failure() {
 }
 
 #[test]
-fn memory_is_bounded_and_who_waits_for_room_does_not_wait_for_more_records() {
+fn full_buffer_rejects_records_and_skips_the_linger() {
     let mut world = World::new(3);
     for number in 0..10_000 {
         world.push(number);
@@ -372,7 +375,7 @@ fn memory_is_bounded_and_who_waits_for_room_does_not_wait_for_more_records() {
 }
 
 #[test]
-fn only_the_first_batch_leaves_until_the_partition_knows_the_producer() {
+fn one_batch_is_in_flight_until_the_first_acknowledgement() {
     let mut world = World::new(5);
     for number in 0..40 {
         world.push(number);
@@ -387,9 +390,9 @@ fn only_the_first_batch_leaves_until_the_partition_knows_the_producer() {
             .is_none()
     );
     for (flight, _) in &first.batches {
-        world.accumulator.answered(*flight, Reply::Code(0, 0), world.now);
+        world.accumulator.handle_response(*flight, Reply::Code(0, 0), world.now);
     }
-    world.accumulator.landed(first.node);
+    world.accumulator.request_completed(first.node);
     let mut more = 0;
     while world
         .accumulator
@@ -402,7 +405,7 @@ fn only_the_first_batch_leaves_until_the_partition_knows_the_producer() {
 }
 
 #[test]
-fn another_identity_begins_its_numbers_anew() {
+fn new_epoch_restarts_sequence_numbers() {
     let mut world = World::new(5);
     let mut sequences = Vec::new();
     for (epoch, number) in [(1, 0), (1, 1), (2, 2)] {
@@ -418,9 +421,9 @@ fn another_identity_begins_its_numbers_anew() {
                 if flight.partition == 0 {
                     sequences.push(flight.sequence);
                 }
-                world.accumulator.answered(*flight, Reply::Code(0, 0), world.now);
+                world.accumulator.handle_response(*flight, Reply::Code(0, 0), world.now);
             }
-            world.accumulator.landed(request.node);
+            world.accumulator.request_completed(request.node);
         }
         assert!(world.accumulator.is_empty());
     }

@@ -20,8 +20,8 @@ use super::errors::{Call, Verdict};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
 /// The initial backoff. The coordinator completes the previous transaction within a few milliseconds.
-const PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -43,7 +43,7 @@ enum Progress {
     #[default]
     Due,
     NotBefore(Instant),
-    Asked,
+    InFlight,
     Done,
 }
 
@@ -52,7 +52,7 @@ impl Progress {
         match self {
             Self::Due => true,
             Self::NotBefore(at) => at <= now,
-            Self::Asked | Self::Done => false,
+            Self::InFlight | Self::Done => false,
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) struct Records {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     /// The initialization, commit or abort succeeded.
-    AsAsked,
+    Completed,
     /// The transaction timed out and was aborted. The producer was not fenced.
     TimedOut,
     Failed(ErrorClass),
@@ -83,8 +83,8 @@ pub(super) enum Ended {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// Holds the new producer identity, if the response has one.
-    Yes(Option<ProducerIdentity>),
-    No(Verdict),
+    Succeeded(Option<ProducerIdentity>),
+    Rejected(Verdict),
     NotSent,
     /// There was no response. The request may have taken effect, or may still do so.
     Lost,
@@ -97,7 +97,7 @@ pub(super) struct Transaction {
     identity: Option<ProducerIdentity>,
     /// Whether the coordinator may know of the transaction.
     known: bool,
-    asked_again: bool,
+    may_have_duplicate: bool,
     /// Counts transactions, so that responses for an earlier one are ignored.
     round: u32,
     offsets: Option<(Arc<[OffsetToCommit]>, GroupIdentity)>,
@@ -116,7 +116,7 @@ impl Transaction {
             implicit: false,
             identity: None,
             known: false,
-            asked_again: false,
+            may_have_duplicate: false,
             round: 0,
             offsets: None,
             adding_partitions: Progress::Due,
@@ -174,7 +174,7 @@ impl Transaction {
 
     /// Returns whether no request of a finished transaction can still take effect.
     pub(super) fn is_settled(&self) -> bool {
-        !self.asked_again
+        !self.may_have_duplicate
     }
 
     pub(super) fn round(&self) -> u32 {
@@ -238,7 +238,7 @@ impl Transaction {
                 if self.phase == Phase::Open {
                     return None;
                 }
-                self.due_of_commit(records, now)
+                self.due_for_commit(records, now)
             }
             // A Produce request still in flight could write after the transaction marker.
             Phase::Aborting | Phase::Deciding => {
@@ -247,7 +247,7 @@ impl Transaction {
         }
     }
 
-    fn due_of_commit(&self, records: Records, now: Instant) -> Option<Call> {
+    fn due_for_commit(&self, records: Records, now: Instant) -> Option<Call> {
         if self.offsets.is_some() && self.committing_offsets != Progress::Done {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
@@ -268,17 +268,17 @@ impl Transaction {
     }
 
     /// Abandons the transaction if only the next producer can end it safely. Returns whether it did.
-    pub(super) fn is_given_up(&mut self, records: Records) -> bool {
+    pub(super) fn abandon_if_unsafe(&mut self, records: Records) -> bool {
         let ends = matches!(self.phase, Phase::Aborting | Phase::Deciding) && self.known && records.quiet;
-        let given_up = ends && self.cannot_end(records);
-        if given_up {
+        let abandoned = ends && self.cannot_end(records);
+        if abandoned {
             self.enter(Phase::New);
         }
-        given_up
+        abandoned
     }
 
     /// Ends the transaction without a request if the coordinator does not know of it. Returns whether it did.
-    pub(super) fn ends_by_itself(&mut self, records: Records) -> bool {
+    pub(super) fn end_locally(&mut self, records: Records) -> bool {
         let done = match self.phase {
             Phase::Committing => records.all_acknowledged && self.offsets.is_none(),
             Phase::Aborting => records.quiet,
@@ -296,9 +296,9 @@ impl Transaction {
         self.phase == Phase::Committing
     }
 
-    pub(super) fn asked(&mut self, call: Call) {
+    pub(super) fn request_sent(&mut self, call: Call) {
         self.known |= call != Call::Initialise;
-        *self.progress(call) = Progress::Asked;
+        *self.progress(call) = Progress::InFlight;
     }
 
     fn progress(&mut self, call: Call) -> &mut Progress {
@@ -311,15 +311,15 @@ impl Transaction {
     }
 
     /// Applies the result of a request. Returns the result of the caller's operation if it has completed.
-    pub(super) fn answered(&mut self, call: Call, round: u32, answer: Outcome, now: Instant) -> Option<Ended> {
+    pub(super) fn handle_response(&mut self, call: Call, round: u32, response: Outcome, now: Instant) -> Option<Ended> {
         let ends = matches!(call, Call::Initialise | Call::End);
         if round != self.round || !ends && !self.may_send() {
             // The response belongs to a transaction that was aborted or has ended.
             return None;
         }
-        match answer {
-            Outcome::Yes(identity) => return self.succeeded(call, identity),
-            Outcome::No(Verdict::Failed(class)) => {
+        match response {
+            Outcome::Succeeded(identity) => return self.succeeded(call, identity),
+            Outcome::Rejected(Verdict::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
                 if ends {
                     // The state of the transaction is unknown, so the next producer must end it.
@@ -327,16 +327,16 @@ impl Transaction {
                 }
                 return Some(Ended::Failed(class));
             }
-            Outcome::No(Verdict::Ambiguous) => {
+            Outcome::Rejected(Verdict::Ambiguous) => {
                 self.decide();
                 return None;
             }
-            Outcome::Lost if !self.implicit && call != Call::Initialise => self.asked_again = true,
-            Outcome::Lost | Outcome::NotSent | Outcome::No(_) => {}
+            Outcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,
+            Outcome::Lost | Outcome::NotSent | Outcome::Rejected(_) => {}
         }
-        let pause = exponential(PAUSE, LONGEST_PAUSE, self.failures / 4);
+        let delay = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures / 4);
         self.failures += 1;
-        *self.progress(call) = Progress::NotBefore(now + pause);
+        *self.progress(call) = Progress::NotBefore(now + delay);
         None
     }
 
@@ -349,7 +349,7 @@ impl Transaction {
                 }
                 if call == Call::Initialise {
                     // The new epoch fences all late requests.
-                    self.asked_again = false;
+                    self.may_have_duplicate = false;
                 }
                 let timed_out = self.phase == Phase::Deciding;
                 if self.phase == Phase::Aborting && !self.implicit {
@@ -358,7 +358,7 @@ impl Transaction {
                     return None;
                 }
                 self.enter(Phase::Ready);
-                Some(if timed_out { Ended::TimedOut } else { Ended::AsAsked })
+                Some(if timed_out { Ended::TimedOut } else { Ended::Completed })
             }
             // More partitions may have received records meanwhile.
             Call::AddPartitions => {
@@ -380,10 +380,10 @@ impl Transaction {
             self.committing_offsets,
             self.last,
         ];
-        let pauses = all.into_iter().filter_map(|progress| match progress {
+        let backoffs = all.into_iter().filter_map(|progress| match progress {
             Progress::NotBefore(at) => Some(at),
             _ => None,
         });
-        pauses.min()
+        backoffs.min()
     }
 }

@@ -15,7 +15,7 @@ const ACKNOWLEDGED: Records = Records {
     quiet: true,
     lost: false,
 };
-const UNDER_WAY: Records = Records {
+const IN_FLIGHT: Records = Records {
     to_add: false,
     all_acknowledged: false,
     quiet: false,
@@ -23,48 +23,51 @@ const UNDER_WAY: Records = Records {
 };
 
 /// Steps a transaction through requests and responses.
-struct Play {
+struct Harness {
     transaction: Transaction,
     now: Instant,
 }
 
-impl Play {
+impl Harness {
     fn new(implicit: bool) -> Self {
-        let mut play = Self {
+        let mut harness = Self {
             transaction: Transaction::new(),
             now: Instant::now(),
         };
-        play.transaction.initialise();
-        play.transaction.set_implicit(implicit);
-        assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::Initialise));
-        assert_eq!(play.yes(Call::Initialise, Some(epoch(0))), Some(Ended::AsAsked));
-        play.transaction.begin();
-        play
+        harness.transaction.initialise();
+        harness.transaction.set_implicit(implicit);
+        assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
+        assert_eq!(
+            harness.succeed(Call::Initialise, Some(epoch(0))),
+            Some(Ended::Completed)
+        );
+        harness.transaction.begin();
+        harness
     }
 
     /// Sends the request that is due.
-    fn ask(&mut self, records: Records) -> Option<Call> {
+    fn send_due(&mut self, records: Records) -> Option<Call> {
         let call = self.transaction.due(records, self.now);
         if let Some(call) = call {
-            self.transaction.asked(call);
+            self.transaction.request_sent(call);
         }
         call
     }
 
-    fn answer(&mut self, call: Call, answer: Outcome) -> Option<Ended> {
+    fn respond(&mut self, call: Call, response: Outcome) -> Option<Ended> {
         let ended = self
             .transaction
-            .answered(call, self.transaction.round(), answer, self.now);
+            .handle_response(call, self.transaction.round(), response, self.now);
         self.now += Duration::from_secs(1);
         ended
     }
 
-    fn yes(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<Ended> {
-        self.answer(call, Outcome::Yes(identity))
+    fn succeed(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<Ended> {
+        self.respond(call, Outcome::Succeeded(identity))
     }
 
     fn code(&mut self, call: Call, code: i16) -> Option<Ended> {
-        self.answer(call, Outcome::No(verdict(call, code)))
+        self.respond(call, Outcome::Rejected(verdict(call, code)))
     }
 
     fn commit(&mut self, offsets: usize) {
@@ -88,152 +91,162 @@ fn epoch(epoch: i16) -> ProducerIdentity {
 }
 
 #[test]
-fn offsets_leave_beside_the_last_records_and_the_end_after_both() {
-    let mut play = Play::new(true);
-    play.transaction.sends();
-    play.commit(1);
-    assert_eq!(play.ask(UNDER_WAY), Some(Call::CommitOffsets));
-    assert_eq!(play.ask(UNDER_WAY), None);
-    assert_eq!(play.ask(ACKNOWLEDGED), None, "the offsets are not answered");
+fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
+    let mut harness = Harness::new(true);
+    harness.transaction.sends();
+    harness.commit(1);
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are not answered");
     // The previous transaction is still being completed.
-    assert_eq!(play.code(Call::CommitOffsets, 51), None);
-    assert_eq!(play.ask(UNDER_WAY), Some(Call::CommitOffsets));
-    assert_eq!(play.yes(Call::CommitOffsets, None), None);
-    assert_eq!(play.ask(UNDER_WAY), None);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-    assert!(play.transaction.commits());
-    assert_eq!(play.yes(Call::End, Some(epoch(1))), Some(Ended::AsAsked));
-    assert_eq!(play.transaction.identity(), Some(epoch(1)));
-    assert!(play.transaction.is_ready() && play.transaction.is_settled());
+    assert_eq!(harness.code(Call::CommitOffsets, 51), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+    assert!(harness.transaction.commits());
+    assert_eq!(harness.succeed(Call::End, Some(epoch(1))), Some(Ended::Completed));
+    assert_eq!(harness.transaction.identity(), Some(epoch(1)));
+    assert!(harness.transaction.is_ready() && harness.transaction.is_settled());
 }
 
 #[test]
-fn an_end_without_an_answer_is_asked_again_which_only_an_epoch_makes_harmless() {
+fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
     for implicit in [true, false] {
-        let mut play = Play::new(implicit);
-        play.transaction.sends();
-        play.commit(0);
+        let mut harness = Harness::new(implicit);
+        harness.transaction.sends();
+        harness.commit(0);
         for lost in [Outcome::NotSent, Outcome::Lost] {
-            assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-            assert!(play.transaction.is_settled());
-            assert_eq!(play.answer(Call::End, lost), None);
+            assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+            assert!(harness.transaction.is_settled());
+            assert_eq!(harness.respond(Call::End, lost), None);
         }
-        assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-        assert_eq!(play.yes(Call::End, implicit.then_some(epoch(1))), Some(Ended::AsAsked));
-        assert_eq!(play.transaction.is_settled(), implicit);
+        assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+        assert_eq!(
+            harness.succeed(Call::End, implicit.then_some(epoch(1))),
+            Some(Ended::Completed)
+        );
+        assert_eq!(harness.transaction.is_settled(), implicit);
     }
 }
 
 #[test]
-fn a_refused_epoch_is_a_time_out_if_the_transaction_can_still_be_aborted_and_a_rival_if_not() {
+fn abort_distinguishes_a_timeout_from_fencing() {
     for (code, ended) in [(0, Ended::TimedOut), (90, Ended::Failed(ErrorClass::Migrated))] {
-        let mut play = Play::new(true);
-        play.transaction.sends();
-        play.transaction.decide();
-        assert_eq!(play.ask(UNDER_WAY), None, "records are still on their way");
-        assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-        assert!(!play.transaction.commits());
+        let mut harness = Harness::new(true);
+        harness.transaction.sends();
+        harness.transaction.decide();
+        assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still on their way");
+        assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+        assert!(!harness.transaction.commits());
         // The fencing producer's transaction is being completed.
-        assert_eq!(play.code(Call::End, 51), None);
-        assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
+        assert_eq!(harness.code(Call::End, 51), None);
+        assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
         let seen = match code {
-            0 => play.yes(Call::End, Some(epoch(2))),
-            code => play.code(Call::End, code),
+            0 => harness.succeed(Call::End, Some(epoch(2))),
+            code => harness.code(Call::End, code),
         };
         assert_eq!(seen, Some(ended));
-        assert_eq!(play.transaction.is_ready(), code == 0);
+        assert_eq!(harness.transaction.is_ready(), code == 0);
     }
 }
 
 #[test]
-fn nothing_is_asked_for_a_transaction_in_which_nothing_happened() {
+fn empty_transaction_sends_no_request() {
     for implicit in [true, false] {
-        let mut play = Play::new(implicit);
-        play.commit(0);
-        assert_eq!(play.ask(ACKNOWLEDGED), None);
-        assert!(play.transaction.ends_by_itself(ACKNOWLEDGED) && play.transaction.is_ready());
-        play.transaction.begin();
-        play.transaction.abort();
-        assert_eq!(play.ask(ACKNOWLEDGED), None);
-        assert!(play.transaction.ends_by_itself(ACKNOWLEDGED) && play.transaction.is_ready());
+        let mut harness = Harness::new(implicit);
+        harness.commit(0);
+        assert_eq!(harness.send_due(ACKNOWLEDGED), None);
+        assert!(harness.transaction.end_locally(ACKNOWLEDGED) && harness.transaction.is_ready());
+        harness.transaction.begin();
+        harness.transaction.abort();
+        assert_eq!(harness.send_due(ACKNOWLEDGED), None);
+        assert!(harness.transaction.end_locally(ACKNOWLEDGED) && harness.transaction.is_ready());
     }
 }
 
 #[test]
-fn older_clusters_are_told_of_partitions_and_groups_first() {
-    let mut play = Play::new(false);
+fn older_clusters_need_partitions_and_offsets_added_first() {
+    let mut harness = Harness::new(false);
     let to_add = Records {
         to_add: true,
-        ..UNDER_WAY
+        ..IN_FLIGHT
     };
-    assert_eq!(play.ask(to_add), Some(Call::AddPartitions));
-    assert_eq!(play.ask(to_add), None);
-    assert_eq!(play.code(Call::AddPartitions, 51), None);
-    assert_eq!(play.ask(to_add), Some(Call::AddPartitions));
-    assert_eq!(play.yes(Call::AddPartitions, None), None);
+    assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
+    assert_eq!(harness.send_due(to_add), None);
+    assert_eq!(harness.code(Call::AddPartitions, 51), None);
+    assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
+    assert_eq!(harness.succeed(Call::AddPartitions, None), None);
     // Another partition receives records later.
-    assert_eq!(play.ask(to_add), Some(Call::AddPartitions));
-    assert_eq!(play.yes(Call::AddPartitions, None), None);
-    play.commit(2);
-    assert_eq!(play.ask(UNDER_WAY), Some(Call::AddOffsets));
-    assert_eq!(play.ask(ACKNOWLEDGED), None);
-    assert_eq!(play.yes(Call::AddOffsets, None), None);
-    assert_eq!(play.ask(UNDER_WAY), Some(Call::CommitOffsets));
-    assert_eq!(play.yes(Call::CommitOffsets, None), None);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(play.yes(Call::End, None), Some(Ended::AsAsked));
-    assert_eq!(play.transaction.identity(), Some(epoch(0)), "the epoch stays");
+    assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
+    assert_eq!(harness.succeed(Call::AddPartitions, None), None);
+    harness.commit(2);
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::AddOffsets));
+    assert_eq!(harness.send_due(ACKNOWLEDGED), None);
+    assert_eq!(harness.succeed(Call::AddOffsets, None), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+    assert_eq!(harness.succeed(Call::End, None), Some(Ended::Completed));
+    assert_eq!(harness.transaction.identity(), Some(epoch(0)), "the epoch stays");
 }
 
 #[test]
-fn after_an_abort_an_older_cluster_gives_a_new_epoch_when_asked() {
-    let mut play = Play::new(false);
-    play.transaction.sends();
-    play.transaction.abort();
-    assert_eq!(play.ask(UNDER_WAY), None);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(play.yes(Call::End, None), None);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::Initialise));
-    assert_eq!(play.yes(Call::Initialise, Some(epoch(1))), Some(Ended::AsAsked));
-    assert_eq!(play.transaction.identity(), Some(epoch(1)));
+fn abort_on_an_older_cluster_requests_a_new_epoch() {
+    let mut harness = Harness::new(false);
+    harness.transaction.sends();
+    harness.transaction.abort();
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+    assert_eq!(harness.succeed(Call::End, None), None);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
+    assert_eq!(
+        harness.succeed(Call::Initialise, Some(epoch(1))),
+        Some(Ended::Completed)
+    );
+    assert_eq!(harness.transaction.identity(), Some(epoch(1)));
 }
 
 /// The late batch has the epoch of the transaction, and would be committed with the next one.
 #[test]
-fn records_without_an_answer_are_left_to_the_next_producer_where_the_end_has_no_epoch() {
+fn lost_produce_response_abandons_the_transaction_on_an_older_cluster() {
     let lost = Records {
         lost: true,
         ..ACKNOWLEDGED
     };
     for (implicit, end) in [(true, Some(Call::End)), (false, None)] {
-        let mut play = Play::new(implicit);
-        play.transaction.sends();
-        play.transaction.abort();
-        assert_eq!(play.ask(lost), end);
-        assert_eq!(play.transaction.is_given_up(lost), !implicit);
-        assert_eq!(play.transaction.is_new(), !implicit);
+        let mut harness = Harness::new(implicit);
+        harness.transaction.sends();
+        harness.transaction.abort();
+        assert_eq!(harness.send_due(lost), end);
+        assert_eq!(harness.transaction.abandon_if_unsafe(lost), !implicit);
+        assert_eq!(harness.transaction.is_new(), !implicit);
     }
 }
 
 #[test]
-fn a_member_that_is_gone_can_abort_and_answers_of_former_transactions_say_nothing() {
-    let mut play = Play::new(true);
-    play.commit(1);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::CommitOffsets));
-    let former = play.transaction.round();
+fn fenced_member_can_abort_and_stale_responses_are_ignored() {
+    let mut harness = Harness::new(true);
+    harness.commit(1);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
+    let former = harness.transaction.round();
     assert_eq!(
-        play.code(Call::CommitOffsets, 25),
+        harness.code(Call::CommitOffsets, 25),
         Some(Ended::Failed(ErrorClass::Migrated))
     );
-    play.transaction.abort();
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(play.yes(Call::End, Some(epoch(1))), Some(Ended::AsAsked));
-    play.transaction.begin();
-    play.commit(1);
-    assert_eq!(play.ask(ACKNOWLEDGED), Some(Call::CommitOffsets));
-    let late = play
+    harness.transaction.abort();
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
+    assert_eq!(harness.succeed(Call::End, Some(epoch(1))), Some(Ended::Completed));
+    harness.transaction.begin();
+    harness.commit(1);
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
+    let late = harness
         .transaction
-        .answered(Call::CommitOffsets, former, Outcome::Yes(None), play.now);
+        .handle_response(Call::CommitOffsets, former, Outcome::Succeeded(None), harness.now);
     assert_eq!(late, None);
-    assert_eq!(play.ask(ACKNOWLEDGED), None, "its own offsets are not answered yet");
+    assert_eq!(
+        harness.send_due(ACKNOWLEDGED),
+        None,
+        "its own offsets are not answered yet"
+    );
 }

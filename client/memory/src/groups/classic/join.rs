@@ -6,7 +6,7 @@ use millstream_cluster::{
 };
 
 use super::{
-    Answer, ClassicGroup, State, fenced,
+    ClassicGroup, DelayedResponse, State, fenced,
     member::{Member, Waiting},
 };
 use crate::{config::MemoryClusterConfig, errors::ToError};
@@ -48,41 +48,41 @@ impl ClassicGroup {
     pub(super) fn join(
         &mut self,
         join: &JoinGroup,
-        newcomer: JoinContext<'_>,
-        answer: &Answer,
+        context: JoinContext<'_>,
+        promise: &DelayedResponse,
         now_ms: i64,
     ) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
-        self.make_room(member_id, newcomer.config.max_group_size, now_ms)?;
-        if !self.understands(join) {
+        self.check_capacity(member_id, context.config.max_group_size, now_ms)?;
+        if !self.supports_protocol(join) {
             let text = "The member offers no protocol that all members of the group understand.";
             return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let outcome = match &join.identity.instance_id {
             Some(instance_id) if member_id.is_empty() => {
-                let new_id = newcomer.member_id(Some(instance_id));
+                let new_id = context.member_id(Some(instance_id));
                 match self.with_instance(instance_id).cloned() {
-                    Some(old_id) => self.replace(&old_id, new_id, join, answer, now_ms),
-                    None => self.add(new_id, join, newcomer.config, answer, now_ms),
+                    Some(old_id) => self.replace(&old_id, new_id, join, promise, now_ms),
+                    None => self.add(new_id, join, context.config, promise, now_ms),
                 }
             }
             None if member_id.is_empty() => {
-                let new_id = newcomer.member_id(None);
+                let new_id = context.member_id(None);
                 let until_ms = now_ms.saturating_add(i64::from(join.session_timeout_ms));
                 self.unused_ids.insert(new_id.clone(), until_ms);
                 return Ok(Some(ClassicResponse::Named(new_id)));
             }
             None if self.unused_ids.remove(member_id).is_some() => {
-                self.add(member_id.clone(), join, newcomer.config, answer, now_ms)
+                self.add(member_id.clone(), join, context.config, promise, now_ms)
             }
-            _ => self.join_again(join, answer, now_ms)?,
+            _ => self.join_again(join, promise, now_ms)?,
         };
         self.settle(now_ms);
         Ok(outcome)
     }
 
     /// Rejects a new member if the group is full. Existing members may rejoin.
-    fn make_room(&mut self, member_id: &str, max_size: usize, now_ms: i64) -> Result<()> {
+    fn check_capacity(&mut self, member_id: &str, max_size: usize, now_ms: i64) -> Result<()> {
         if self.members.contains_key(member_id) || self.members.len() < max_size {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether the request offers a protocol that all members support.
-    fn understands(&self, join: &JoinGroup) -> bool {
+    fn supports_protocol(&self, join: &JoinGroup) -> bool {
         let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
         join.protocols.iter().any(|(name, _)| by_all(name))
     }
@@ -104,14 +104,14 @@ impl ClassicGroup {
         member_id: String,
         join: &JoinGroup,
         config: &MemoryClusterConfig,
-        answer: &Answer,
+        promise: &DelayedResponse,
         now_ms: i64,
     ) -> Option<ClassicResponse> {
         let mut member = Member::new(join, now_ms);
-        member.waiting = Waiting::Join(answer.clone());
+        member.waiting = Waiting::Join(promise.clone());
         self.leader.get_or_insert_with(|| member_id.clone());
         self.members.insert(member_id, member);
-        self.somebody_came();
+        self.member_joined();
         if self.state == State::Empty {
             self.prepare_first(config.initial_rebalance_delay_ms, now_ms);
         } else {
@@ -121,20 +121,25 @@ impl ClassicGroup {
     }
 
     /// Handles a join by an existing member.
-    fn join_again(&mut self, join: &JoinGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
+    fn join_again(
+        &mut self,
+        join: &JoinGroup,
+        promise: &DelayedResponse,
+        now_ms: i64,
+    ) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
         let same = self.member_mut(&join.identity)?.protocols == join.protocols;
-        let stands = match self.state {
+        let is_unchanged = match self.state {
             // The member may have missed the response to its first request.
             State::CompletingRebalance => same,
             // The leader may want a rebalance for a reason that no subscription shows.
             State::Stable => same && !self.is_leader(member_id),
             State::Empty | State::PreparingRebalance { .. } => false,
         };
-        if stands {
+        if is_unchanged {
             return Ok(Some(ClassicResponse::Joined(self.joined(member_id))));
         }
-        self.wait_for_generation(member_id, join, answer);
+        self.wait_for_generation(member_id, join, promise);
         self.prepare(now_ms);
         Ok(None)
     }
@@ -146,13 +151,13 @@ impl ClassicGroup {
         old_id: &str,
         new_id: String,
         join: &JoinGroup,
-        answer: &Answer,
+        promise: &DelayedResponse,
         now_ms: i64,
     ) -> Option<ClassicResponse> {
         let mut member = self.members.remove(old_id)?;
         let instance_id = member.instance_id.as_deref().unwrap_or_default();
         let gone = fenced(instance_id);
-        self.to_wake.extend(member.answer(Err(gone)));
+        self.to_wake.extend(member.respond(Err(gone)));
         member.update(join);
         member.renew_session(now_ms);
         self.members.insert(new_id.clone(), member);
@@ -165,15 +170,15 @@ impl ClassicGroup {
                 ..self.joined(&new_id)
             }));
         }
-        self.wait_for_generation(&new_id, join, answer);
+        self.wait_for_generation(&new_id, join, promise);
         self.prepare(now_ms);
         None
     }
 
-    fn wait_for_generation(&mut self, member_id: &str, join: &JoinGroup, answer: &Answer) {
+    fn wait_for_generation(&mut self, member_id: &str, join: &JoinGroup, promise: &DelayedResponse) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.update(join);
-            self.to_wake.extend(member.wait(Waiting::Join(answer.clone())));
+            self.to_wake.extend(member.wait(Waiting::Join(promise.clone())));
         }
     }
 

@@ -6,11 +6,11 @@ use millstream_cluster::{
     classic::{ClassicResponse, JoinGroup},
 };
 
-use super::{Answer, rebalancing};
+use super::{DelayedResponse, rebalancing};
 use crate::transport::NetworkError;
 
 /// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, so it may be dead.
-const MOST_PATIENCE_MS: i64 = 300_000;
+const NEW_MEMBER_TIMEOUT_MS: i64 = 300_000;
 
 /// The delayed response that the member is waiting for.
 #[derive(Default)]
@@ -18,9 +18,9 @@ pub(super) enum Waiting {
     #[default]
     No,
     /// JoinGroup, which completes with the next generation.
-    Join(Answer),
+    Join(DelayedResponse),
     /// SyncGroup, which completes with the assignment.
-    Sync(Answer),
+    Sync(DelayedResponse),
 }
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Member {
             ..Member::default()
         };
         member.update(join);
-        member.session_until_ms = now_ms.saturating_add(MOST_PATIENCE_MS);
+        member.session_until_ms = now_ms.saturating_add(NEW_MEMBER_TIMEOUT_MS);
         member
     }
 
@@ -78,10 +78,10 @@ impl Member {
     }
 
     /// Completes the pending request, if any, and returns the waker to call.
-    pub(super) fn answer(&mut self, answer: Result<ClassicResponse>) -> Option<Arc<dyn Waker>> {
+    pub(super) fn respond(&mut self, result: Result<ClassicResponse>) -> Option<Arc<dyn Waker>> {
         match std::mem::take(&mut self.waiting) {
             Waiting::No => None,
-            Waiting::Join(promise) | Waiting::Sync(promise) => Some(promise.keep(answer)),
+            Waiting::Join(promise) | Waiting::Sync(promise) => Some(promise.fulfil(result)),
         }
     }
 
@@ -91,7 +91,7 @@ impl Member {
             Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),
             _ => NetworkError::TimedOut.error(ErrorClass::Retry),
         };
-        let woken = self.answer(Err(over));
+        let woken = self.respond(Err(over));
         self.waiting = waiting;
         woken
     }

@@ -21,7 +21,7 @@ use self::member::{Member, Waiting};
 use crate::{errors::ToError, promise::Promise};
 
 /// The delayed response to a member's request.
-pub(crate) type Answer = Promise<ClassicResponse>;
+pub(crate) type DelayedResponse = Promise<ClassicResponse>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
@@ -45,7 +45,7 @@ struct FirstRebalance {
     delay_ms: i64,
     /// The remaining time by which the delay may be extended.
     left_ms: i64,
-    somebody_came: bool,
+    member_joined: bool,
 }
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl ClassicGroup {
         self.members.is_empty() && self.unused_ids.is_empty()
     }
 
-    pub(super) fn somebody_waits(&self) -> bool {
+    pub(super) fn has_waiting_member(&self) -> bool {
         self.members.values().any(|m| !matches!(m.waiting, Waiting::No))
     }
 
@@ -125,7 +125,7 @@ impl ClassicGroup {
         let Some(mut member) = self.members.remove(member_id) else {
             return;
         };
-        self.to_wake.extend(member.answer(Err(unknown_member(member_id))));
+        self.to_wake.extend(member.respond(Err(unknown_member(member_id))));
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
         }

@@ -19,7 +19,7 @@ impl ClassicGroup {
             first: Some(FirstRebalance {
                 delay_ms,
                 left_ms: self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0),
-                somebody_came: false,
+                member_joined: false,
             }),
         };
     }
@@ -32,7 +32,7 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             if matches!(member.waiting, Waiting::Sync(_)) {
                 member.renew_session(now_ms);
-                self.to_wake.extend(member.answer(Err(rebalancing())));
+                self.to_wake.extend(member.respond(Err(rebalancing())));
             }
         }
         self.state = State::PreparingRebalance {
@@ -41,9 +41,9 @@ impl ClassicGroup {
         };
     }
 
-    pub(super) fn somebody_came(&mut self) {
+    pub(super) fn member_joined(&mut self) {
         if let State::PreparingRebalance { first: Some(first), .. } = &mut self.state {
-            first.somebody_came = true;
+            first.member_joined = true;
         }
     }
 
@@ -54,14 +54,14 @@ impl ClassicGroup {
         };
         let is_over = until_ms <= now_ms;
         match first {
-            Some(first) if is_over && first.somebody_came && first.left_ms > 0 => {
+            Some(first) if is_over && first.member_joined && first.left_ms > 0 => {
                 let delay_ms = first.delay_ms.min(first.left_ms);
                 self.state = State::PreparingRebalance {
                     until_ms: now_ms.saturating_add(delay_ms),
                     first: Some(FirstRebalance {
                         delay_ms,
                         left_ms: first.left_ms.saturating_sub(delay_ms),
-                        somebody_came: false,
+                        member_joined: false,
                     }),
                 };
             }
@@ -101,9 +101,9 @@ impl ClassicGroup {
         }
         self.state = State::CompletingRebalance;
         self.sync_until_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
-        let answers: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();
-        for (member, joined) in self.members.values_mut().zip(answers) {
-            self.to_wake.extend(member.answer(Ok(ClassicResponse::Joined(joined))));
+        let responses: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();
+        for (member, joined) in self.members.values_mut().zip(responses) {
+            self.to_wake.extend(member.respond(Ok(ClassicResponse::Joined(joined))));
             member.renew_session(now_ms);
             member.established = true;
             member.synced = false;

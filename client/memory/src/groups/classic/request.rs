@@ -5,7 +5,7 @@ use millstream_cluster::{
     codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST},
 };
 
-use super::{Answer, ClassicGroup, join::JoinContext, unknown_member};
+use super::{ClassicGroup, DelayedResponse, join::JoinContext, unknown_member};
 use crate::{
     broker::Broker,
     errors::ToError,
@@ -19,7 +19,7 @@ impl Broker {
         group_id: &str,
         client_id: &str,
         request: &ClassicRequest,
-        answer: &Answer,
+        promise: &DelayedResponse,
         now_ms: i64,
     ) -> Result<Option<ClassicResponse>> {
         let groups = &mut self.groups;
@@ -27,21 +27,21 @@ impl Broker {
             ClassicRequest::Join(request) => {
                 ClassicGroup::check_join(request)?;
                 groups.joins += 1;
-                let newcomer = JoinContext {
+                let context = JoinContext {
                     client_id,
                     number: groups.joins,
                     config: &self.config,
                 };
                 let group = groups.classic_to_join(group_id, &request.identity.member_id)?;
-                group.join(request, newcomer, answer, now_ms)
+                group.join(request, context, promise, now_ms)
             }
             ClassicRequest::Sync(request) => {
                 let group = groups.classic_of(group_id, &request.identity.member_id)?;
-                group.sync(request, answer, now_ms)
+                group.sync(request, promise, now_ms)
             }
             ClassicRequest::Beat(identity) => {
                 let group = groups.classic_of(group_id, &identity.member_id)?;
-                group.beat(identity, now_ms).map(Some)
+                group.heartbeat(identity, now_ms).map(Some)
             }
             ClassicRequest::Leave(identity) => {
                 let group = groups.classic_of(group_id, &identity.member_id)?;

@@ -5,11 +5,16 @@ use millstream_cluster::{
     codes::INCONSISTENT_GROUP_PROTOCOL,
 };
 
-use super::{Answer, ClassicGroup, State, member::Waiting, rebalancing, unknown_member};
+use super::{ClassicGroup, DelayedResponse, State, member::Waiting, rebalancing, unknown_member};
 use crate::errors::ToError;
 
 impl ClassicGroup {
-    pub(super) fn sync(&mut self, sync: &SyncGroup, answer: &Answer, now_ms: i64) -> Result<Option<ClassicResponse>> {
+    pub(super) fn sync(
+        &mut self,
+        sync: &SyncGroup,
+        promise: &DelayedResponse,
+        now_ms: i64,
+    ) -> Result<Option<ClassicResponse>> {
         let member_id = &sync.identity.member_id;
         self.member_mut(&sync.identity)?;
         self.check_generation(sync.identity.generation)?;
@@ -24,7 +29,7 @@ impl ClassicGroup {
             State::PreparingRebalance { .. } => Err(rebalancing()),
             State::CompletingRebalance => {
                 member.synced = true;
-                let forgotten = member.wait(Waiting::Sync(answer.clone()));
+                let forgotten = member.wait(Waiting::Sync(promise.clone()));
                 self.to_wake.extend(forgotten);
                 if self.is_leader(member_id) {
                     self.assign(&sync.assignments, now_ms);
@@ -47,14 +52,14 @@ impl ClassicGroup {
             if matches!(member.waiting, Waiting::Sync(_)) {
                 let assignment = member.assignment.clone();
                 self.to_wake
-                    .extend(member.answer(Ok(ClassicResponse::Synced(assignment))));
+                    .extend(member.respond(Ok(ClassicResponse::Synced(assignment))));
                 member.renew_session(now_ms);
             }
         }
         self.state = State::Stable;
     }
 
-    pub(super) fn beat(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
+    pub(super) fn heartbeat(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
         self.member_mut(identity)?;
         self.check_generation(identity.generation)?;
         self.member_mut(identity)?.renew_session(now_ms);

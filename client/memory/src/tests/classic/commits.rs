@@ -36,17 +36,17 @@ fn a_commit_keeps_a_member_alive() {
 }
 
 #[test]
-fn a_member_that_is_told_of_a_rebalance_keeps_its_tasks() {
+fn rebalance_errors_are_retriable_but_unknown_member_is_not() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
     assert_eq!(a.join(), None);
-    let beat = millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone());
-    b.client.send(beat.clone());
+    let request = millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone());
+    b.client.send(request.clone());
     let rebalancing = b.client.poll().unwrap().unwrap_err();
     assert_eq!((rebalancing.code, rebalancing.class), (27, ErrorClass::Retry));
     joined(b.join());
-    b.client.send(beat);
+    b.client.send(request);
     let old = b.client.poll().unwrap().unwrap_err();
     assert_eq!((old.code, old.class), (22, ErrorClass::Retry));
     b.identity.member_id = "nobody".into();

@@ -14,10 +14,10 @@ fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
     joined(peer.join());
     assert_eq!(peer.sync(), super::synced(b""));
     assert_eq!(peer.commit(&world).0, 0);
-    assert_eq!(member.try_beat().unwrap_err().code, 69);
+    assert_eq!(member.try_heartbeat().unwrap_err().code, 69);
     assert_eq!(world.cluster.delete_group("g").unwrap_err().code, 68);
     peer.leave();
-    member.beat();
+    member.heartbeat();
     assert_eq!(world.cluster.committed_offsets("g").len(), 1);
 
     peer.identity.member_id.clear();

@@ -1,15 +1,15 @@
 //! Tests the response to each classic group request in each group state.
 mod commits;
-mod delays;
 mod kinds;
 mod network;
 mod peer;
-mod statics;
-mod traps;
+mod stalls;
+mod static_members;
+mod timeouts;
 
 use millstream_cluster::{Cluster, classic::ClassicResponse};
 
-use self::peer::{BEATEN, Heard, LEFT, Peer, commit, gather, joined, offers, settle, synced, world};
+use self::peer::{HEARTBEAT_OK, LEFT, Peer, Polled, commit, join_all, joined, offers, settle, synced, world};
 use super::World;
 use crate::MemoryClusterConfig;
 
@@ -30,13 +30,13 @@ fn a_member_gets_an_id_then_a_generation_then_an_assignment() {
     assert_eq!(group.members[0].subscription, b"1");
     let assignments = vec![(member_id, b"all".to_vec())];
     assert_eq!(peer.sync_as("p", assignments), synced(b"all"));
-    assert_eq!(peer.beat(), BEATEN);
+    assert_eq!(peer.heartbeat(), HEARTBEAT_OK);
     assert_eq!(peer.leave(), LEFT);
     assert!(world.wakes() >= 6, "each answer wakes");
 }
 
 #[test]
-fn an_empty_group_knows_nobody() {
+fn empty_group_rejects_every_member_id() {
     let world = world();
     let mut peer = Peer::new(&world);
     peer.identity.member_id = "mine".into();
@@ -44,25 +44,25 @@ fn an_empty_group_knows_nobody() {
     peer.identity.member_id.clear();
     settle(&mut [&mut peer]);
     peer.leave();
-    for heard in [peer.join(), peer.sync(), peer.beat(), peer.leave()] {
-        assert_eq!(heard, Some(Err(25)));
+    for polled in [peer.join(), peer.sync(), peer.heartbeat(), peer.leave()] {
+        assert_eq!(polled, Some(Err(25)));
     }
     assert_eq!(peer.commit(&world), (25, 25));
     assert_eq!(commit(&world, "", -1), (0, 0));
 }
 
 #[test]
-fn while_members_join_the_others_are_told_and_may_commit() {
+fn preparing_rebalance_notifies_members_and_allows_commits() {
     let world = world();
     let (mut a, mut b, mut late) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
     late.name();
     assert_eq!(late.join(), None);
-    assert_eq!(a.beat(), Some(Err(27)));
+    assert_eq!(a.heartbeat(), Some(Err(27)));
     assert_eq!(a.sync(), Some(Err(27)));
     assert_eq!(a.commit(&world), (0, 0), "still the old generation");
     assert_eq!(a.join(), None);
-    assert_eq!(late.hear(), None);
+    assert_eq!(late.poll(), None);
     assert_eq!(b.commit(&world), (0, 0));
     let generation = joined(b.join()).generation;
     assert_eq!(generation, 3);
@@ -70,18 +70,18 @@ fn while_members_join_the_others_are_told_and_may_commit() {
 }
 
 #[test]
-fn while_the_leader_computes_the_others_wait_for_it() {
+fn followers_wait_for_the_assignment_of_the_leader() {
     let world = world();
     let (mut a, mut b, mut c) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
-    gather(&mut [&mut a, &mut b, &mut c]);
+    join_all(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(joined(b.join()).generation, 2, "the same bytes: the current generation");
     assert_eq!(joined(a.join()).members.len(), 3, "the leader, too, with all members");
-    assert_eq!(b.beat(), BEATEN);
+    assert_eq!(b.heartbeat(), HEARTBEAT_OK);
     assert_eq!(b.commit(&world), (27, 0));
     assert_eq!(b.sync(), None);
     c.protocols = offers(&["p"], b"2");
     assert_eq!(c.join(), None, "other bytes: a new rebalance");
-    assert_eq!(b.hear(), Some(Err(27)));
+    assert_eq!(b.poll(), Some(Err(27)));
     assert_eq!(b.join(), None);
     let group = joined(a.join());
     let subscriptions: Vec<&[u8]> = group.members.iter().map(|m| &*m.subscription).collect();
@@ -91,16 +91,16 @@ fn while_the_leader_computes_the_others_wait_for_it() {
     assert_eq!(b.sync(), None);
     let assignments = vec![(a.id(), b"x".to_vec()), (b.id(), b"y".to_vec())];
     assert_eq!(a.sync_as("p", assignments), synced(b"x"));
-    assert_eq!(b.hear(), synced(b"y"));
+    assert_eq!(b.poll(), synced(b"y"));
 }
 
 #[test]
-fn a_stable_group_answers_at_once_until_the_leader_or_other_bytes_join() {
+fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
     assert_eq!(joined(b.join()).generation, 2, "the same bytes: nothing happens");
-    assert_eq!((a.beat(), b.beat()), (BEATEN, BEATEN));
+    assert_eq!((a.heartbeat(), b.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
     assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "as often as asked");
     assert_eq!((a.commit(&world), b.commit(&world)), ((0, 0), (0, 0)));
     assert_eq!(a.join(), None, "the leader starts a rebalance");
@@ -111,23 +111,23 @@ fn a_stable_group_answers_at_once_until_the_leader_or_other_bytes_join() {
     assert_eq!(b.sync(), synced(b"b"));
     b.protocols = offers(&["p"], b"2");
     assert_eq!(b.join(), None, "and so do other bytes");
-    assert_eq!(a.beat(), Some(Err(27)));
+    assert_eq!(a.heartbeat(), Some(Err(27)));
 }
 
 #[test]
-fn an_old_generation_or_another_protocol_is_refused() {
+fn wrong_generation_or_protocol_is_rejected() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
     assert_eq!(b.sync_as("q", Vec::new()), Some(Err(23)));
     for generation in [1, 3] {
         b.identity.generation = generation;
-        assert_eq!((b.beat(), b.sync()), (Some(Err(22)), Some(Err(22))));
+        assert_eq!((b.heartbeat(), b.sync()), (Some(Err(22)), Some(Err(22))));
     }
 }
 
 #[test]
-fn the_protocol_is_the_favourite_of_those_that_all_offer() {
+fn preferred_common_protocol_is_selected() {
     let world = world();
     let (mut a, mut b, mut other) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
     a.protocols = offers(&["own", "stream"], b"1");
@@ -147,21 +147,21 @@ fn the_protocol_is_the_favourite_of_those_that_all_offer() {
 }
 
 #[test]
-fn a_session_time_out_has_to_be_one_that_brokers_allow() {
+fn session_timeout_must_be_within_the_broker_limits() {
     let world = world();
     let mut peer = Peer::new(&world);
     for (session_timeout_ms, allowed) in [(5_999, false), (6_000, true), (1_800_000, true), (1_800_001, false)] {
         peer.session_timeout_ms = session_timeout_ms;
         peer.identity.member_id.clear();
-        let heard = peer.join();
-        assert_eq!(heard == Some(Err(26)), !allowed, "{session_timeout_ms} ms: {heard:?}");
+        let polled = peer.join();
+        assert_eq!(polled == Some(Err(26)), !allowed, "{session_timeout_ms} ms: {polled:?}");
     }
     let nameless = world.cluster.classic_member("client", "", world.wakes.clone());
     assert_eq!(nameless.err().map(|e| e.code), Some(24));
 }
 
 #[test]
-fn a_full_group_takes_in_nobody() {
+fn full_group_rejects_new_members() {
     let world = World::new(MemoryClusterConfig {
         max_group_size: 1,
         ..MemoryClusterConfig::default()

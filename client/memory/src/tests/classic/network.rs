@@ -4,7 +4,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{Heard, LEFT, Peer, joined, settle, synced, world};
+use super::{LEFT, Peer, Polled, joined, settle, synced, world};
 use crate::{
     RequestKind,
     transport::{Connection, Delivery, Message, Network, NetworkError},
@@ -54,14 +54,14 @@ impl Held {
 }
 
 /// Sends a request, and delivers it and its response.
-fn through(network: &Held, peer: &mut Peer, ask: impl FnOnce(&mut Peer) -> Heard) -> Heard {
-    assert_eq!(ask(peer), None);
+fn through(network: &Held, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
+    assert_eq!(send(peer), None);
     network.pass();
-    peer.hear()
+    peer.poll()
 }
 
 #[test]
-fn an_answer_that_comes_late_travels_by_itself() {
+fn delayed_response_is_a_separate_message() {
     let world = world();
     let network = Arc::new(Held::default());
     let mut near = Peer::new(&world);
@@ -73,7 +73,7 @@ fn an_answer_that_comes_late_travels_by_itself() {
     let wakes = world.wakes();
     joined(near.join());
     assert!(world.wakes() > wakes);
-    assert_eq!(far.hear(), None, "the answer sets out");
+    assert_eq!(far.poll(), None, "the answer sets out");
     network.pass();
     assert_eq!(far.joined().generation, 2);
     near.sync();
@@ -81,7 +81,7 @@ fn an_answer_that_comes_late_travels_by_itself() {
 }
 
 #[test]
-fn a_late_answer_can_be_lost_and_is_asked_for_again() {
+fn lost_delayed_response_is_recovered_by_rejoining() {
     let world = world();
     let network = Arc::new(Held::default());
     let mut near = Peer::new(&world);
@@ -90,10 +90,10 @@ fn a_late_answer_can_be_lost_and_is_asked_for_again() {
     through(&network, &mut far, Peer::join);
     through(&network, &mut far, Peer::join);
     joined(near.join());
-    assert_eq!(far.hear(), None);
-    let (before, mut answer) = network.next();
-    answer.lose(NetworkError::Broken);
-    assert_eq!(far.hear(), Some(Err(-195)));
+    assert_eq!(far.poll(), None);
+    let (before, mut response) = network.next();
+    response.lose(NetworkError::Broken);
+    assert_eq!(far.poll(), Some(Err(-195)));
     assert_eq!(far.join(), None);
     let (after, mut again) = network.next();
     assert_eq!(after.number, before.number + 1);
@@ -103,7 +103,7 @@ fn a_late_answer_can_be_lost_and_is_asked_for_again() {
 }
 
 #[test]
-fn a_leave_goes_over_a_connection_of_its_own() {
+fn leave_uses_a_new_connection() {
     let world = world();
     let network = Arc::new(Held::default());
     let mut far = Peer::on(&world.cluster.through(network.clone()), &world);
@@ -115,8 +115,8 @@ fn a_leave_goes_over_a_connection_of_its_own() {
     assert_ne!(first, second);
     leave.arrive().unwrap();
     leave.answer();
-    assert_eq!(far.hear(), LEFT);
+    assert_eq!(far.poll(), LEFT);
     assert_eq!(join.arrive().unwrap_err().code, 25, "too late");
     join.answer();
-    assert_eq!(far.hear(), None);
+    assert_eq!(far.poll(), None);
 }

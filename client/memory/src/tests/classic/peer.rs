@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// A response, Kafka's error code, or `None` while the request is waiting.
-pub(super) type Heard = Option<Result<ClassicResponse, i32>>;
+pub(super) type Polled = Option<Result<ClassicResponse, i32>>;
 
 /// A member and its client.
 pub(super) struct Peer {
@@ -45,15 +45,15 @@ impl Peer {
         peer
     }
 
-    pub(super) fn ask(&mut self, request: ClassicRequest) -> Heard {
+    pub(super) fn call(&mut self, request: ClassicRequest) -> Polled {
         self.client.send(request);
-        self.hear()
+        self.poll()
     }
 
     /// Polls for a response, and adopts the member ID and generation in it.
-    pub(super) fn hear(&mut self) -> Heard {
-        let answer = self.client.poll()?.map_err(|e| e.code);
-        match &answer {
+    pub(super) fn poll(&mut self) -> Polled {
+        let response = self.client.poll()?.map_err(|e| e.code);
+        match &response {
             Ok(ClassicResponse::Named(member_id)) => self.identity.member_id.clone_from(member_id),
             Ok(ClassicResponse::Joined(joined)) => {
                 self.identity.member_id.clone_from(&joined.member_id);
@@ -61,11 +61,11 @@ impl Peer {
             }
             _ => {}
         }
-        Some(answer)
+        Some(response)
     }
 
-    pub(super) fn join(&mut self) -> Heard {
-        self.ask(ClassicRequest::Join(JoinGroup {
+    pub(super) fn join(&mut self) -> Polled {
+        self.call(ClassicRequest::Join(JoinGroup {
             identity: self.identity.clone(),
             session_timeout_ms: self.session_timeout_ms,
             rebalance_timeout_ms: self.rebalance_timeout_ms,
@@ -81,28 +81,28 @@ impl Peer {
     }
 
     pub(super) fn joined(&mut self) -> JoinedGroup {
-        joined(self.hear())
+        joined(self.poll())
     }
 
     /// Syncs as a follower, or as a leader that assigns nothing.
-    pub(super) fn sync(&mut self) -> Heard {
+    pub(super) fn sync(&mut self) -> Polled {
         self.sync_as("p", Vec::new())
     }
 
-    pub(super) fn sync_as(&mut self, protocol: &str, assignments: Vec<(String, Vec<u8>)>) -> Heard {
-        self.ask(ClassicRequest::Sync(SyncGroup {
+    pub(super) fn sync_as(&mut self, protocol: &str, assignments: Vec<(String, Vec<u8>)>) -> Polled {
+        self.call(ClassicRequest::Sync(SyncGroup {
             identity: self.identity.clone(),
             protocol: protocol.into(),
             assignments,
         }))
     }
 
-    pub(super) fn beat(&mut self) -> Heard {
-        self.ask(ClassicRequest::Beat(self.identity.clone()))
+    pub(super) fn heartbeat(&mut self) -> Polled {
+        self.call(ClassicRequest::Beat(self.identity.clone()))
     }
 
-    pub(super) fn leave(&mut self) -> Heard {
-        self.ask(ClassicRequest::Leave(self.identity.clone()))
+    pub(super) fn leave(&mut self) -> Polled {
+        self.call(ClassicRequest::Leave(self.identity.clone()))
     }
 
     pub(super) fn id(&self) -> String {
@@ -120,19 +120,19 @@ pub(super) fn offers(names: &[&str], subscription: &[u8]) -> Vec<(String, Vec<u8
 }
 
 #[track_caller]
-pub(super) fn joined(heard: Heard) -> JoinedGroup {
-    match heard {
+pub(super) fn joined(polled: Polled) -> JoinedGroup {
+    match polled {
         Some(Ok(ClassicResponse::Joined(joined))) => joined,
         other => panic!("{other:?}"),
     }
 }
 
-pub(super) fn synced(bytes: &[u8]) -> Heard {
+pub(super) fn synced(bytes: &[u8]) -> Polled {
     Some(Ok(ClassicResponse::Synced(bytes.to_vec())))
 }
 
-pub(super) const BEATEN: Heard = Some(Ok(ClassicResponse::Beaten));
-pub(super) const LEFT: Heard = Some(Ok(ClassicResponse::Left));
+pub(super) const HEARTBEAT_OK: Polled = Some(Ok(ClassicResponse::Beaten));
+pub(super) const LEFT: Polled = Some(Ok(ClassicResponse::Left));
 
 pub(super) fn commit(world: &World, member_id: &str, generation: i32) -> (i32, i32) {
     let identity = GroupIdentity {
@@ -169,7 +169,7 @@ pub(super) fn world() -> World {
 }
 
 /// Joins all peers to one generation without syncing. The first is the leader.
-pub(super) fn gather(peers: &mut [&mut Peer]) {
+pub(super) fn join_all(peers: &mut [&mut Peer]) {
     let (first, rest) = peers.split_first_mut().unwrap();
     first.name();
     assert_eq!(joined(first.join()).members.len(), 1);
@@ -190,7 +190,7 @@ pub(super) fn gather(peers: &mut [&mut Peer]) {
 
 /// Joins and syncs all peers, with the assignments `a`, `b` and so on.
 pub(super) fn settle(peers: &mut [&mut Peer]) {
-    gather(peers);
+    join_all(peers);
     let assignments = peers.iter().zip(b'a'..).map(|(peer, byte)| (peer.id(), vec![byte]));
     let assignments: Vec<_> = assignments.collect();
     for (peer, (_, bytes)) in peers.iter_mut().zip(&assignments) {

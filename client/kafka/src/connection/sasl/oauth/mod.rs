@@ -27,14 +27,14 @@ pub(super) const MSK_IAM: &str = "aws_msk_iam";
 /// The prefix of a token source error that a retry is unlikely to fix.
 pub(super) const REJECTED: &str = "the token request was rejected";
 /// How long a token is cached if it comes from a file or has no known expiry.
-const SHORT_LIFE: Duration = Duration::from_secs(60);
+const SHORT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// `host` is that of a bootstrap server. `custom` takes precedence over the properties.
 pub(crate) fn source(properties: &Properties, host: &str, custom: Option<SaslTokens>) -> Result<SaslTokens, String> {
     let extensions = extensions(properties.get(EXTENSIONS).unwrap_or_default())?;
     let source = custom.map_or_else(|| configured(properties, host), Ok)?;
     Ok(SaslTokens::new(move || {
-        let (token, mut extensions) = (source.ask(), extensions.clone());
+        let (token, mut extensions) = (source.provide(), extensions.clone());
         async move {
             let mut token = token.await?;
             extensions.retain(|(name, _)| token.extensions.iter().all(|(own, _)| own != name));
@@ -90,18 +90,18 @@ fn blocking(provide: impl Fn() -> Result<SaslToken, String> + Send + Sync + 'sta
 /// A missing file is retried, because a sidecar may write it after the application has started.
 fn from_file(path: &str) -> Result<SaslToken, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{URL}: {path} cannot be read: {error}"))?;
-    token(&text, Some(SHORT_LIFE)).ok_or_else(|| format!("{URL}: {path} must contain one token and nothing else"))
+    token(&text, Some(SHORT_LIFETIME)).ok_or_else(|| format!("{URL}: {path} must contain one token and nothing else"))
 }
 
-/// The token expires after `life` or at its `exp` claim, whichever is earlier.
-fn token(text: &str, life: Option<Duration>) -> Option<SaslToken> {
+/// The token expires after `lifetime` or at its `exp` claim, whichever is earlier.
+fn token(text: &str, lifetime: Option<Duration>) -> Option<SaslToken> {
     let (text, now) = (text.trim(), SystemTime::now());
-    let ends = life
-        .and_then(|life| now.checked_add(life))
+    let ends = lifetime
+        .and_then(|lifetime| now.checked_add(lifetime))
         .into_iter()
         .chain(jwt_expiry(text));
     let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-    is_valid.then(|| SaslToken::new(text, ends.min().unwrap_or(now + SHORT_LIFE)))
+    is_valid.then(|| SaslToken::new(text, ends.min().unwrap_or(now + SHORT_LIFETIME)))
 }
 
 /// The signature is not verified: that is the broker's job.

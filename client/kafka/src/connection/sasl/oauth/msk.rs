@@ -19,7 +19,7 @@ use crate::connection::{
     token::{SaslToken, SaslTokens},
 };
 
-const LIFE: Duration = Duration::from_secs(900);
+const LIFETIME: Duration = Duration::from_secs(900);
 
 type Credentials = Arc<dyn ProvideCredentialDyn<Credential = Credential>>;
 
@@ -85,7 +85,7 @@ async fn token(context: Context, credentials: Credentials, region: String) -> re
         Error::config_invalid("no credentials were found; check the AWS_* variables, the profile or the attached role")
     })?;
     let now = Timestamp::now();
-    let expires = credential.expires_in.unwrap_or(now + LIFE).min(now + LIFE);
+    let expires = credential.expires_in.unwrap_or(now + LIFETIME).min(now + LIFETIME);
     let url = presign(&credential, &region, now)?;
     Ok(SaslToken::new(
         BASE64_URL_SAFE_NO_PAD.encode(url),
@@ -103,7 +103,7 @@ pub(super) fn presign(credential: &Credential, region: &str, now: Timestamp) -> 
         "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={time}\
          &X-Amz-Expires={}{}&X-Amz-SignedHeaders=host",
         encoded(&format!("{}/{scope}", credential.access_key_id)),
-        LIFE.as_secs(),
+        LIFETIME.as_secs(),
         session
             .map(|token| format!("&X-Amz-Security-Token={}", encoded(token)))
             .unwrap_or_default(),

@@ -10,13 +10,13 @@ fn properties(pairs: &[(&str, &str)]) -> Properties {
     .unwrap()
 }
 
-fn ask(tokens: &SaslTokens) -> Result<SaslToken, String> {
+fn fetch_token(tokens: &SaslTokens) -> Result<SaslToken, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(tokens.ask()).map_err(|error| error.to_string())
+    runtime.block_on(tokens.provide()).map_err(|error| error.to_string())
 }
 
 #[test]
-fn only_the_classes_of_aws_select_msk_iam() {
+fn only_aws_classes_select_msk_iam() {
     use crate::connection::sasl::java::{handler, login};
     for (package, is_aws) in [
         ("software.amazon.msk.auth.iam", true),
@@ -38,10 +38,10 @@ fn a_token_file_is_read_again_and_gets_the_extensions() {
     let tokens = source(&properties(&[(URL, &url), ("sasl.jaas.config", jaas)]), "", None).unwrap();
     let read = |text: &str| {
         std::fs::write(&file, text).unwrap();
-        ask(&tokens)
+        fetch_token(&tokens)
     };
     let opaque = read("opaque\n").unwrap();
-    assert!(opaque.value == "opaque" && opaque.expires <= SystemTime::now() + SHORT_LIFE);
+    assert!(opaque.value == "opaque" && opaque.expires <= SystemTime::now() + SHORT_LIFETIME);
     assert_eq!(
         opaque.extensions,
         [("pool".into(), "a,b".into()), ("cluster".into(), "c".into())]
@@ -80,7 +80,7 @@ proptest! {
         ..ProptestConfig::with_cases(128)
     })]
     #[test]
-    fn any_text_is_survived_and_cannot_end_a_sasl_field(text in "[a=,.\\\\ \u{1}ä]{0,9}", exp: f64) {
+    fn arbitrary_text_never_panics_or_ends_a_sasl_field(text in "[a=,.\\\\ \u{1}ä]{0,9}", exp: f64) {
         prop_assert!(extensions(&text).unwrap_or_default().iter().all(|(_, value)| !value.contains('\x01')));
         prop_assert!(token(&text, Some(Duration::MAX)).is_none_or(|token| !token.value.contains('\x01')));
         jwt_expiry(&format!("h.{}.s", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp}}}"))));
@@ -108,12 +108,12 @@ fn the_response_of_a_token_endpoint_is_a_token_a_rejection_or_a_temporary_failur
             request
         });
         let jaas = "a.OAuthBearerLoginModule required clientId=me clientSecret=canary scope='a b&';";
-        let result = ask(&source(&properties(&[(URL, &url), ("sasl.jaas.config", jaas)]), "", None).unwrap());
+        let result = fetch_token(&source(&properties(&[(URL, &url), ("sasl.jaas.config", jaas)]), "", None).unwrap());
         assert!(server.join().unwrap().contains("Basic bWU6Y2FuYXJ5\r\n"));
         result
     };
     let token = exchange(200, r#"{"access_token":"t","expires_in":"3600"}"#).unwrap();
-    assert!(token.value == "t" && token.expires > SystemTime::now() + 10 * SHORT_LIFE);
+    assert!(token.value == "t" && token.expires > SystemTime::now() + 10 * SHORT_LIFETIME);
     for (status, body, is_rejected, cause) in [
         (401, r#"{"error":"invalid_client"}"#, true, "invalid_client"),
         (400, r#"{"error_description":"not canary"}"#, true, "HTTP 400"),
@@ -215,7 +215,8 @@ mod iam {
                 "sasl.jaas.config",
                 &format!("software.amazon.msk.auth.iam.IAMLoginModule required {options};"),
             )]);
-            let token = ask(&msk::source(&set, "boot-1.c2.kafka-serverless.eu-west-1.amazonaws.com", context).unwrap());
+            let token =
+                fetch_token(&msk::source(&set, "boot-1.c2.kafka-serverless.eu-west-1.amazonaws.com", context).unwrap());
             let Some((id, seconds)) = expected else {
                 assert!(token.is_err(), "{variables:?}");
                 continue;

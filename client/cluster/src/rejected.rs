@@ -57,7 +57,7 @@ mod tests {
     use super::RecordPrint;
 
     #[test]
-    fn records_are_known_by_key_value_and_time() {
+    fn fingerprint_depends_on_key_value_and_timestamp() {
         let print = RecordPrint::of(Some(b"k"), Some(b"v"), Some(5));
         assert_eq!(print, RecordPrint::of(Some(b"k"), Some(b"v"), Some(5)));
         for other in [

@@ -11,13 +11,13 @@ use crate::batch::{
 };
 
 /// Returns whether the error concerns a record, as opposed to its topic or the producer.
-pub(super) fn is_about_records(code: i32) -> bool {
+pub(super) fn is_record_error(code: i32) -> bool {
     matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
 /// Returns the records that may have caused a batch to be rejected: those whose indexes the broker `named`, or else all
 /// of them.
-pub(super) fn refused(
+pub(super) fn rejected_records(
     batch: &[u8],
     limit: usize,
     named: &[i32],
@@ -43,13 +43,13 @@ fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
     let (header, records) = opened(batch, limit)?;
     let (mut prints, mut at) = (Vec::new(), 0);
     while at < records.len() {
-        let (place, next) = record(&records, at)?;
+        let (parsed, next) = record(&records, at)?;
         let part = |(at, length): (u32, u32)| match length {
             NULL => None,
             length => records.get(at as usize..)?.get(..length as usize),
         };
-        let timestamp = header.base_timestamp.wrapping_add(place.timestamp_delta);
-        prints.push(RecordPrint::of(part(place.key), part(place.value), Some(timestamp)));
+        let timestamp = header.base_timestamp.wrapping_add(parsed.timestamp_delta);
+        prints.push(RecordPrint::of(part(parsed.key), part(parsed.value), Some(timestamp)));
         at = next;
     }
     Some(prints)
@@ -59,7 +59,7 @@ fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
 mod tests {
     use millstream_cluster::{RecordPrint, TopicPartition};
 
-    use super::refused;
+    use super::rejected_records;
     use crate::batch::{
         compression::{Codec, Compressor},
         encode::Builder,
@@ -75,19 +75,19 @@ mod tests {
         }
         let batch = builder.seal(&mut Compressor::new(Codec::Lz4, None), &mut Vec::new());
         let partition = TopicPartition::new("t", 0);
-        let found = refused(&batch.bytes, 1 << 20, named, &partition, "why");
-        let place = |print| {
+        let found = rejected_records(&batch.bytes, 1 << 20, named, &partition, "why");
+        let index_of = |print| {
             let is_it = |(timestamp, key, value): &Record<'_>| RecordPrint::of(*key, *value, Some(*timestamp)) == print;
             records.iter().position(is_it).unwrap()
         };
         found
             .into_iter()
-            .map(|record| (place(record.print), record.certain))
+            .map(|record| (index_of(record.print), record.certain))
             .collect()
     }
 
     #[test]
-    fn those_that_the_broker_names_are_the_reason_and_else_each_of_the_batch_may_be() {
+    fn named_records_are_certain_and_otherwise_the_whole_batch_is_suspected() {
         let records: [Record<'_>; 3] = [
             (5, Some(b"a"), Some(b"value value value value value value")),
             (3, None, Some(b"value value value value value value")),

@@ -8,7 +8,7 @@ use super::{
     NativeConsumer, RequestTag,
     errors::describe,
     partition::{Assigned, Next, UNREACHABLE_AFTER},
-    requests::{self, COMPARES_LOGS, FetchPosition, LIST_OFFSETS},
+    requests::{self, FetchPosition, LIST_OFFSETS, WITH_DIVERGENCE_CHECK},
 };
 use crate::{
     connection::Request,
@@ -21,23 +21,23 @@ const LANES: u8 = 3;
 const LAST_LANE: u8 = LANES - 1;
 /// The minimum fetch size per partition, however many there are. Brokers return the first batch whole, whatever its
 /// size.
-const LEAST_BYTES: usize = 64 << 10;
+const MIN_PARTITION_BYTES: usize = 64 << 10;
 /// How long a request may be in flight before the next lane is used.
-const SOON: Duration = Duration::from_millis(10);
+const LANE_DELAY: Duration = Duration::from_millis(10);
 /// Planning requests visits every partition. Doing that whenever one of many runs low would be quadratic.
-const PAUSE_PER_PARTITION: Duration = Duration::from_micros(5);
+const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(5);
 const MANY_PARTITIONS: u32 = 64;
 
 impl NativeConsumer {
     /// Queues the requests that are due. Returns whether there are any to send.
-    pub(super) fn ask(&mut self, now: Instant) -> bool {
-        if now < self.ask_at {
-            self.brokers.wake_at(self.ask_at, now);
+    pub(super) fn send_requests(&mut self, now: Instant) -> bool {
+        if now < self.plan_at {
+            self.brokers.wake_at(self.plan_at, now);
             return false;
         }
         let partitions = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
         if partitions >= MANY_PARTITIONS {
-            self.ask_at = now + PAUSE_PER_PARTITION * partitions;
+            self.plan_at = now + PLANNING_DELAY_PER_PARTITION * partitions;
         }
         let mut wanted = self.wanted(now);
         // Group by broker, with the least served partitions first.
@@ -47,11 +47,11 @@ impl NativeConsumer {
             let Some(&(node, finds_ends, ..)) = group.first() else {
                 continue;
             };
-            let asked: Vec<FetchPosition> = group.iter().map(|(.., asked)| asked.clone()).collect();
+            let requested: Vec<FetchPosition> = group.iter().map(|(.., requested)| requested.clone()).collect();
             any |= if finds_ends {
-                self.ask_for_ends(node, asked, now)
+                self.send_list_offsets(node, requested, now)
             } else {
-                self.ask_for_records(node, asked, now)
+                self.send_fetch(node, requested, now)
             };
         }
         any
@@ -61,12 +61,12 @@ impl NativeConsumer {
     /// be buffered.
     pub(super) fn partition_bytes(&self) -> usize {
         let share = self.settings.budget / (2 * self.partitions.len().max(1));
-        share.max(LEAST_BYTES).min(self.settings.partition_bytes)
+        share.max(MIN_PARTITION_BYTES).min(self.settings.partition_bytes)
     }
 
     /// Returns how many bytes a partition may have buffered and still be fetched.
     fn room(&mut self) -> usize {
-        if self.brokers.answer_bytes() <= self.settings.budget {
+        if self.brokers.response_bytes() <= self.settings.budget {
             return self.partition_bytes();
         }
         // The records of a paused partition keep their whole response in memory.
@@ -80,11 +80,11 @@ impl NativeConsumer {
     fn wanted(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
         let mut wanted = Vec::new();
         let room = self.room();
-        let mut look_again = false;
+        let mut needs_refresh = false;
         for (key, assigned) in &mut self.partitions {
             if !assigned.is_wanted(room) {
                 assigned.unsent_since = None;
-                assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.is_asked);
+                assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.is_in_flight);
                 continue;
             }
             assigned.waiting_since.get_or_insert(now);
@@ -92,35 +92,39 @@ impl NativeConsumer {
                 self.brokers.wake_at(at, now);
                 continue;
             }
-            match find(&self.brokers, key, assigned, now) {
-                Found::Leader(node, asked) => {
-                    look_again |= assigned.check_unreachable(node, now);
+            match find_leader(&self.brokers, key, assigned, now) {
+                LeaderLookup::Leader(node, requested) => {
+                    needs_refresh |= assigned.check_unreachable(node, now);
                     self.brokers.wake_at(now + UNREACHABLE_AFTER, now);
                     let finds_ends = matches!(assigned.next, Next::Find(_));
                     let node = assigned.replica(now).filter(|_| !finds_ends).unwrap_or(node);
-                    wanted.push((node, finds_ends, assigned.served, asked));
+                    wanted.push((node, finds_ends, assigned.served, requested));
                 }
-                Found::Soon => {}
-                Found::LookAgain => {
+                LeaderLookup::Pending => {}
+                LeaderLookup::RefreshMetadata => {
                     assigned.retry(describe("Metadata", UNKNOWN_TOPIC_OR_PARTITION), now);
-                    look_again = true;
+                    needs_refresh = true;
                 }
-                Found::Never(error) => {
+                LeaderLookup::Failed(error) => {
                     assigned.fail(error);
-                    self.has_others |= self.fetching != Some(assigned.number);
+                    self.others_ready |= self.fetching != Some(assigned.number);
                 }
             }
         }
-        if look_again {
+        if needs_refresh {
             self.brokers.refresh(now);
             // The metadata request is sent by the next poll.
-            self.brokers.wake_at(now + SOON, now);
+            self.brokers.wake_at(now + LANE_DELAY, now);
         }
         wanted
     }
 
-    fn ask_for_records(&mut self, node: i32, asked: Vec<FetchPosition>, now: Instant) -> bool {
-        let partitions = || asked.iter().filter_map(|asked| self.partitions.get(&asked.partition));
+    fn send_fetch(&mut self, node: i32, requested: Vec<FetchPosition>, now: Instant) -> bool {
+        let partitions = || {
+            requested
+                .iter()
+                .filter_map(|requested| self.partitions.get(&requested.partition))
+        };
         let (any_new, all_at_end) = (
             partitions().any(Assigned::is_new),
             partitions().all(Assigned::is_at_end),
@@ -132,26 +136,26 @@ impl NativeConsumer {
         let wait = if any_new {
             Duration::ZERO
         } else {
-            self.patience(node, lane, now)
+            self.max_wait(node, lane, now)
         };
-        let mut request = requests::fetch(&asked, self.isolation, &self.settings, self.partition_bytes(), wait);
+        let mut request = requests::fetch(&requested, self.isolation, &self.settings, self.partition_bytes(), wait);
         if avoids_followers {
             request.rack_id = StrBytes::default();
         }
-        let versions = requests::fetch_versions(&asked);
+        let versions = requests::fetch_versions(&requested);
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {
             return false;
         };
-        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(COMPARES_LOGS) {
-            requests::leave_out_epochs(&mut request);
+        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(WITH_DIVERGENCE_CHECK) {
+            requests::clear_epochs(&mut request);
         }
-        let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
-        if let Err(error) = channel.request(&request, versions, RequestTag::Records(asked), now) {
+        let keys: Vec<TopicPartition> = requested.iter().map(|requested| requested.partition.clone()).collect();
+        if let Err(error) = channel.request(&request, versions, RequestTag::Records(requested), now) {
             self.brokers.report_error(error);
             return false;
         }
         self.lanes.insert((node, lane), now);
-        self.are_asked(&keys);
+        self.mark_in_flight(&keys);
         true
     }
 
@@ -162,8 +166,8 @@ impl NativeConsumer {
             // A busy lane may complete shortly and take these partitions in its next request. On the last lane,
             // caught-up partitions wait to allow for that.
             let pause = match is_busy {
-                true => Some(SOON),
-                false if lane == LAST_LANE && all_at_end => Some(SOON * 2),
+                true => Some(LANE_DELAY),
+                false if lane == LAST_LANE && all_at_end => Some(LANE_DELAY * 2),
                 false => None,
             };
             let until = pause.and_then(|pause| Some(*self.lanes.get(&(node, lane))? + pause));
@@ -182,36 +186,36 @@ impl NativeConsumer {
     ///
     /// Later lanes expire together with the first, so that their partitions merge into its next request. The last lane
     /// waits only briefly, to stay available for partitions with a backlog.
-    fn patience(&self, node: i32, lane: u8, now: Instant) -> Duration {
+    fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
         let longest = Duration::from_millis(self.settings.wait_ms.unsigned_abs().into());
         let first = self.lanes.get(&(node, 0)).copied().unwrap_or(now);
-        let patience = match lane {
+        let max_wait = match lane {
             0 => longest,
-            LAST_LANE => SOON,
-            _ => (first + longest).saturating_duration_since(now).max(SOON),
+            LAST_LANE => LANE_DELAY,
+            _ => (first + longest).saturating_duration_since(now).max(LANE_DELAY),
         };
-        patience.min(longest)
+        max_wait.min(longest)
     }
 
-    fn ask_for_ends(&mut self, node: i32, asked: Vec<FetchPosition>, now: Instant) -> bool {
-        let Some(channel) = self.brokers.channel(node, Purpose::Ask, now) else {
+    fn send_list_offsets(&mut self, node: i32, requested: Vec<FetchPosition>, now: Instant) -> bool {
+        let Some(channel) = self.brokers.channel(node, Purpose::ListOffsets, now) else {
             return false;
         };
-        let keys: Vec<TopicPartition> = asked.iter().map(|asked| asked.partition.clone()).collect();
+        let keys: Vec<TopicPartition> = requested.iter().map(|requested| requested.partition.clone()).collect();
         // Each partition has its own timestamp, so one request can mix earliest and latest.
-        let request = requests::list_offsets(&asked, self.isolation);
-        if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::Ends(asked), now) {
+        let request = requests::list_offsets(&requested, self.isolation);
+        if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::Ends(requested), now) {
             self.brokers.report_error(error);
             return false;
         }
-        self.are_asked(&keys);
+        self.mark_in_flight(&keys);
         true
     }
 
-    fn are_asked(&mut self, keys: &[TopicPartition]) {
+    fn mark_in_flight(&mut self, keys: &[TopicPartition]) {
         for key in keys {
             if let Some(assigned) = self.partitions.get_mut(key) {
-                assigned.is_asked = true;
+                assigned.is_in_flight = true;
                 assigned.unsent_since = None;
             }
         }
@@ -219,32 +223,37 @@ impl NativeConsumer {
 }
 
 /// The result of looking up a partition's leader.
-enum Found {
+enum LeaderLookup {
     Leader(i32, FetchPosition),
     /// The metadata is not available yet.
-    Soon,
+    Pending,
     /// The metadata does not list the partition.
-    LookAgain,
-    Never(ClusterError),
+    RefreshMetadata,
+    Failed(ClusterError),
 }
 
-fn find(brokers: &Brokers<RequestTag>, key: &TopicPartition, assigned: &mut Assigned, now: Instant) -> Found {
+fn find_leader(
+    brokers: &Brokers<RequestTag>,
+    key: &TopicPartition,
+    assigned: &mut Assigned,
+    now: Instant,
+) -> LeaderLookup {
     let Some(topic) = brokers.topic(&key.topic) else {
-        return Found::Soon;
+        return LeaderLookup::Pending;
     };
-    match assigned.described(key, topic, now) {
+    match assigned.check_metadata(key, topic, now) {
         Ok(true) => {}
-        Ok(false) if topic.error == 0 => return Found::LookAgain,
-        Ok(false) => return Found::Soon,
-        Err(error) => return Found::Never(error),
+        Ok(false) if topic.error == 0 => return LeaderLookup::RefreshMetadata,
+        Ok(false) => return LeaderLookup::Pending,
+        Err(error) => return LeaderLookup::Failed(error),
     }
     let leader = brokers.leader(&key.topic, key.partition);
     let Some((node, leader_epoch)) = leader.and_then(|leader| Some((leader.node?, leader.epoch))) else {
         assigned.last_error = Some("the partition has no leader (LEADER_NOT_AVAILABLE)".into());
-        return Found::Soon;
+        return LeaderLookup::Pending;
     };
     let (Next::At(offset) | Next::Find(offset)) = assigned.next;
-    let asked = FetchPosition {
+    let requested = FetchPosition {
         partition: key.clone(),
         topic_id: topic.id,
         number: assigned.number,
@@ -252,5 +261,5 @@ fn find(brokers: &Brokers<RequestTag>, key: &TopicPartition, assigned: &mut Assi
         last_epoch: assigned.last_epoch,
         leader_epoch,
     };
-    Found::Leader(node, asked)
+    LeaderLookup::Leader(node, requested)
 }

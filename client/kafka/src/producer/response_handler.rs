@@ -9,10 +9,10 @@ use millstream_cluster::{
 
 use super::{
     NativeProducer,
-    accumulator::{Flight, Reply},
+    accumulator::{InFlightBatch, Reply},
     drive::Tag,
     errors::{Call, Verdict, describe, error, verdict},
-    refused::{is_about_records, refused},
+    rejected::{is_record_error, rejected_records},
     requests::{self, ErrorDetail},
     transaction::{Ended, Outcome, Transaction},
 };
@@ -25,17 +25,17 @@ use crate::{
 };
 
 /// The backoff between two attempts to get a producer ID.
-const IDENTIFY_AGAIN: Duration = Duration::from_millis(20);
+const INIT_BACKOFF: Duration = Duration::from_millis(20);
 
 impl NativeProducer {
-    pub(super) fn answered(&mut self, event: Event<Tag>, now: Instant) {
-        let Event { node, answer, .. } = event;
-        let Response { tag, version, body } = answer;
+    pub(super) fn handle_response(&mut self, event: Event<Tag>, now: Instant) {
+        let Event { node, response, .. } = event;
+        let Response { tag, version, body } = response;
         match tag {
             Tag::Produce(flights) => self.produced(node, &flights, version, body, now),
             Tag::Identify => {
                 self.identifying = false;
-                self.identify_at = now + IDENTIFY_AGAIN;
+                self.identify_at = now + INIT_BACKOFF;
                 let read = body.and_then(|body| requests::coordinated(Call::Initialise, body, version));
                 match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
                     Ok((_, Some(identity))) => self.accumulator.identify(identity),
@@ -57,7 +57,7 @@ impl NativeProducer {
     fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
         if code == 0 {
             self.budget.succeeded();
-        } else if verdict(call, code) == Verdict::Again && !is_retriable(code) {
+        } else if verdict(call, code) == Verdict::Retry && !is_retriable(code) {
             let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
             let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
             let mut error = error(ErrorClass::Retry, code.into(), message, None);
@@ -68,12 +68,19 @@ impl NativeProducer {
         }
     }
 
-    fn produced(&mut self, node: i32, flights: &[Flight], version: i16, body: Result<bytes::Bytes>, now: Instant) {
-        self.hold.answered(now);
+    fn produced(
+        &mut self,
+        node: i32,
+        flights: &[InFlightBatch],
+        version: i16,
+        body: Result<bytes::Bytes>,
+        now: Instant,
+    ) {
+        self.hold.handle_response(now);
         let (names, accumulator) = (&self.names, &mut self.accumulator);
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
         let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
-        let mut each = |flight: Flight, reply: Reply, said: Option<ErrorDetail>| {
+        let mut each = |flight: InFlightBatch, reply: Reply, detail: Option<ErrorDetail>| {
             if let Reply::Code(code, _) = reply
                 && i32::from(code) == UNKNOWN_SERVER_ERROR
             {
@@ -83,13 +90,13 @@ impl NativeProducer {
                     describe(code.into())
                 ));
             }
-            match accumulator.answered(flight, reply, now) {
-                Some(Verdict::Elsewhere) => moved = true,
+            match accumulator.handle_response(flight, reply, now) {
+                Some(Verdict::Rediscover) => moved = true,
                 Some(Verdict::Ambiguous) => ambiguous = true,
                 _ => {}
             }
             if accumulator.failure().is_some() && explanation.is_none() {
-                explanation = said;
+                explanation = detail;
             }
         };
         let read = body.and_then(|body| requests::produced(body, version, flights, name, &mut each));
@@ -106,7 +113,7 @@ impl NativeProducer {
                 moved = true;
             }
         }
-        self.accumulator.landed(node);
+        self.accumulator.request_completed(node);
         if moved {
             self.brokers.refresh(now);
         }
@@ -131,13 +138,13 @@ impl NativeProducer {
         }
     }
 
-    pub(super) fn report_failure(&mut self, said: Option<ErrorDetail>) {
+    pub(super) fn report_failure(&mut self, detail: Option<ErrorDetail>) {
         let Some(failure) = self.accumulator.failure().filter(|_| self.failed.is_none()) else {
             return;
         };
         let partition = self.partition(failure.topic, failure.partition);
         let to = format!("{}-{}", partition.topic, partition.partition);
-        let ErrorDetail { message, records } = said.unwrap_or_default();
+        let ErrorDetail { message, records } = detail.unwrap_or_default();
         let message = match failure.record_bytes {
             Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
             None => {
@@ -147,14 +154,14 @@ impl NativeProducer {
                     None => String::new(),
                 };
                 let count = failure.records;
-                let said = message.map_or_else(String::new, |message| format!(": {message}"));
+                let detail = message.map_or_else(String::new, |message| format!(": {message}"));
                 let why = describe(failure.code);
-                format!("{count} record(s) for {to} could not be delivered: {why}{last}{said}")
+                format!("{count} record(s) for {to} could not be delivered: {why}{last}{detail}")
             }
         };
-        if is_about_records(failure.code) {
+        if is_record_error(failure.code) {
             let batch = self.accumulator.failed_batch().unwrap_or_default();
-            self.refused = refused(batch, self.accumulator.largest_batch(), &records, &partition, &message);
+            self.refused = rejected_records(batch, self.accumulator.largest_batch(), &records, &partition, &message);
         }
         let class = match i16::try_from(failure.code).map(|code| verdict(Call::Produce, code)) {
             Ok(Verdict::Failed(class)) => class,
@@ -170,18 +177,18 @@ impl NativeProducer {
         let Some(transaction) = &mut self.transaction else {
             return;
         };
-        let (answer, code) = match read {
+        let (response, code) = match read {
             Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (Outcome::Lost, 0),
             Ok((code, identity)) => match verdict(call, code) {
-                Verdict::Done => (Outcome::Yes(identity), 0),
-                verdict => (Outcome::No(verdict), code),
+                Verdict::Done => (Outcome::Succeeded(identity), 0),
+                verdict => (Outcome::Rejected(verdict), code),
             },
             Err(error) if error.code == NOT_SENT => (Outcome::NotSent, 0),
             Err(_) => (Outcome::Lost, 0),
         };
         if matches!(
-            answer,
-            Outcome::No(Verdict::Elsewhere) | Outcome::NotSent | Outcome::Lost
+            response,
+            Outcome::Rejected(Verdict::Rediscover) | Outcome::NotSent | Outcome::Lost
         ) {
             let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
             match (call, group) {
@@ -194,13 +201,13 @@ impl NativeProducer {
                 }
             }
         }
-        let ended = transaction.answered(call, round, answer, now);
-        match (call, answer) {
-            (Call::AddPartitions, Outcome::Yes(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
-            (Call::CommitOffsets, Outcome::Yes(_)) => {
+        let ended = transaction.handle_response(call, round, response, now);
+        match (call, response) {
+            (Call::AddPartitions, Outcome::Succeeded(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
+            (Call::CommitOffsets, Outcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
             }
-            (_, Outcome::No(Verdict::Ambiguous)) => self.accumulator.discard(),
+            (_, Outcome::Rejected(Verdict::Ambiguous)) => self.accumulator.discard(),
             _ => {}
         }
         if let Some(ended) = ended {
@@ -213,7 +220,7 @@ impl NativeProducer {
             self.accumulator.identify(identity);
         }
         match ended {
-            Ended::AsAsked => {
+            Ended::Completed => {
                 if call == Call::End {
                     self.accumulator.hold_until(self.hold.ended(now));
                 }

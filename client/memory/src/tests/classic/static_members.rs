@@ -1,8 +1,8 @@
 //! Static membership: a restarted instance replaces its previous incarnation.
-use super::{BEATEN, LEFT, Peer, commit, joined, offers, settle, synced, world};
+use super::{HEARTBEAT_OK, LEFT, Peer, commit, joined, offers, settle, synced, world};
 
 #[test]
-fn a_restart_within_the_session_is_noticed_by_nobody() {
+fn static_member_restart_causes_no_rebalance() {
     let world = world();
     let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
     settle(&mut [&mut a, &mut b]);
@@ -16,28 +16,28 @@ fn a_restart_within_the_session_is_noticed_by_nobody() {
         synced(b"b"),
         "the old assignment, whatever the subscription says"
     );
-    assert_eq!((a.beat(), next.beat()), (BEATEN, BEATEN));
+    assert_eq!((a.heartbeat(), next.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
 }
 
 #[test]
-fn the_former_life_is_fenced() {
+fn previous_incarnation_is_fenced() {
     let world = world();
     let mut old = Peer::instance(&world, "a");
     settle(&mut [&mut old]);
     let mut next = Peer::instance(&world, "a");
     joined(next.join());
     assert_eq!(
-        (old.beat(), old.join(), old.sync()),
+        (old.heartbeat(), old.join(), old.sync()),
         (Some(Err(82)), Some(Err(82)), Some(Err(82)))
     );
     assert_eq!(old.leave(), Some(Err(82)));
     assert_eq!(old.commit(&world), (25, 25), "a commit does not name the instance");
     old.identity.instance_id = None;
-    assert_eq!(old.beat(), Some(Err(25)));
+    assert_eq!(old.heartbeat(), Some(Err(25)));
 }
 
 #[test]
-fn a_former_life_that_waits_is_told() {
+fn pending_join_of_the_previous_incarnation_is_fenced() {
     let world = world();
     let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
     settle(&mut [&mut a, &mut b]);
@@ -45,13 +45,13 @@ fn a_former_life_that_waits_is_told() {
     assert_eq!(b.join(), None);
     let mut next = Peer::instance(&world, "b");
     assert_eq!(next.join(), None);
-    assert_eq!(b.hear(), Some(Err(82)));
+    assert_eq!(b.poll(), Some(Err(82)));
     assert_eq!(joined(a.join()).members.len(), 2);
     next.joined();
 }
 
 #[test]
-fn a_leader_that_is_back_leads_and_has_nothing_to_work_out() {
+fn restarted_leader_skips_the_assignment() {
     let world = world();
     let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
     settle(&mut [&mut a, &mut b]);
@@ -62,7 +62,7 @@ fn a_leader_that_is_back_leads_and_has_nothing_to_work_out() {
     assert_eq!(group.members.len(), 2);
     assert_eq!(next.sync(), synced(b"a"));
     assert_eq!(next.join(), None, "its next join starts a rebalance");
-    assert_eq!(b.beat(), Some(Err(27)));
+    assert_eq!(b.heartbeat(), Some(Err(27)));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_restart_that_changes_the_protocol_starts_a_rebalance() {
 }
 
 #[test]
-fn an_instance_that_is_late_keeps_its_place_until_its_session_ends() {
+fn late_static_member_stays_until_its_session_expires() {
     let world = world();
     let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
     for peer in [&mut a, &mut b] {
@@ -92,7 +92,7 @@ fn an_instance_that_is_late_keeps_its_place_until_its_session_ends() {
     settle(&mut [&mut a, &mut b]);
     assert_eq!(a.join(), None);
     world.clock.advance(19_999);
-    assert_eq!((b.beat(), a.hear()), (Some(Err(27)), None));
+    assert_eq!((b.heartbeat(), a.poll()), (Some(Err(27)), None));
     world.clock.advance(1);
     let group = a.joined();
     assert_eq!(
@@ -100,7 +100,7 @@ fn an_instance_that_is_late_keeps_its_place_until_its_session_ends() {
         (3, 2),
         "with what it said last"
     );
-    assert_eq!(b.beat(), Some(Err(22)));
+    assert_eq!(b.heartbeat(), Some(Err(22)));
     assert_eq!(joined(b.join()).generation, 3, "its old bytes are still good");
     assert_eq!(a.sync(), synced(b""));
     assert_eq!(b.sync(), synced(b""));
@@ -114,7 +114,7 @@ fn an_instance_leaves_by_its_instance_id_alone() {
     let mut operator = Peer::instance(&world, "b");
     assert_eq!(operator.leave(), LEFT);
     assert_eq!(operator.leave(), Some(Err(25)), "it has gone");
-    assert_eq!((a.beat(), b.beat()), (Some(Err(27)), Some(Err(25))));
+    assert_eq!((a.heartbeat(), b.heartbeat()), (Some(Err(27)), Some(Err(25))));
     assert_eq!(joined(a.join()).members.len(), 1);
     assert_eq!(commit(&world, "", -1), (25, 0));
 }

@@ -1,7 +1,7 @@
 //! Cases that stall real applications: shared connections, unused member IDs and dead members.
 use millstream_cluster::classic::{ClassicRequest, ClassicResponse, JoinGroup};
 
-use super::{BEATEN, LEFT, Peer, gather, joined, settle, synced, world};
+use super::{HEARTBEAT_OK, LEFT, Peer, join_all, joined, settle, synced, world};
 
 #[test]
 fn two_members_on_one_connection_block_each_other() {
@@ -17,33 +17,33 @@ fn two_members_on_one_connection_block_each_other() {
         join.identity.member_id = member_id.into();
         ClassicRequest::Join(join)
     };
-    let mut named = || match shared.ask(join("")) {
+    let mut named = || match shared.call(join("")) {
         Some(Ok(ClassicResponse::Named(member_id))) => member_id,
         other => panic!("{other:?}"),
     };
     let (first, second) = (named(), named());
     // The first member of an empty group does not wait. After that, each waits for the other.
-    joined(shared.ask(join(&first)));
+    joined(shared.call(join(&first)));
     shared.client.send(join(&second));
     shared.client.send(join(&first));
-    assert_eq!(shared.hear(), None);
+    assert_eq!(shared.poll(), None);
     world.clock.advance(59_999);
-    assert_eq!(shared.hear(), None);
+    assert_eq!(shared.poll(), None);
     world.clock.advance(1);
-    let group = joined(shared.hear());
+    let group = joined(shared.poll());
     assert_eq!((group.member_id, group.members.len()), (second, 1));
-    assert_eq!(shared.hear(), Some(Err(25)), "the other one was thrown out");
+    assert_eq!(shared.poll(), Some(Err(25)), "the other one was thrown out");
 }
 
 #[test]
-fn an_id_that_nobody_joins_with_holds_up_everybody_until_it_expires() {
+fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     let world = world();
     let (mut a, mut forgetful) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
     forgetful.name();
     assert_eq!(a.join(), None);
     world.clock.advance(9_999);
-    assert_eq!(a.hear(), None);
+    assert_eq!(a.poll(), None);
     assert_eq!(world.cluster.next_timer_ms(), 1_010_000);
     world.clock.advance(1);
     let wakes = world.wakes();
@@ -54,7 +54,7 @@ fn an_id_that_nobody_joins_with_holds_up_everybody_until_it_expires() {
 }
 
 #[test]
-fn an_id_can_be_given_back() {
+fn leave_releases_an_unused_member_id() {
     let world = world();
     let (mut a, mut brief) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
@@ -65,7 +65,7 @@ fn an_id_can_be_given_back() {
 }
 
 #[test]
-fn whose_connection_is_lost_while_joining_is_in_the_generation_all_the_same() {
+fn member_that_disconnects_while_joining_stays_in_the_generation() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
@@ -77,7 +77,7 @@ fn whose_connection_is_lost_while_joining_is_in_the_generation_all_the_same() {
 }
 
 #[test]
-fn a_request_repeated_over_another_connection_takes_the_place_of_the_first() {
+fn join_on_a_new_connection_replaces_the_pending_one() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
@@ -88,38 +88,38 @@ fn a_request_repeated_over_another_connection_takes_the_place_of_the_first() {
         client: forgotten,
         ..Peer::new(&world)
     };
-    assert_eq!(forgotten.hear(), Some(Err(-185)), "no answer in time");
+    assert_eq!(forgotten.poll(), Some(Err(-185)), "no answer in time");
     joined(b.join());
     a.joined();
 }
 
 #[test]
-fn a_member_that_is_gone_without_a_word_holds_up_a_join_until_its_session_ends() {
+fn dead_member_blocks_the_rebalance_until_its_session_expires() {
     let world = world();
     let (mut a, mut closed) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut closed]);
     drop(closed);
     assert_eq!(a.join(), None);
     world.clock.advance(9_999);
-    assert_eq!(a.hear(), None);
+    assert_eq!(a.poll(), None);
     world.clock.advance(1);
     assert_eq!(a.joined().members.len(), 1);
 }
 
 #[test]
-fn whom_the_leader_leaves_out_gets_an_empty_assignment_and_no_error() {
+fn member_omitted_by_the_leader_gets_an_empty_assignment() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    gather(&mut [&mut a, &mut b]);
+    join_all(&mut [&mut a, &mut b]);
     assert_eq!(b.sync(), None);
     let assignments = vec![(a.id(), b"all".to_vec())];
     assert_eq!(a.sync_as("p", assignments), synced(b"all"));
-    assert_eq!(b.hear(), synced(b""));
-    assert_eq!(b.beat(), BEATEN);
+    assert_eq!(b.poll(), synced(b""));
+    assert_eq!(b.heartbeat(), HEARTBEAT_OK);
 }
 
 #[test]
-fn a_leave_overtakes_what_is_under_way() {
+fn leave_cancels_a_pending_join() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
@@ -127,7 +127,7 @@ fn a_leave_overtakes_what_is_under_way() {
     b.protocols = super::offers(&["p"], b"2");
     assert_eq!(b.join(), None);
     assert_eq!(b.leave(), LEFT);
-    assert_eq!(b.hear(), None, "the join is not answered any more");
+    assert_eq!(b.poll(), None, "the join is not answered any more");
     assert_eq!(joined(a.join()).members.len(), 1);
 }
 

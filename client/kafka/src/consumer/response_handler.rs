@@ -1,0 +1,129 @@
+//! Routes Fetch and ListOffsets responses to their partitions.
+use std::time::{Duration, Instant};
+
+use kafka_protocol::{messages::ListOffsetsResponse, protocol::Decodable};
+use millstream_cluster::{Result, TopicPartition};
+use rustc_hash::FxHashMap;
+
+use super::{
+    NativeConsumer, RequestTag,
+    errors::describe,
+    fetch_response::Response,
+    partition::{Assigned, Next},
+    requests::FetchPosition,
+};
+use crate::{
+    connection::errors::{malformed, retry},
+    polled::brokers::Event,
+};
+
+impl NativeConsumer {
+    pub(super) fn handle_response(&mut self, event: Event<RequestTag>, now: Instant) {
+        let Event {
+            node,
+            purpose,
+            response,
+        } = event;
+        let (version, body) = (response.version, response.body);
+        let outcome = match &response.tag {
+            RequestTag::Records(requested) => body.and_then(|mut body| {
+                let response = Response::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
+                if let Ok(throttle @ 1..) = u64::try_from(response.throttle_ms) {
+                    self.brokers
+                        .throttle(node, purpose, now + Duration::from_millis(throttle));
+                }
+                self.handle_fetch(requested, response, now)
+            }),
+            RequestTag::Ends(requested) => body.and_then(|mut body| {
+                let response = ListOffsetsResponse::decode(&mut body, version).map_err(|_| malformed("ListOffsets"))?;
+                self.handle_list_offsets(requested, &response, now);
+                Ok(())
+            }),
+        };
+        let (RequestTag::Records(requested) | RequestTag::Ends(requested)) = response.tag;
+        // Retry the partitions that the response did not cover.
+        for requested in &requested {
+            if let Some(assigned) = current(&mut self.partitions, requested).filter(|assigned| assigned.is_in_flight) {
+                let reason = outcome
+                    .as_ref()
+                    .err()
+                    .map_or("the response omits the partition", |error| &error.message);
+                assigned.retry(format!("broker {node}: {reason}"), now);
+            }
+        }
+        if let Err(error) = outcome {
+            tracing::debug!(%error, node, "a request of the consumer failed");
+            self.brokers.refresh(now);
+        }
+    }
+
+    fn handle_fetch(&mut self, requested: &[FetchPosition], response: Response, now: Instant) -> Result<()> {
+        if response.error != 0 {
+            let message = describe("Fetch", response.error);
+            return Err(retry(i32::from(response.error), message));
+        }
+        let (mut needs_refresh, mut next) = (false, 0);
+        for topic in response.topics {
+            for partition in topic.partitions {
+                let is_of = |requested: &FetchPosition| {
+                    let is_topic = match &topic.name {
+                        Some(name) => **name == *requested.partition.topic,
+                        None => topic.id == requested.topic_id,
+                    };
+                    is_topic && partition.index == requested.partition.partition
+                };
+                // A request may have thousands of partitions, and the response usually keeps their order.
+                let at = Some(next).filter(|at| requested.get(*at).is_some_and(is_of));
+                let Some(at) = at.or_else(|| requested.iter().position(is_of)) else {
+                    continue;
+                };
+                next = at + 1;
+                let Some(requested) = requested.get(at) else { continue };
+                let Some(assigned) = current(&mut self.partitions, requested) else {
+                    continue;
+                };
+                if assigned.next == Next::At(requested.offset) {
+                    needs_refresh |= assigned.handle_response(&requested.partition, self.isolation, partition, now);
+                    self.others_ready |= assigned.is_ready() && self.fetching != Some(assigned.number);
+                } else {
+                    assigned.is_in_flight = false;
+                }
+            }
+        }
+        if needs_refresh {
+            self.brokers.refresh(now);
+        }
+        Ok(())
+    }
+
+    fn handle_list_offsets(&mut self, requested: &[FetchPosition], response: &ListOffsetsResponse, now: Instant) {
+        for topic in &response.topics {
+            for partition in &topic.partitions {
+                let of = |requested: &&FetchPosition| {
+                    *topic.name.0 == *requested.partition.topic
+                        && partition.partition_index == requested.partition.partition
+                };
+                let Some(requested) = requested.iter().find(of) else {
+                    continue;
+                };
+                let Some(assigned) = current(&mut self.partitions, requested) else {
+                    continue;
+                };
+                if assigned.handle_list_offsets(&requested.partition, partition, now) {
+                    self.brokers.refresh(now);
+                }
+                self.others_ready |= assigned.is_ready();
+            }
+        }
+    }
+}
+
+/// Returns the partition of a request, unless it has since been unassigned or repositioned.
+fn current<'a>(
+    partitions: &'a mut FxHashMap<TopicPartition, Assigned>,
+    requested: &FetchPosition,
+) -> Option<&'a mut Assigned> {
+    partitions
+        .get_mut(&requested.partition)
+        .filter(|assigned| assigned.number == requested.number)
+}
