@@ -5,7 +5,8 @@ use millstream_cluster::{Admin, Isolation, Result, TopicId, TopicInfo, TopicPart
 
 use crate::{
     broker::Broker,
-    dispatch::{MemoryCluster, Request, RequestKind},
+    dispatch::{MemoryCluster, Request},
+    request_kind::RequestKind,
 };
 
 pub(crate) struct MemoryAdmin {

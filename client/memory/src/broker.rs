@@ -5,7 +5,7 @@ use millstream_cluster::{Isolation, Result, TopicPartition, Waker};
 use rustc_hash::FxHashMap;
 
 use crate::{
-    compaction, config::MemoryClusterConfig, dispatch::RequestKind, groups::Groups, topics::Topics,
+    compaction, config::MemoryClusterConfig, groups::Groups, request_kind::RequestKind, topics::Topics,
     transactions::Transactions,
 };
 

@@ -8,8 +8,9 @@ use millstream_cluster::{
 
 use crate::{
     broker::Broker,
-    dispatch::{MemoryCluster, Request, RequestKind},
+    dispatch::{MemoryCluster, Request},
     promise::Promise,
+    request_kind::RequestKind,
     transport::{Call, Link, Reply},
 };
 

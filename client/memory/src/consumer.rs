@@ -10,9 +10,10 @@ use rustc_hash::FxHashMap;
 use crate::{
     admin::admin_request,
     broker::Broker,
-    dispatch::{MemoryCluster, Request, RequestKind},
+    dispatch::{MemoryCluster, Request},
     errors::ToError,
     log::Read,
+    request_kind::RequestKind,
 };
 
 pub(crate) struct MemoryConsumer {

@@ -1,24 +1,15 @@
 //! [`MemoryCluster`], the handle through which every request reaches the broker state.
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use millstream_cluster::{
-    Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, OffsetToCommit,
-    Producer, ProducerConfig, Result, TopicInfo, TopicPartition, Waker,
-    codes::{INVALID_GROUP_ID, INVALID_REQUEST},
-};
+use millstream_cluster::{ErrorClass, OffsetToCommit, Result, TopicInfo, TopicPartition};
 
 use crate::{
-    admin::MemoryAdmin,
     broker::Broker,
-    classic_member::MemoryClassicMember,
     clock::{Clock, SystemClock},
     config::MemoryClusterConfig,
-    consumer::MemoryConsumer,
-    errors::ToError,
-    group_admin::MemoryGroupAdmin,
-    group_client::MemoryGroupClient,
-    producer::MemoryProducer,
-    transport::{Delivery, Network, NetworkError},
+    errors::NetworkError,
+    request_kind::RequestKind,
+    transport::{Delivery, Network},
 };
 
 /// A cluster in this process. Clones are handles to the same cluster.
@@ -34,34 +25,6 @@ struct Shared {
     id: OnceLock<String>,
     broker: Mutex<Broker>,
     clock: Arc<dyn Clock>,
-}
-
-/// The type of a request, for counting requests and injecting faults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum RequestKind {
-    /// Creates, deletes or describes topics, lists offsets or deletes records.
-    Admin,
-    /// Reads records, or registers for wake-ups.
-    Fetch,
-    /// Writes records.
-    Produce,
-    /// Requests a producer ID and epoch.
-    InitProducerId,
-    /// Adds a partition to a transaction.
-    AddPartition,
-    /// Adds offsets to a transaction.
-    AddOffsets,
-    /// Commits or aborts a transaction.
-    EndTransaction,
-    /// Sends a heartbeat, or joins, syncs or leaves a classic group.
-    Heartbeat,
-    /// Commits offsets outside a transaction.
-    CommitOffsets,
-    /// Reads committed offsets.
-    FetchOffsets,
-    /// Reads the coordinator's view of a member.
-    DescribeMember,
 }
 
 /// A request, which is applied to the cluster atomically.
@@ -299,39 +262,6 @@ impl MemoryCluster {
 impl Default for MemoryCluster {
     fn default() -> Self {
         Self::new()
-    }
-}
-
-impl Cluster for MemoryCluster {
-    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
-        Ok(Box::new(MemoryConsumer::new(self.clone(), config.isolation, waker)))
-    }
-
-    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
-        Ok(Box::new(MemoryProducer::new(self.clone(), config, waker)))
-    }
-
-    fn group(&self, _client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
-        if group_id.is_empty() {
-            return Err(INVALID_REQUEST.error("the group id is empty"));
-        }
-        Ok(Box::new(MemoryGroupClient::new(self.clone(), group_id, waker)))
-    }
-
-    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
-        if group_id.is_empty() {
-            return Err(INVALID_GROUP_ID.error("the group id is empty"));
-        }
-        let member = MemoryClassicMember::new(self.clone(), client_id, group_id, waker);
-        Ok(Box::new(member))
-    }
-
-    fn admin(&self, _client_id: &str) -> Result<Box<dyn Admin>> {
-        Ok(Box::new(MemoryAdmin::new(self.clone())))
-    }
-
-    fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
-        Ok(Some(Box::new(MemoryGroupAdmin::new(self.clone()))))
     }
 }
 

@@ -71,3 +71,25 @@ pub(crate) fn unknown_partition(partition: &TopicPartition) -> ClusterError {
         format!("topic {} has no partition {}", partition.topic, partition.partition),
     )
 }
+
+/// The reason why a request has no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NetworkError {
+    /// No connection could be made: the request was never sent. librdkafka: `_ALL_BROKERS_DOWN`.
+    NotSent,
+    /// The connection broke, and the request may have taken effect. librdkafka: `_TRANSPORT`.
+    Broken,
+    /// The request timed out. It may have taken effect, or may still do so. librdkafka: `_TIMED_OUT`.
+    TimedOut,
+}
+
+impl NetworkError {
+    pub(crate) fn error(self, class: ErrorClass) -> ClusterError {
+        let (code, what) = match self {
+            Self::NotSent => (-187, "no connection to the cluster"),
+            Self::Broken => (-195, "the connection was lost before the response arrived"),
+            Self::TimedOut => (-185, "no answer in time"),
+        };
+        ClusterError::new(class, code, what)
+    }
+}

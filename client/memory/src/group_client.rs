@@ -8,7 +8,8 @@ use millstream_cluster::{
 
 use crate::{
     broker::Broker,
-    dispatch::{MemoryCluster, Request, RequestKind},
+    dispatch::{MemoryCluster, Request},
+    request_kind::RequestKind,
     transport::{Call, Link, Reply},
 };
 

@@ -11,6 +11,7 @@ mod admin;
 mod batch;
 mod broker;
 mod classic_member;
+mod clients;
 mod clock;
 mod compaction;
 mod config;
@@ -24,6 +25,7 @@ mod log;
 mod producer;
 mod producer_requests;
 mod promise;
+mod request_kind;
 mod sequence;
 #[cfg(test)]
 mod tests;
@@ -39,5 +41,6 @@ pub use self::sequence::NO_DEDUPLICATION;
 pub use self::{
     clock::{Clock, ManualClock, SystemClock},
     config::MemoryClusterConfig,
-    dispatch::{MemoryCluster, RequestKind},
+    dispatch::MemoryCluster,
+    request_kind::RequestKind,
 };

@@ -8,9 +8,10 @@ use millstream_cluster::{
 
 use crate::{
     batch::Batch,
-    dispatch::{MemoryCluster, RequestKind, partition},
+    dispatch::{MemoryCluster, partition},
     errors::ToError,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
+    request_kind::RequestKind,
     sequence::{Stamp, advance},
     transactions::ProducerIdentity,
     transport::{Call, Link, NetworkError, Reply},

@@ -7,11 +7,7 @@ use millstream_cluster::{
 };
 
 use crate::{
-    batch::Batch,
-    broker::Broker,
-    dispatch::{Request, RequestKind},
-    errors::ToError,
-    sequence::Stamp,
+    batch::Batch, broker::Broker, dispatch::Request, errors::ToError, request_kind::RequestKind, sequence::Stamp,
     transactions::ProducerIdentity,
 };
 

@@ -4,9 +4,13 @@
 //! delivers later, and `Call::poll` returns its response.
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millstream_cluster::{ClusterError, ErrorClass, Result, Waker};
+use millstream_cluster::{ClusterError, Result, Waker};
 
-use crate::dispatch::{MemoryCluster, Request, RequestKind};
+pub use crate::errors::NetworkError;
+use crate::{
+    dispatch::{MemoryCluster, Request},
+    request_kind::RequestKind,
+};
 
 /// A simulated network between the clients of one process and the cluster.
 pub trait Network: Send + Sync {
@@ -39,28 +43,6 @@ pub enum Delivery {
     RequestLost,
     /// The request took effect, but its response was lost.
     AnswerLost,
-}
-
-/// The reason why a request has no response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NetworkError {
-    /// No connection could be made: the request was never sent. librdkafka: `_ALL_BROKERS_DOWN`.
-    NotSent,
-    /// The connection broke, and the request may have taken effect. librdkafka: `_TRANSPORT`.
-    Broken,
-    /// The request timed out. It may have taken effect, or may still do so. librdkafka: `_TIMED_OUT`.
-    TimedOut,
-}
-
-impl NetworkError {
-    pub(crate) fn error(self, class: ErrorClass) -> ClusterError {
-        let (code, what) = match self {
-            Self::NotSent => (-187, "no connection to the cluster"),
-            Self::Broken => (-195, "the connection was lost before the response arrived"),
-            Self::TimedOut => (-185, "no answer in time"),
-        };
-        ClusterError::new(class, code, what)
-    }
 }
 
 /// A request in transit, and later its response.

@@ -12,6 +12,7 @@ use rustls::{
 use super::{
     files, policy, provider,
     revocation::Revocation,
+    store_types::Identity,
     verify::{Check, Verifier},
 };
 use crate::connection::Properties;
@@ -66,7 +67,7 @@ fn check(properties: &Properties) -> Check {
     }
 }
 
-fn certified((chain, key): files::Identity, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
+fn certified((chain, key): Identity, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
     let key = provider.key_provider.load_private_key(key).map_err(|error| {
         format!("the client key is not supported ({error}); use RSA with 2048 bits or more, or ECDSA P-256 or P-384")
     })?;

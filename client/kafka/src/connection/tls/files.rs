@@ -1,38 +1,20 @@
 //! Loads certificates and keys from files or from inline property values.
 use std::{fs, path::Path};
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::PrivateKeyDer;
 
-use super::pem::blocks;
+#[cfg(not(feature = "keystores"))]
+use super::store_types::Store;
 #[cfg(feature = "keystores")]
 use super::stores::read as read_store;
+use super::{
+    pem::blocks,
+    store_types::{Certificates, Identity, Password},
+};
 use crate::connection::{Properties, security::spellings};
-
-type Certificates = Vec<CertificateDer<'static>>;
-pub(super) type Identity = (Certificates, PrivateKeyDer<'static>);
 
 /// The properties that name certificate and key files for broker connections.
 pub(super) const LOCATIONS: [&str; 3] = ["ssl.ca.location", "ssl.certificate.location", "ssl.key.location"];
-
-/// The content of a PKCS#12 or JKS file.
-#[derive(Default)]
-pub(super) struct Store {
-    pub(super) trusted: Certificates,
-    pub(super) identities: Vec<Identity>,
-}
-
-/// A password property. It is read only when needed, so that an unused one is reported.
-#[derive(Clone, Copy)]
-pub(super) struct Password<'a> {
-    pub(super) name: &'static str,
-    properties: &'a Properties,
-}
-
-impl<'a> Password<'a> {
-    pub(super) fn get(self) -> Option<&'a str> {
-        self.properties.non_empty(self.name)
-    }
-}
 
 /// A property and its value.
 #[derive(Clone, Copy)]

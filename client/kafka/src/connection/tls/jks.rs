@@ -7,7 +7,7 @@ use pkcs8::der::{AnyRef, Decode};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest, Sha1};
 
-use super::files::{Password, Store};
+use super::store_types::{Password, Store};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const DIGEST_BYTES: usize = 20;

@@ -8,6 +8,7 @@ mod pem;
 pub(crate) mod policy;
 mod provider;
 mod revocation;
+mod store_types;
 #[cfg(feature = "keystores")]
 mod stores;
 #[cfg(test)]

@@ -3,8 +3,8 @@ use p12_keystore::{Pkcs12Archive, error::Error};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{
-    files::{Password, Store},
     jks,
+    store_types::{Password, Store},
 };
 
 /// `key_password` is `None` for a truststore. Errors continue the sentence "FILE holds ...".

@@ -7,7 +7,7 @@ use millstream_cluster::{
 };
 
 use super::{DelayedResponse, rebalancing};
-use crate::transport::NetworkError;
+use crate::errors::NetworkError;
 
 /// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, so it may be dead.
 const NEW_MEMBER_TIMEOUT_MS: i64 = 300_000;
