@@ -88,7 +88,7 @@ impl NetworkError {
         let (code, what) = match self {
             Self::NotSent => (-187, "no connection to the cluster"),
             Self::Broken => (-195, "the connection was lost before the response arrived"),
-            Self::TimedOut => (-185, "no answer in time"),
+            Self::TimedOut => (-185, "no response in time"),
         };
         ClusterError::new(class, code, what)
     }

@@ -66,7 +66,7 @@ impl Header {
         let header =
             Self::fields(bytes, base_offset, whole).ok_or_else(|| corruption("its header is truncated", false))?;
         if header.last_offset_delta < 0 || header.records < 0 || base_offset < 0 || header.next_offset() < 0 {
-            return Err(corruption("its header contradicts itself", false));
+            return Err(corruption("its header is inconsistent", false));
         }
         Ok(Some(header))
     }

@@ -206,7 +206,7 @@ mod tests {
         );
         assert!(
             !metadata.learn(&response(8, &[(-1, 1)], 0), now),
-            "asked again until there is a leader"
+            "refreshed until there is a leader"
         );
         assert_eq!(leader(&metadata), Leader { node: None, epoch: 1 });
     }

@@ -289,7 +289,7 @@ impl Connection {
             Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
             None => retry(LOST, format!("connection to {address} lost: {error}")),
         };
-        let timed_out = |_| retry(TIMED_OUT, format!("{address} did not answer within {limit:?}"));
+        let timed_out = |_| retry(TIMED_OUT, format!("{address} did not respond within {limit:?}"));
         let mut length = [0; 4];
         let start = async {
             self.transport.write_all(out).await?;

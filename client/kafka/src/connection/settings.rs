@@ -278,7 +278,7 @@ mod tests {
         let shown = format!("{:?}", settings("a:1", &sasl).expect("legal"));
         assert!(shown.contains("GSSAPI"), "{shown}");
         let keytab = [&sasl[..], &[("sasl.kerberos.keytab", "canary")]].concat();
-        let message = settings("a:1", &keytab).expect_err("nobody reads it");
+        let message = settings("a:1", &keytab).expect_err("the property is never read");
         assert!(
             message.contains("KRB5_CLIENT_KTNAME") && !message.contains("canary"),
             "{message}"

@@ -53,7 +53,8 @@ impl Transport {
             Ok(Err(error)) => error,
             Err(_) => {
                 let limit = settings.connect_timeout;
-                let message = format!("the broker at {host}:{port} did not answer the TLS handshake within {limit:?}");
+                let message =
+                    format!("the broker at {host}:{port} did not complete the TLS handshake within {limit:?}");
                 return Err(retry(NOT_SENT, message));
             }
         };
@@ -112,7 +113,7 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
 }
 
 async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) -> Result<T> {
-    let timed_out = |_| Error::new(ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    let timed_out = |_| Error::new(ErrorKind::TimedOut, format!("no response within {limit:?}"));
     timeout(limit, operation).await.map_err(timed_out)?
 }
 

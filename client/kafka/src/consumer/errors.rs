@@ -80,7 +80,7 @@ pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> Cl
 
 pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError {
     let message = format!(
-        "reading {}: the topic was deleted and recreated, so offset {offset} means another record",
+        "reading {}: the topic was deleted and recreated, so offset {offset} refers to a different record",
         label(partition)
     );
     error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)

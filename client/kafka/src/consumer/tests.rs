@@ -89,7 +89,7 @@ fn end_is_reported_once_and_after_the_records() {
     let taken: Vec<_> = (0..4).map(|_| reader.take(10).unwrap()).collect();
     assert_eq!(taken, [Some(2), Some(1), Some(-3), None]);
     reader.handle_response(partition_response(&[], 3));
-    assert_eq!(reader.take(10).unwrap(), None, "told before");
+    assert_eq!(reader.take(10).unwrap(), None, "already reported");
     reader.handle_response(partition_response(&[batch(3, &["d"])], 5));
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
@@ -108,7 +108,7 @@ fn partition_with_a_full_buffer_is_not_fetched() {
     let mut reader = Reader::at(0);
     let bytes = batch(0, &["a", "b"]).bytes().len();
     reader.handle_response(partition_response(&[batch(0, &["a", "b"])], 9));
-    assert!(reader.assigned.is_wanted(bytes), "one answer ahead");
+    assert!(reader.assigned.is_wanted(bytes), "one response is prefetched");
     reader.handle_response(partition_response(&[batch(2, &["c", "d"])], 9));
     assert!(!reader.assigned.is_wanted(bytes));
     reader.take(1).unwrap();
@@ -158,7 +158,7 @@ fn corrupt_batch_is_refetched_and_never_skipped() {
 fn missing_offsets_are_reported_to_the_caller() {
     let mut reader = Reader::at(70);
     assert!(!reader.handle_response(error_response(1)));
-    assert!(!reader.assigned.is_wanted(100), "not before it is told");
+    assert!(!reader.assigned.is_wanted(100), "not until the error is reported");
     let error = reader.take(10).unwrap_err();
     assert_eq!((error.class, error.partition), (ErrorClass::Corrupted, Some(key())));
     assert!(
@@ -195,7 +195,7 @@ fn preferred_replica_is_used_until_it_fails() {
     reader.handle_response(error_response(1));
     assert_eq!(reader.assigned.replica(reader.now), None);
     assert_eq!(reader.take(10).unwrap(), None, "it may only have been behind");
-    assert!(reader.handle_response(error_response(6)), "somebody else leads");
+    assert!(reader.handle_response(error_response(6)), "the leader has changed");
 }
 
 #[test]

@@ -183,7 +183,7 @@ impl<T> Channel<T> {
         }
         let timed_out = self.deadline().is_some_and(|deadline| deadline <= now);
         if timed_out && self.failure.is_none() {
-            let message = format!("{} did not answer in time (request.timeout.ms)", self.parts.address);
+            let message = format!("{} did not respond in time (request.timeout.ms)", self.parts.address);
             self.fail(retry(TIMED_OUT, message));
         }
         let failure = self.failure.as_ref()?;

@@ -140,7 +140,7 @@ impl Client {
             if let Some(found) = found(&mut self.brokers, event) {
                 return found;
             }
-            assert!(start.elapsed() < Duration::from_secs(20), "nobody has woken the client");
+            assert!(start.elapsed() < Duration::from_secs(20), "the client was not woken");
             if idle {
                 std::thread::park_timeout(Duration::from_secs(20));
             }

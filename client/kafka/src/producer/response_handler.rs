@@ -131,7 +131,7 @@ impl NativeProducer {
                 self.accumulator.discard();
             }
             None => {
-                let message = "the producer's epoch is not valid any more".into();
+                let message = "the producer's epoch is no longer valid".into();
                 self.failed
                     .get_or_insert(error(ErrorClass::AbortTransaction, 47, message, None));
             }

@@ -151,7 +151,7 @@ impl RdConsumer {
         let times = corrupt
             .filter(|(at, _)| *at == offset)
             .map_or(1, |(_, times)| times + 1);
-        let what = format!("the batch at offset {offset} of the partition is damaged");
+        let what = format!("the batch at offset {offset} of the partition is corrupt");
         let error = cluster_error(Call::Fetch, error, &what, Some(partition.clone()));
         if times >= MAX_ATTEMPTS {
             return Err(error);

@@ -103,7 +103,7 @@ mod tests {
             });
             assert!(result.is_none());
         }
-        assert_eq!(begun, 1, "it is asked about, not made again");
+        assert_eq!(begun, 1, "the call is polled, not repeated");
     }
 
     #[test]

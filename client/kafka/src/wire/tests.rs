@@ -104,7 +104,7 @@ fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(start.elapsed() < Duration::from_secs(20), "no answer");
+        assert!(start.elapsed() < Duration::from_secs(20), "no response");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
@@ -143,7 +143,7 @@ fn lost_connection_is_distinguished_from_a_failed_connect() {
         .and_then(|listener| listener.local_addr())
         .expect("a port")
         .port();
-    let error = heartbeat(&mut group(closed)).expect_err("nobody there");
+    let error = heartbeat(&mut group(closed)).expect_err("the port is closed");
     assert_eq!((error.class, error.code), (ErrorClass::Retry, NOT_SENT), "{error}");
     assert!(error.message.contains(&closed.to_string()), "{error}");
 }

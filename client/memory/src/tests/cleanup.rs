@@ -30,7 +30,7 @@ fn compaction_keeps_the_last_record_of_each_key_with_its_offset() {
     assert_eq!(seen(&world), expected);
     send(&mut *producer, "d", Some("1"), 0);
     producer.serve().unwrap();
-    assert_eq!(seen(&world).last(), Some(&row(6, "d", Some("1"))), "offsets go on");
+    assert_eq!(seen(&world).last(), Some(&row(6, "d", Some("1"))), "offsets continue");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn compaction_keeps_open_transactions_and_removes_aborted_ones() {
     assert_eq!(
         world.read(Isolation::ReadUncommitted).len(),
         1,
-        "the aborted record is gone for everybody"
+        "the aborted record is removed for read_uncommitted too"
     );
     producer.begin_transaction().unwrap();
     send(&mut *producer, "a", Some("2"), 0);

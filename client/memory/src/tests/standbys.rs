@@ -87,7 +87,7 @@ fn a_standby_becomes_active_in_two_steps() {
     assert_eq!(b.partitions(), (vec![1], vec![0]));
     a.leave();
     b.heartbeat();
-    assert_eq!(b.partitions(), (vec![1], vec![]), "first the standby is given back");
+    assert_eq!(b.partitions(), (vec![1], vec![]), "the standby is revoked first");
     b.heartbeat();
     assert_eq!(b.partitions(), (vec![0, 1], vec![]));
 }

@@ -39,7 +39,7 @@ fn transaction_is_aborted_exactly_at_its_timeout() {
 fn a_committed_reader_is_woken_by_the_marker_and_an_uncommitted_one_by_the_record() {
     let world = World::with_topic(1, &[]);
     let mut committed = world.consumer(Isolation::ReadCommitted);
-    assert_eq!(world.wakes(), 1, "what is there already is news too");
+    assert_eq!(world.wakes(), 1, "assigning wakes the consumer");
     assert!(drain(&mut *committed).is_empty());
     let mut producer = world.producer(Some("id"));
     producer.begin_transaction().unwrap();
@@ -59,7 +59,7 @@ fn a_committed_reader_is_woken_by_the_marker_and_an_uncommitted_one_by_the_recor
     assert_eq!(world.wakes(), 4);
     drop(uncommitted);
     assert!(matches!(producer.poll_abort(), Ok(Step::Done(()))));
-    assert_eq!(world.wakes(), 4, "who is gone is not woken");
+    assert_eq!(world.wakes(), 4, "a dropped consumer is not woken");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
         });
         match group.poll().unwrap().1 {
             Ok(GroupResponse::FetchOffsets(found)) => Ok(found.first().map(|o| o.offset)),
-            Ok(_) => panic!("another answer"),
+            Ok(_) => panic!("unexpected response"),
             Err(error) => Err((error.class, error.code)),
         }
     };
@@ -174,7 +174,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     world.cluster.apply(add).unwrap();
     assert_eq!(produce(0, 0), Ok(0));
     assert_eq!(produce(0, 2), Ok(2));
-    assert_eq!(produce(0, 0), Ok(0), "the answer was lost, the batch was not");
+    assert_eq!(produce(0, 0), Ok(0), "a retry returns the original offset");
     assert_eq!(produce(0, 6), Err((ErrorClass::AbortTransaction, 45)));
     assert_eq!(produce(0, 4), Ok(4), "a gap does not harm the partition");
     let successor = world.cluster.apply(init()).unwrap();

@@ -120,7 +120,7 @@ impl<'a> Scram<'a> {
         let (nonce, salt, iterations) = (get("r")?, get("s")?, get("i")?);
         // The challenge must extend the client's nonce, or it could belong to another exchange.
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err("a challenge that does not continue our nonce".into());
+            return Err("a challenge that does not extend the client nonce".into());
         }
         let salt = BASE64.decode(salt).map_err(|_| "a salt that cannot be read")?;
         let iterations: u32 = iterations.parse().map_err(|_| "an invalid number of iterations")?;

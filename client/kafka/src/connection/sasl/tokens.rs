@@ -68,7 +68,7 @@ impl Tokens {
         let pending = state.pending.get_or_insert_with(|| spawn_provider(&self.source));
         let result = timeout(PROVIDER_TIMEOUT, pending)
             .await
-            .map_err(|_| format!("no answer within {PROVIDER_TIMEOUT:?}"))?;
+            .map_err(|_| format!("no response within {PROVIDER_TIMEOUT:?}"))?;
         state.pending = None;
         let token = result.map_err(|_| "the token provider panicked")??;
         let lifetime = token.expires.duration_since(SystemTime::now()).unwrap_or_default();

@@ -31,11 +31,11 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
         }
         if body.contains("Proc-Type:") {
             return Err(format!(
-                "a {label} that is encrypted in an old way; `openssl pkcs8 -topk8 -in OLD -out NEW` converts it"
+                "a {label} that uses legacy encryption; `openssl pkcs8 -topk8 -in OLD -out NEW` converts it"
             ));
         }
         let body: String = body.split_whitespace().collect();
-        let der = LENIENT.decode(body).map_err(|_| format!("a {label} that is damaged"))?;
+        let der = LENIENT.decode(body).map_err(|_| format!("a {label} that is corrupt"))?;
         found.push(Block { label, der });
     }
     Ok(found)

@@ -97,7 +97,7 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     harness.commit(1);
     assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.send_due(IN_FLIGHT), None);
-    assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are not answered");
+    assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are in flight");
     // The previous transaction is still being completed.
     assert_eq!(harness.code(Call::CommitOffsets, 51), None);
     assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
@@ -136,7 +136,7 @@ fn abort_distinguishes_a_timeout_from_fencing() {
         let mut harness = Harness::new(true);
         harness.transaction.sends();
         harness.transaction.decide();
-        assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still on their way");
+        assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still in flight");
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
         assert!(!harness.transaction.commits());
         // The fencing producer's transaction is being completed.
@@ -247,6 +247,6 @@ fn fenced_member_can_abort_and_stale_responses_are_ignored() {
     assert_eq!(
         harness.send_due(ACKNOWLEDGED),
         None,
-        "its own offsets are not answered yet"
+        "its own offsets are still in flight"
     );
 }

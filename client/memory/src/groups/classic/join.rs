@@ -40,7 +40,7 @@ impl ClassicGroup {
             return Err(INVALID_SESSION_TIMEOUT.error(text));
         }
         if join.protocols.is_empty() {
-            return Err(INCONSISTENT_GROUP_PROTOCOL.error("A member has to offer a protocol."));
+            return Err(INCONSISTENT_GROUP_PROTOCOL.error("A member must offer at least one protocol."));
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl ClassicGroup {
         let member_id = &join.identity.member_id;
         self.check_capacity(member_id, context.config.max_group_size, now_ms)?;
         if !self.supports_protocol(join) {
-            let text = "The member offers no protocol that all members of the group understand.";
+            let text = "The member offers no protocol that all members of the group support.";
             return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let outcome = match &join.identity.instance_id {

@@ -13,12 +13,12 @@ fn only_the_current_generation_of_a_member_commits() {
     assert_eq!(
         commit(&world, &b.id(), generation),
         (0, 0),
-        "whoever owns the partition"
+        "partition ownership is not checked"
     );
     assert_eq!(commit(&world, &a.id(), generation - 1), (22, 22));
     assert_eq!(commit(&world, &a.id(), generation + 1), (22, 22));
     assert_eq!(commit(&world, "somebody", generation), (25, 25));
-    assert_eq!(commit(&world, "", -1), (25, 0), "in a transaction nobody is fenced");
+    assert_eq!(commit(&world, "", -1), (25, 0), "a transaction needs no identity");
     assert_eq!(world.cluster.committed_offsets("g").len(), 1);
 }
 

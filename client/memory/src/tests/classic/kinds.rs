@@ -24,7 +24,7 @@ fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
     assert_eq!(peer.join(), Some(Err(23)));
     member.leave();
     peer.name();
-    assert_eq!(joined(peer.join()).generation, 1, "it begins anew");
+    assert_eq!(joined(peer.join()).generation, 1, "generations restart");
     assert_eq!(world.cluster.committed_offsets("g").len(), 1);
     assert_eq!(commit(&world, "", -1).0, 25);
 }

@@ -32,7 +32,7 @@ fn a_member_gets_an_id_then_a_generation_then_an_assignment() {
     assert_eq!(peer.sync_as("p", assignments), synced(b"all"));
     assert_eq!(peer.heartbeat(), HEARTBEAT_OK);
     assert_eq!(peer.leave(), LEFT);
-    assert!(world.wakes() >= 6, "each answer wakes");
+    assert!(world.wakes() >= 6, "each response wakes the client");
 }
 
 #[test]
@@ -74,13 +74,17 @@ fn followers_wait_for_the_assignment_of_the_leader() {
     let world = world();
     let (mut a, mut b, mut c) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
     join_all(&mut [&mut a, &mut b, &mut c]);
-    assert_eq!(joined(b.join()).generation, 2, "the same bytes: the current generation");
+    assert_eq!(
+        joined(b.join()).generation,
+        2,
+        "same subscription: the current generation"
+    );
     assert_eq!(joined(a.join()).members.len(), 3, "the leader, too, with all members");
     assert_eq!(b.heartbeat(), HEARTBEAT_OK);
     assert_eq!(b.commit(&world), (27, 0));
     assert_eq!(b.sync(), None);
     c.protocols = offers(&["p"], b"2");
-    assert_eq!(c.join(), None, "other bytes: a new rebalance");
+    assert_eq!(c.join(), None, "new subscription: a rebalance");
     assert_eq!(b.poll(), Some(Err(27)));
     assert_eq!(b.join(), None);
     let group = joined(a.join());
@@ -99,7 +103,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
-    assert_eq!(joined(b.join()).generation, 2, "the same bytes: nothing happens");
+    assert_eq!(joined(b.join()).generation, 2, "same subscription: no rebalance");
     assert_eq!((a.heartbeat(), b.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
     assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "as often as asked");
     assert_eq!((a.commit(&world), b.commit(&world)), ((0, 0), (0, 0)));
@@ -110,7 +114,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     assert_eq!(a.sync_as("p", assignments), synced(b""));
     assert_eq!(b.sync(), synced(b"b"));
     b.protocols = offers(&["p"], b"2");
-    assert_eq!(b.join(), None, "and so do other bytes");
+    assert_eq!(b.join(), None, "so does a new subscription");
     assert_eq!(a.heartbeat(), Some(Err(27)));
 }
 

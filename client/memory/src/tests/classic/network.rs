@@ -38,7 +38,7 @@ impl Network for Held {
 
 impl Held {
     fn next(&self) -> (Connection, Box<dyn Message>) {
-        self.0.lock().unwrap().pop_front().expect("nothing is under way")
+        self.0.lock().unwrap().pop_front().expect("no message is in flight")
     }
 
     /// Delivers the next request and its response.
@@ -73,7 +73,7 @@ fn delayed_response_is_a_separate_message() {
     let wakes = world.wakes();
     joined(near.join());
     assert!(world.wakes() > wakes);
-    assert_eq!(far.poll(), None, "the answer sets out");
+    assert_eq!(far.poll(), None, "the response is in flight");
     network.pass();
     assert_eq!(far.joined().generation, 2);
     near.sync();

@@ -48,7 +48,7 @@ fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     world.clock.advance(1);
     let wakes = world.wakes();
     world.cluster.run_timers();
-    assert_eq!(world.wakes(), wakes + 1, "time alone wakes who waits");
+    assert_eq!(world.wakes(), wakes + 1, "the timer wakes the waiting member");
     assert_eq!(a.joined().members.len(), 1);
     assert_eq!(forgetful.join(), Some(Err(25)));
 }
@@ -88,7 +88,7 @@ fn join_on_a_new_connection_replaces_the_pending_one() {
         client: forgotten,
         ..Peer::new(&world)
     };
-    assert_eq!(forgotten.poll(), Some(Err(-185)), "no answer in time");
+    assert_eq!(forgotten.poll(), Some(Err(-185)), "the first request times out");
     joined(b.join());
     a.joined();
 }
@@ -127,7 +127,7 @@ fn leave_cancels_a_pending_join() {
     b.protocols = super::offers(&["p"], b"2");
     assert_eq!(b.join(), None);
     assert_eq!(b.leave(), LEFT);
-    assert_eq!(b.poll(), None, "the join is not answered any more");
+    assert_eq!(b.poll(), None, "the join was cancelled");
     assert_eq!(joined(a.join()).members.len(), 1);
 }
 

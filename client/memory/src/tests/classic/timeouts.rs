@@ -24,7 +24,7 @@ fn initial_delay_is_extended_when_another_member_joins() {
     world.clock.advance(2_999);
     assert_eq!((a.poll(), b.join()), (None, None));
     world.clock.advance(1);
-    assert_eq!(a.poll(), None, "somebody has come: others may");
+    assert_eq!(a.poll(), None, "a second member extends the delay");
     world.clock.advance(3_000);
     let group = a.joined();
     assert_eq!((group.generation, group.members.len(), group.leader), (1, 2, a.id()));
@@ -61,7 +61,7 @@ fn member_that_does_not_rejoin_is_removed_despite_heartbeats() {
     assert_eq!(a.join(), None);
     for _ in 0..12 {
         assert_eq!(b.heartbeat(), Some(Err(27)));
-        assert_eq!(a.poll(), None, "the largest time-out counts");
+        assert_eq!(a.poll(), None, "the largest timeout applies");
         world.clock.advance(5_000);
     }
     assert_eq!(b.heartbeat(), Some(Err(25)));
@@ -126,7 +126,7 @@ fn real_clock_fires_timeouts_without_requests() {
     assert_eq!(peer.join(), None);
     let (wakes, began) = (still.wakes(), Instant::now());
     while still.wakes() == wakes {
-        assert!(began.elapsed() < Duration::from_secs(30), "nobody is woken");
+        assert!(began.elapsed() < Duration::from_secs(30), "the member was not woken");
         std::thread::sleep(Duration::from_millis(1));
     }
     assert_eq!(peer.joined().generation, 1);
