@@ -157,6 +157,33 @@ fn a_record_cache_stays_only_before_a_topic_or_on_request() {
     assert_eq!(cached(Materialized::new().caching(true), true), (true, 1));
 }
 
+#[test]
+fn a_sum_after_suppress_is_right_or_has_a_warning() {
+    let sums = |event_time| {
+        topology(|builder, input| {
+            builder.event_time(event_time);
+            let limit = Suppressed::until_time_limit(minutes(1), BufferConfig::unbounded());
+            let groups = input.to_table().suppress(limit).group_by(|_, n| ("all".to_owned(), *n));
+            groups.reduce(|sum, n| sum + n, |sum, n| sum - n).to_stream().to("out");
+        })
+    };
+    assert!(
+        sums(EventTime::default())
+            .warnings()
+            .iter()
+            .any(|warning| warning.contains("retracts a value"))
+    );
+    let driver = TopologyTestDriver::new(&sums(EventTime::ordered())).unwrap();
+    for (amount, time) in [(5_i64, 0), (7, 2 * MINUTE), (9, 2 * MINUTE + 1)] {
+        driver.pipe_at("in", "ann".to_owned(), amount, time).unwrap();
+    }
+    driver.finish().unwrap();
+    assert_eq!(
+        driver.read::<String, i64>("out").unwrap().pop(),
+        Some(("all".to_owned(), 9))
+    );
+}
+
 mod extended {
     use super::*;
 

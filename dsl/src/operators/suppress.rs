@@ -27,7 +27,7 @@ use crate::{
         view::TableView,
     },
     topology::{
-        Builder, GraphNode, StoreBuilder, TopologyWriter,
+        Builder, EventTime, GraphNode, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
     },
 };
@@ -258,9 +258,12 @@ struct SuppressView<K, V> {
     parent: KTable<K, V>,
     store: Arc<str>,
     serdes: Option<Serdes<K, V>>,
+    /// An operator downstream depends on the old values.
+    is_retracted: Rc<Cell<bool>>,
 }
 impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {
     fn enable_old_values(&self, force: bool) -> bool {
+        self.is_retracted.update(|known| known || force);
         self.parent.view.enable_old_values(force)
     }
     fn view(&self) -> Option<View<K, V>> {
@@ -360,13 +363,16 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             wait_ms,
             bounds: suppressed.bounds,
         };
+        let is_retracted = Rc::new(Cell::new(false));
         let view = SuppressView {
+            is_retracted: is_retracted.clone(),
             parent: self.clone(),
             store: store.clone(),
             serdes: serdes.clone(),
         };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(serdes) = serdes.clone() else { return };
+            warn_of_retractions(writer, name, is_retracted.get());
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
             let built = store_builder(&store, &rule.bounds).with_keys(keys);
             writer.add_processor(name, parents, suppress_factory(store.clone(), rule.clone(), serdes));
@@ -391,6 +397,15 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     }
 }
 
+fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, is_retracted: bool) {
+    if is_retracted && writer.event_time == EventTime::default() {
+        writer.warnings.push(format!(
+            "as in Kafka Streams, {name} forwards the old value of the last suppressed update, so an aggregation or join \
+             downstream retracts a value that it never received; add `builder.event_time(EventTime::ordered());`"
+        ));
+    }
+}
+
 #[track_caller]
 fn suppress_factory<K: 'static, V: 'static>(
     store: Arc<str>,
@@ -407,6 +422,10 @@ fn suppress_factory<K: 'static, V: 'static>(
     };
     timing.of(factory(move |scope| {
         let buffer = getter::suppress(scope, &store)?;
+        // Kafka Streams forwards the old value of the last update, which no operator downstream has seen.
+        if scope.context().time.exact.get() {
+            buffer.evict_prior_values();
+        }
         let logged = buffer.clone();
         let node = scope.name().clone();
         scope.on_flush(move |_| logged.log_changes().map_err(|e| faults::store(&node, e)));

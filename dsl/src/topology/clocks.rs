@@ -9,7 +9,7 @@ use super::{
     holding::beyond,
     node::{Node, NodeKind, Role},
     ordering::OrderPlan,
-    time_flow::{Flow, Flows, timing},
+    time_flow::{Flow, Flows, parts, timing},
 };
 
 /// How time reaches one operator.
@@ -45,12 +45,6 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
         .filter(|site| site.store.ttl.is_none_or(|ttl| !ttl.by_clock));
     found.extend(by_event_time.map(|site| site.owner));
     found
-}
-
-/// Returns the nodes that share a clock with this one: the sides of a join or the parts of a cogroup.
-fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
-    let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-    (0..nodes.len()).filter(move |n| *n == index || (store(index).is_some() && store(*n) == store(index)))
 }
 
 fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {

@@ -40,6 +40,22 @@ pub(super) fn timing(node: &Node) -> Option<&Timing> {
     }
 }
 
+/// Returns the nodes that share a clock with this one, including itself: the sides of a join or the parts of a cogroup.
+pub(super) fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+    let (own, store) = (&nodes[index], |node| timing(node).map(|timing| &timing.store));
+    let is_part = move |other: &Node| match store(own) {
+        Some(clock) => timing(other).is_some_and(|timing| timing.store == *clock),
+        // Without windows, the parts of a cogroup have only their store and their output in common.
+        None => {
+            !own.stores.is_empty()
+                && other.stores == own.stores
+                && !own.children.is_empty()
+                && other.children == own.children
+        }
+    };
+    (0..nodes.len()).filter(move |n| *n == index || is_part(&nodes[*n]))
+}
+
 /// The topics that a node reads or writes.
 fn topics(node: &Node) -> Vec<TopicRef> {
     match &node.kind {
@@ -221,8 +237,7 @@ fn schedule(
     (index, part): (usize, usize),
 ) -> Option<Scheduled> {
     let (nodes, lane) = (&data.nodes, data.clocks.get(&index)?.lane?);
-    let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-    let is_own = |n: &usize| *n == index || (store(index).is_some() && store(*n) == store(index));
+    let is_own = |n: &usize| parts(nodes, index).any(|part| part == *n);
     let holders = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
     let calls = holders().filter(|(_, holder)| beyond(nodes, *holder).iter().any(is_own));
     let in_task = holders().filter(|(_, holder)| reachable(*holder, |n| nodes[n].children.clone()).iter().any(is_own));

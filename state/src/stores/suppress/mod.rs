@@ -111,6 +111,7 @@ impl Unlogged {
 pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
+    evicts_prior: Cell<bool>,
     /// No row's key is below. Rows of one time may be many: those that have left are not passed over again.
     from: RefCell<Vec<u8>>,
     unlogged: RefCell<Unlogged>,
@@ -127,6 +128,7 @@ impl SuppressBuffer {
         Self {
             core,
             counted: Cell::new(None),
+            evicts_prior: Cell::new(false),
             from: RefCell::default(),
             unlogged: RefCell::default(),
             sources: RefCell::default(),
@@ -305,7 +307,11 @@ impl SuppressBuffer {
             f(Evicted {
                 key,
                 new: value.values.new,
-                old: value.values.old,
+                old: if self.evicts_prior.get() {
+                    value.values.prior
+                } else {
+                    value.values.old
+                },
                 context: &RecordContext {
                     source,
                     ..value.origin.context()
@@ -314,6 +320,12 @@ impl SuppressBuffer {
             self.remove(key, &first.key, value.size(key))?;
             page.pop_front();
         }
+    }
+
+    /// Makes [`Evicted::old`] the value before the first buffered update, which is the last that was evicted.
+    #[doc(hidden)]
+    pub fn evict_prior_values(&self) {
+        self.evicts_prior.set(true);
     }
 
     /// Returns a lower bound for the times of the buffered updates, or `i64::MAX`.
