@@ -1,4 +1,4 @@
-//! What a record costs inside a task: operator hops, and a count through the overlay, in the driver without a cluster.
+//! Measures the per-record cost of operator hops and of a count, in the test driver.
 #![allow(missing_docs, clippy::unwrap_used, reason = "a benchmark")]
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};

@@ -1,4 +1,4 @@
-//! What a record costs in each format: written, and read again, with the schema known.
+//! Measures serialization and deserialization in each format, with the schema cached.
 #![allow(missing_docs, clippy::unwrap_used, reason = "a benchmark")]
 
 use apache_avro::AvroSchema;

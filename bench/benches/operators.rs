@@ -1,8 +1,7 @@
-//! What each kind of operator costs per record, in the driver without a cluster; with state in memory and in RocksDB, for 10,
-//! 10 k and 1 M keys. The keys come in an order without locality, after each of them has come once.
+//! Measures the per-record cost of each operator in the test driver, with state in memory and in RocksDB, for 10, 10 k
+//! and 1 M keys. Each key is written once beforehand, and keys then arrive without locality.
 //!
-//! Measured is the CPU time of the thread, so that others on the machine do not count; what RocksDB does on threads of its
-//! own does not either.
+//! The measure is the thread's CPU time, which excludes other load on the machine and RocksDB's background threads.
 #![allow(missing_docs, clippy::unwrap_used, reason = "a benchmark")]
 
 use std::cell::{Cell, OnceCell};
@@ -14,9 +13,9 @@ use millstream::state::{Headers as RecordHeaders, StateEngine};
 use millstream::testing::TopologyTestDriver;
 use rustix::time::{ClockId, clock_gettime};
 
-/// As many as the driver commits at once, so that each iteration has one commit.
+/// The driver's commit size, so that each iteration has one commit.
 const RECORDS: u64 = 1 << 16;
-/// Of the wall clock: results without a partner, and of windows that close, go out once a second.
+/// The simulated wall-clock rate. Unmatched join results and closed windows are emitted once a second.
 const RECORDS_PER_SECOND: u64 = 10_000;
 const KEYS: [u64; 3] = [10, 10_000, 1_000_000];
 
@@ -60,13 +59,13 @@ struct Operator {
     name: &'static str,
     /// Records go to these in turn.
     topics: &'static [&'static str],
-    /// Made for that many keys: windows are as long as it takes for keys to come again.
+    /// Builds the topology for a key count. Windows are as long as it takes for a key to recur.
     make: fn(&StreamsBuilder, u64),
     /// Microseconds of event time between records.
     step_us: u64,
-    /// Rows of the table `rows`, which are there before.
+    /// Whether the table `rows` is loaded beforehand.
     rows: bool,
-    /// With all rewrites of the topology.
+    /// Whether all topology optimisations are enabled.
     optimized: bool,
 }
 
@@ -337,18 +336,18 @@ impl Operator {
     }
 }
 
-/// Records without end: keys in an order without locality, time that goes on.
+/// An endless input with increasing timestamps and keys without locality.
 struct Feed<'a> {
     driver: TopologyTestDriver,
     operator: &'a Operator,
     keys: u64,
     next: Cell<u64>,
     headers: RecordHeaders,
-    /// Where its state is, on disk.
+    /// The state directory, if state is on disk.
     _dir: Option<tempfile::TempDir>,
 }
 
-/// Where state is.
+/// The state backend.
 #[derive(Clone, Copy)]
 enum Engine {
     Stateless,
@@ -367,7 +366,6 @@ impl Engine {
 }
 
 impl<'a> Feed<'a> {
-    /// Made for that many keys.
     fn new(operator: &'a Operator, engine: Engine, keys: u64) -> Self {
         let builder = StreamsBuilder::with_config(TopologyConfig {
             optimizations: if operator.optimized {
@@ -405,7 +403,7 @@ impl<'a> Feed<'a> {
         for _ in 0..records {
             let n = self.next.replace(self.next.get() + 1);
             let topic = topics[(n % topics.len() as u64) as usize];
-            // A step that has no divisor in common with the number of keys visits all of them.
+            // A step that is coprime with the key count visits every key.
             let turn = n / topics.len() as u64;
             write_key(turn.wrapping_mul(7_368_787) % self.keys, &mut key);
             let time = i64::try_from(n * self.operator.step_us / 1_000).unwrap();
@@ -425,7 +423,7 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// `k` and eight digits, without the machinery of formatting: that would be a twentieth of what is measured.
+/// Writes `k` and eight digits without `format!`, which would be 5 % of the measured time.
 fn write_key(n: u64, key: &mut String) {
     key.clear();
     key.push('k');

@@ -1,4 +1,4 @@
-//! What a store costs without anything around it: reads, writes, commits, windows, and the codecs of keys and values.
+//! Measures stores in isolation: reads, writes, commits, windows, and key and value codecs.
 #![allow(missing_docs, clippy::unwrap_used, reason = "a benchmark")]
 
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ fn spec(kind: StoreKind) -> StoreSpec {
 }
 
 fn key(n: u64) -> [u8; 16] {
-    // Neighbours in time are no neighbours in the key space.
+    // Scatters consecutive numbers across the key space.
     (u128::from(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) << 64 | u128::from(n)).to_be_bytes()
 }
 
@@ -142,7 +142,7 @@ fn commit(c: &mut Criterion) {
     group.finish();
 }
 
-/// Tasks of one process share its memory: a row costs the same, whatever their number.
+/// Tasks share the memory of their process, so the cost of a row should not depend on their number.
 fn tasks(c: &mut Criterion) {
     let mut group = c.benchmark_group("tasks");
     group.throughput(Throughput::Elements(OPERATIONS));

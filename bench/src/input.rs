@@ -1,4 +1,4 @@
-//! What the programs read, and with which client.
+//! The input of the benchmark programs and the choice of client.
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -9,7 +9,7 @@ use crate::BoxError;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A client of records, as on the command line.
+/// The Kafka client to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Choice {
     /// Millstream's own.
@@ -27,7 +27,7 @@ impl From<Choice> for Client {
     }
 }
 
-/// The partitions of some topics, and how many records they have.
+/// Returns the partitions of these topics and their record count.
 pub fn extent(cluster: &impl Cluster, topics: &[String]) -> Result<(Vec<TopicPartition>, u64), BoxError> {
     let mut admin = cluster.admin("bench")?;
     let counts = admin.partition_counts(topics, LIMIT)?;

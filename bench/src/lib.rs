@@ -1,8 +1,8 @@
-//! Benchmarks: the workloads of the Java peer on Millstream, and what their programs measure.
+//! The Java peer's workloads on Millstream, and the measurements of the benchmark programs.
 pub mod input;
 pub mod measure;
 pub mod transform;
 pub mod workload;
 
-/// Error of a benchmark: something to print.
+/// An error that is only printed.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

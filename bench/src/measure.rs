@@ -1,4 +1,4 @@
-//! Readings of the machine, equal to those of the Java peer: CPU of whole processes, memory, and rates between two readings.
+//! Measures process CPU time, memory and rates in the same way as the Java peer.
 use std::fs;
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use crate::BoxError;
 /// `USER_HZ`, the unit of `/proc/PID/stat` on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// One moment.
+/// A sample of the clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
     at: Instant,
@@ -18,7 +18,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Now.
+    /// Takes a sample.
     pub fn take() -> Result<Self, BoxError> {
         let broker = std::env::var("BROKER_PID").ok().filter(|pid| !pid.is_empty());
         Ok(Self {
@@ -46,7 +46,7 @@ pub fn process_cpu_s(pid: &str) -> Result<f64, BoxError> {
     Ok((field(11)? + field(12)?) / TICKS_PER_SECOND)
 }
 
-/// The fields behind the name, which may contain spaces.
+/// Returns the fields after the process name, which may contain spaces.
 fn stat(pid: &str) -> Result<Vec<String>, BoxError> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, fields) = text.rsplit_once(')').ok_or("no name in /proc")?;
@@ -72,7 +72,7 @@ pub fn status_mib(field: &str) -> Result<f64, BoxError> {
     Ok(kib / 1024.0)
 }
 
-/// The line that a program prints.
+/// The results that a program prints as one JSON line.
 #[derive(Debug, Default)]
 pub struct Figures(Map<String, Value>);
 
@@ -108,7 +108,7 @@ impl Figures {
         }
     }
 
-    /// Prints the line, with the most memory that this process has had.
+    /// Prints the line, including the peak memory of this process.
     #[expect(clippy::print_stdout, reason = "the output of the programs")]
     pub fn print(mut self) -> Result<(), BoxError> {
         self.number("peak_rss_mib", status_mib("VmHWM")?);
@@ -116,13 +116,13 @@ impl Figures {
         Ok(())
     }
 
-    /// The line.
+    /// Returns the JSON line.
     pub fn line(self) -> String {
         Value::Object(self.0).to_string()
     }
 }
 
-/// What reading back the state took.
+/// Measures state restoration.
 #[derive(Debug)]
 pub struct Restoration {
     records: u64,
@@ -131,7 +131,7 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    /// Before anything is read.
+    /// Starts before any record is restored.
     pub fn start() -> Result<Self, BoxError> {
         Ok(Self {
             records: 0,
@@ -140,7 +140,7 @@ impl Restoration {
         })
     }
 
-    /// So many records have been read back.
+    /// Reports the number of records restored so far.
     pub fn see(&mut self, records: u64) -> Result<(), BoxError> {
         if records == 0 {
             self.before = Reading::take()?;
@@ -151,7 +151,7 @@ impl Restoration {
         Ok(())
     }
 
-    /// The figures under the names that the peer gives them.
+    /// Adds the results under the peer's field names.
     pub fn put(&self, figures: &mut Figures) {
         figures.put("restored_records", self.records);
         if let Some(after) = &self.after {
@@ -160,7 +160,7 @@ impl Restoration {
     }
 }
 
-/// Takes the readings on the way: at the first record, at half, at the last one.
+/// Takes readings at the first record, halfway and at the last record.
 #[derive(Debug)]
 pub struct Stopwatch {
     total: u64,
@@ -171,7 +171,7 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// From RUNNING on, for so many records.
+    /// Starts when the application is RUNNING, for `total` records.
     pub fn start(total: u64) -> Result<Self, BoxError> {
         Ok(Self {
             total,
@@ -182,7 +182,7 @@ impl Stopwatch {
         })
     }
 
-    /// So many are processed; false when it was the last.
+    /// Reports the number of processed records. Returns `false` once all are processed.
     pub fn goes_on(&mut self, done: u64) -> Result<bool, BoxError> {
         if self.first.is_none() && done > 0 {
             self.first = Some((done, Reading::take()?));
@@ -196,7 +196,7 @@ impl Stopwatch {
         Ok(done < self.total)
     }
 
-    /// After the final commit and close.
+    /// Adds the results, after the final commit and close.
     pub fn finish(&self, figures: &mut Figures) -> Result<(), BoxError> {
         let closed = Reading::take()?;
         let (Some((first, at_first)), Some((half, at_half)), Some((last, at_last))) =
@@ -221,7 +221,7 @@ mod tests {
     fn busy_time_is_seen_and_the_process_has_memory_and_an_age() {
         let from = Reading::take().unwrap().own_cpu_s;
         let start = Instant::now();
-        // Others may have the processor for most of the time.
+        // Other processes may be using the CPU most of the time.
         while Reading::take().unwrap().own_cpu_s < from + 0.05 || start.elapsed().as_millis() < 100 {
             assert!(start.elapsed().as_secs() < 60, "no time was seen");
         }

@@ -1,7 +1,7 @@
-//! What `relay` does with a value, and nothing else: the same function for Millstream and for the bare loop.
+//! The value transformation of `relay`, shared by Millstream and the bare loop.
 use std::fmt::Write as _;
 
-/// What is in front of the number between the first and the second comma, the number, and what is behind it.
+/// Splits a value around the number between its first and second commas.
 fn parts(value: &str) -> Option<(&str, i32, &str)> {
     let commas = value.bytes().enumerate().filter(|(_, byte)| *byte == b',');
     let mut commas = commas.map(|(at, _)| at);
@@ -9,7 +9,7 @@ fn parts(value: &str) -> Option<(&str, i32, &str)> {
     Some((value.get(..from)?, value.get(from..to)?.parse().ok()?, value.get(to..)?))
 }
 
-/// Whether the record goes on.
+/// Returns whether the record passes the filter.
 pub fn passes(value: &str) -> bool {
     parts(value).is_some_and(|(_, amount, _)| amount % 10 != 0)
 }
@@ -19,7 +19,7 @@ pub fn triple(value: &str) -> String {
     let Some((before, amount, behind)) = parts(value) else {
         return String::new();
     };
-    // A digit more at most; as Java does it, the text is allocated once.
+    // The result has at most one more digit, so it is allocated once, as in Java.
     let mut tripled = String::with_capacity(value.len() + 1);
     tripled.push_str(before);
     // Writing to a string does not fail.

@@ -1,11 +1,11 @@
-//! The workloads: names of topics as the peer has them, and our topologies.
+//! The workloads' topologies, on the same topics as the Java peer.
 use std::time::Duration;
 
 use millstream::prelude::*;
 
 use crate::transform::{passes, triple};
 
-/// What is measured.
+/// A benchmark workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
     /// Filter and map, no state.
@@ -14,15 +14,15 @@ pub enum Workload {
     Count,
     /// Count per key and ten seconds.
     WindowedCount,
-    /// Each record with the row of its key.
+    /// Joins each record with the table row of its key.
     StreamTableJoin,
     /// Pairs of two streams within five seconds.
     StreamStreamJoin,
-    /// Each record as it is.
+    /// Forwards each record unchanged.
     Latency,
 }
 
-/// A workload on topics whose names begin with its name, or with another one.
+/// A workload and the prefix of its topics.
 #[derive(Clone, Debug)]
 pub struct DataSet {
     workload: Workload,
@@ -30,7 +30,7 @@ pub struct DataSet {
 }
 
 impl Workload {
-    /// As on the command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Relay => "relay",
@@ -44,7 +44,7 @@ impl Workload {
 }
 
 impl DataSet {
-    /// The workload on the topics of this name, or of its own.
+    /// Uses `name` as the topic prefix, or by default the workload's name.
     pub fn new(workload: Workload, name: Option<&str>) -> Self {
         Self {
             workload,
@@ -52,7 +52,7 @@ impl DataSet {
         }
     }
 
-    /// What its topics begin with.
+    /// Returns the topic prefix.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -61,7 +61,7 @@ impl DataSet {
         format!("{}-{role}", self.name)
     }
 
-    /// Topics that the peer has filled.
+    /// Returns the input topics, which the peer has filled.
     pub fn inputs(&self) -> Vec<String> {
         let roles: &[&str] = match self.workload {
             Workload::StreamTableJoin => &["in", "table"],
@@ -109,7 +109,7 @@ impl DataSet {
     }
 }
 
-/// What a join makes of two values.
+/// Joins two values.
 fn pair(left: &str, right: &str) -> String {
     [left, "|", right].concat()
 }

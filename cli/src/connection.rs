@@ -1,4 +1,4 @@
-//! Which cluster, and how to reach it? The settings of the application say so: flags, over the environment, over a file.
+//! Cluster connection settings. Flags override the environment, which overrides the configuration file.
 use std::path::PathBuf;
 
 use clap::Args;
@@ -6,7 +6,7 @@ use millstream::{cluster::kafka::KafkaCluster, config::StreamsConfig};
 
 use crate::failure::{Exit, Failure, Result};
 
-/// In front of the names of environment variables, as in applications.
+/// The prefix of environment variables, as in applications.
 const PREFIX: &str = "MILLSTREAM_";
 
 /// Connection settings, the same as an application's.
@@ -24,10 +24,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Reads the settings; connects when something is asked.
+    /// Reads the settings and creates a client, which connects on its first request.
     ///
     /// # Errors
-    /// `Usage` for what cannot be read or is not known. No message has the value of a property.
+    /// Fails with `Usage` if a setting is unreadable or unknown. No message contains a property's value.
     pub fn open(&self) -> Result<KafkaCluster> {
         let wrong = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
         let mut config = match &self.properties {
@@ -49,7 +49,7 @@ impl Connection {
     }
 }
 
-/// Never names what was given: it may be a password.
+/// The error never quotes the input, which may be a password.
 fn pair(text: &str) -> Result<(&str, &str)> {
     let wrong = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
     let (key, value) = text

@@ -1,4 +1,4 @@
-//! What is an application made of, and who runs it?
+//! The `describe` command, which shows an application's group, members and topics.
 use std::collections::BTreeMap;
 
 use millstream::cluster::{Cluster, GroupKind, GroupMember, SubtopologyDescription, TaskId};
@@ -12,12 +12,12 @@ use crate::{
     terminal::{Terminal, row, table},
 };
 
-/// Everything that is shown.
+/// The data to display.
 struct Found {
     name: String,
     application: Application,
     positions: Vec<Position>,
-    /// What each of its topics is to it, and how many partitions it has; None: it does not exist.
+    /// The role and partition count of each topic. The count is `None` if the topic does not exist.
     topics: BTreeMap<String, (&'static str, Option<i32>)>,
 }
 

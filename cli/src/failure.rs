@@ -5,7 +5,7 @@ use millstream::cluster::{ClusterError, ErrorClass};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Failure>;
 
-/// How a command ended; its number is the exit code of the program.
+/// The outcome of a command. Its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
@@ -42,7 +42,7 @@ impl Failure {
         Self { exit, message }
     }
 
-    /// The same, with what was being done in front.
+    /// Prefixes the message with the operation that failed.
     pub(crate) fn during(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
         self
@@ -62,12 +62,12 @@ impl From<ClusterError> for Failure {
         let (exit, advice) = match error.code {
             // TOPIC_, GROUP_, CLUSTER_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             29 | 30 | 31 | 53 => (Exit::Forbidden, "have the missing ACL granted to this principal"),
-            // Not logged in, no TLS.
+            // Authentication or TLS failed.
             -169 | -181 => (
                 Exit::Unreachable,
                 "check the security settings (--property, --properties)",
             ),
-            // No connection, connection lost, no answer.
+            // The connection failed, was lost or timed out.
             -187 | -195 | -185 => (Exit::Unreachable, "check --bootstrap and the network"),
             _ if error.is_unknown_topic() => (Exit::Missing, "check the name and --bootstrap"),
             _ if error.class == ErrorClass::Retry => (Exit::Unreachable, "try again in a moment"),
@@ -78,7 +78,7 @@ impl From<ClusterError> for Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// Of the output. Who has closed it has seen enough.
+    /// Converts an output error. A closed pipe means that the reader has finished.
     fn from(error: io::Error) -> Self {
         let exit = match error.kind() {
             io::ErrorKind::BrokenPipe => Exit::Done,

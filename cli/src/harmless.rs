@@ -1,7 +1,7 @@
-//! How is text of unknown origin shown without misusing the terminal?
+//! Escapes untrusted text for display in a terminal.
 use std::fmt::Write as _;
 
-/// Text with everything that is not to be seen (escape codes, changes of direction) written out.
+/// Escapes invisible characters, such as control codes and bidirectional overrides.
 pub(crate) fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
@@ -13,7 +13,7 @@ pub(crate) fn harmless(text: &str) -> String {
     shown
 }
 
-/// Bytes as text where they are text, otherwise as hexadecimal digits.
+/// Formats bytes as text if possible, otherwise as hexadecimal.
 pub(crate) fn bytes(bytes: Option<&[u8]>) -> String {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => "null".to_owned(),
@@ -29,7 +29,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// JSON that is as harmless: what it contains of such characters stands in strings, where a number may stand for each.
+/// Formats JSON with the same characters escaped. They occur only in strings, where `\u` escapes preserve the value.
 pub(crate) fn json(value: &serde_json::Value) -> String {
     let mut shown = String::new();
     for c in value.to_string().chars() {

@@ -55,7 +55,7 @@ impl Invocation {
     /// Parses a command line whose first word is the name of the program.
     ///
     /// # Errors
-    /// For invalid arguments, and for `--help` and `--version`.
+    /// Fails for invalid arguments, and for `--help` and `--version`.
     pub fn try_parse_from(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         let matches = Arguments::command()
             .mut_subcommand("reset", ResetOptions::augment_args)
@@ -83,7 +83,7 @@ impl Invocation {
     /// Runs the command on the cluster that the command line names.
     ///
     /// # Errors
-    /// As [`run_arguments`](crate::run_arguments).
+    /// Same as [`run_arguments`](crate::run_arguments).
     pub fn run(&self, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
         crate::connect_and_dispatch(&self.arguments, &self.options, terminal)
     }
@@ -91,7 +91,7 @@ impl Invocation {
     /// Runs the command on the given cluster.
     ///
     /// # Errors
-    /// As [`run`](crate::run).
+    /// Same as [`run`](crate::run).
     pub fn run_on(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
         crate::dispatch(cluster, &self.arguments.command, &self.options, terminal)
     }

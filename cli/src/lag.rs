@@ -1,4 +1,4 @@
-//! How much has an application still to do?
+//! The `lag` command.
 use std::{collections::BTreeMap, thread, time::Duration};
 
 use millstream::cluster::Cluster;
@@ -24,7 +24,7 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
                     || json_of(application, &positions),
                 )?;
             }
-            // Who watches wants to see the end of it, too.
+            // In watch mode, keep running until the outage ends.
             Err(failure) if watch && failure.exit == Exit::Unreachable => terminal.line(&failure.message)?,
             Err(failure) => return Err(failure),
         }
@@ -40,7 +40,7 @@ fn look(operator: &mut Operator, application: &str) -> Result<Vec<Position>> {
     operator.positions(&application)
 }
 
-/// By topic.
+/// Sums the lag by topic.
 pub(crate) fn sums(positions: &[Position]) -> BTreeMap<&str, i64> {
     let mut sums = BTreeMap::new();
     for position in positions {

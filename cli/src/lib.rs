@@ -30,7 +30,7 @@ pub use crate::{
 /// Connects to the cluster and runs the command in the arguments.
 ///
 /// # Errors
-/// As [`run`], and for settings of the connection that are wrong.
+/// Same as [`run`]. Also fails if the connection settings are invalid.
 pub fn run_arguments(arguments: &Arguments, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
     connect_and_dispatch(arguments, &Options::default(), terminal)
 }
@@ -40,7 +40,7 @@ fn connect_and_dispatch(
     options: &Options,
     terminal: &mut Terminal<'_>,
 ) -> Result<Exit, Failure> {
-    // Files need no cluster.
+    // Comparing files needs no cluster.
     if let Command::Topology(command) = &arguments.command {
         return topology::run(command, terminal);
     }

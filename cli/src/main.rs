@@ -1,4 +1,4 @@
-//! The program `millstream`: reads its arguments, and ends with the exit code of the command.
+//! The entry point of the `millstream` tool.
 use std::{
     io::{self, BufRead, IsTerminal, Write},
     process::ExitCode,

@@ -1,7 +1,7 @@
-//! Which moment do people mean: a time, or a duration back from now?
+//! Parses points in time, given as a timestamp or as a duration before now.
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since the epoch of `2026-01-31T12:00:00Z`, `2026-01-31 12:00:00` (UTC as well), or `2h 30m`, which is so long ago.
+/// Parses `2026-01-31T12:00:00Z`, `2026-01-31 12:00:00` (also UTC) or `2h 30m` (ago) into milliseconds since the epoch.
 pub(crate) fn moment(text: &str) -> Result<i64, String> {
     let time = match humantime::parse_rfc3339_weak(text) {
         Ok(time) => Some(time),
@@ -14,10 +14,10 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
     since.ok_or_else(|| "neither a time such as 2026-01-31T12:00:00Z nor a duration such as 2h".to_owned())
 }
 
-/// A time as people read it.
+/// Formats a timestamp for display.
 pub(crate) fn shown(timestamp_ms: i64) -> String {
     let since = u64::try_from(timestamp_ms).ok().map(Duration::from_millis);
-    // What lies behind the year 9999 has no such form.
+    // Times after the year 9999 cannot be formatted as dates.
     let since = since.filter(|since| since.as_secs() < 253_402_300_800);
     match since.and_then(|since| UNIX_EPOCH.checked_add(since)) {
         Some(time) => humantime::format_rfc3339_millis(time).to_string(),
@@ -25,12 +25,12 @@ pub(crate) fn shown(timestamp_ms: i64) -> String {
     }
 }
 
-/// Where an application begins to read its input again.
+/// The position from which a reset application reads its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
     /// At the first record of each partition.
     Earliest,
-    /// Behind the last one.
+    /// After the last record.
     Latest,
     /// At the first record that is not older than this, in milliseconds since the epoch.
     Since(i64),

@@ -1,4 +1,4 @@
-//! What does the cluster know of an application?
+//! Queries the cluster for an application's group, topics and offsets.
 use std::{
     collections::{BTreeMap, BTreeSet},
     thread,
@@ -12,20 +12,20 @@ use millstream::cluster::{
 
 use crate::failure::{Exit, Failure, Result};
 
-/// How long a question may take.
+/// The request timeout.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Looks at a cluster and changes it, from outside of any group.
+/// An admin client that is not a member of any group.
 pub(crate) struct Operator {
     pub(crate) admin: Box<dyn Admin>,
     pub(crate) groups: Box<dyn GroupAdmin>,
 }
 
-/// What can be seen of an application. It may be nothing.
+/// The cluster's view of an application, which may be empty.
 pub(crate) struct Application {
     pub(crate) members: Option<GroupMembers>,
-    /// Only of streams groups.
+    /// Present only for streams groups.
     pub(crate) topology: Option<TopologyDescription>,
     pub(crate) committed: BTreeMap<TopicPartition, i64>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Position {
     pub(crate) partition: TopicPartition,
     pub(crate) committed: Option<i64>,
     pub(crate) end: i64,
-    /// Offsets between the two; without a committed one, all there are.
+    /// The end offset minus the committed offset, or the length of the partition if none is committed.
     pub(crate) lag: i64,
 }
 
@@ -54,7 +54,7 @@ impl Operator {
         let start = Instant::now();
         loop {
             match self.groups.committed(group, LIMIT) {
-                // A transaction holds an offset: those of a running application last for milliseconds.
+                // An offset is pending in a transaction. Those of a running application complete within milliseconds.
                 Err(error) if error.class == ErrorClass::Retry && start.elapsed() < LIMIT => thread::sleep(PAUSE),
                 committed => return Ok(committed?),
             }
@@ -75,7 +75,7 @@ impl Operator {
         })
     }
 
-    /// The same; that there is nothing is an error.
+    /// Like `application`, but fails if it does not exist.
     pub(crate) fn existing(&mut self, name: &str) -> Result<Application> {
         let application = self.application(name)?;
         if application.members.is_none() && application.committed.is_empty() {
@@ -88,7 +88,7 @@ impl Operator {
         Ok(application)
     }
 
-    /// How far the application is in everything it reads.
+    /// Returns the application's position in each input partition.
     pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<Position>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
         let partitions = self.admin.partitions(&topics, LIMIT)?;
@@ -107,7 +107,7 @@ impl Operator {
 }
 
 impl Application {
-    /// Topics that it reads, its own repartition topics among them.
+    /// Returns the topics that it reads, including its repartition topics.
     pub(crate) fn inputs(&self) -> BTreeSet<String> {
         let committed = self.committed.keys().map(|partition| partition.topic.to_string());
         let described = self.topology.iter().flat_map(|topology| &topology.subtopologies);

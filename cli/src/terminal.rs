@@ -18,7 +18,7 @@ pub struct Terminal<'a> {
     pub out: &'a mut dyn Write,
     /// Supplies the replies to prompts; `None` in non-interactive use.
     pub answers: Option<&'a mut dyn BufRead>,
-    /// JSON instead of text, one value a line.
+    /// Whether to print JSON, one value per line, instead of text.
     pub json: bool,
     /// Whether the output is a terminal, so that the screen may be cleared and progress is shown on standard error.
     pub is_watched: bool,
@@ -35,7 +35,7 @@ impl<'a> Terminal<'a> {
         }
     }
 
-    /// Says the same in one of two ways.
+    /// Prints either the text or the JSON form.
     pub(crate) fn say(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result {
         let said = if self.json {
             harmless::json(&json()) + "\n"
@@ -46,7 +46,7 @@ impl<'a> Terminal<'a> {
         Ok(self.out.flush()?)
     }
 
-    /// A line for people only.
+    /// Prints a line, except in JSON mode.
     pub(crate) fn line(&mut self, text: &str) -> Result {
         if !self.json {
             writeln!(self.out, "{text}")?;
@@ -55,7 +55,7 @@ impl<'a> Terminal<'a> {
         Ok(())
     }
 
-    /// Goes on only if that is wanted.
+    /// Prompts for confirmation unless `yes` is set, and fails without it.
     pub(crate) fn confirm(&mut self, yes: bool) -> Result {
         if yes {
             return Ok(());
@@ -75,7 +75,7 @@ impl<'a> Terminal<'a> {
         }
     }
 
-    /// A bar on the error output, if somebody is looking there.
+    /// Returns a progress bar on standard error, hidden unless the output is a terminal.
     pub(crate) fn progress(&self, what: &'static str, length: u64) -> ProgressBar {
         if !self.is_watched {
             return ProgressBar::hidden();
@@ -89,7 +89,7 @@ impl<'a> Terminal<'a> {
     }
 }
 
-/// Columns of text; what could misuse the terminal is written out. The first row names the columns, numbers stand right.
+/// Formats an escaped table. The first row is the header, and numbers are right-aligned.
 pub(crate) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let rows: Vec<[String; N]> = rows
         .iter()
@@ -117,7 +117,6 @@ pub(crate) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-/// Cells of a row.
 pub(crate) fn row<const N: usize>(cells: [&str; N]) -> [String; N] {
     cells.map(str::to_owned)
 }

@@ -3,10 +3,10 @@
 //! - [`word_count`]: the classic, five lines of topology;
 //! - [`fraud`]: payments, customer profiles and card-present events in, fraud alerts out.
 //! - [`payment_alerts`]: rolling features, timers and async scoring in one short topology, without a program;
-//! - `decisions`: payments decided while the customer waits, by what their device and card have done, judged against the truth;
-//! - [`recommendations`]: clicks in, a list for each person out, judged by the next click.
+//! - `decisions`: real-time payment decisions from device and card history, evaluated against the injected fraud;
+//! - [`recommendations`]: a list for each user from their clicks, evaluated against the next click.
 //!
-//! A topology lies in a module of its own, so that tests drive it without a cluster.
+//! Each topology has its own module, so that tests can drive it without a cluster.
 #[cfg(feature = "schemas")]
 pub mod decisions;
 pub mod payment_alerts;

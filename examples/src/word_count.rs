@@ -1,4 +1,4 @@
-//! The classic: how often does each word occur?
+//! The classic word count.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub async fn run(arguments: &Arguments) -> Result<BTreeMap<String, i64>, BoxErro
     let lines = (0..arguments.repeat).flat_map(|_| TEXT.lines().map(|line| (None, line)));
     cluster.write(LINES, OptionSerde::new(StringSerde), StringSerde, lines)?;
     app.until_caught_up(LIMIT).await?;
-    // Each word has its newest count last.
+    // The last record of each word has its final count.
     let counts = cluster.read(COUNTS, StringSerde, I64Serde)?.into_iter().collect();
     report(&counts);
     finish(app, &arguments.common).await?;

@@ -1,18 +1,18 @@
-//! How do bytes say which schema they were written with?
+//! The wire format of schema IDs.
 //!
-//! In front of the payload: a zero and the schema's number in four bytes. Or in a header of the record, `__key_schema_id` or
-//! `__value_schema_id`: a one and the schema's identifier in sixteen bytes, which is the same in every registry.
+//! The payload is prefixed with a zero byte and a four-byte schema ID. Alternatively, the record header
+//! `__key_schema_id` or `__value_schema_id` holds the byte 1 and a 16-byte GUID, which is the same in every registry.
 use millstream::dsl::serde::SerdeError;
 
 const NUMBERED: u8 = 0;
 const UNIVERSAL: u8 = 1;
 
-/// What names a schema.
+/// A schema identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SchemaId {
-    /// In one registry.
+    /// An ID that is local to one registry.
     Number(u32),
-    /// Everywhere.
+    /// A GUID.
     Universal([u8; 16]),
 }
 
@@ -30,7 +30,7 @@ impl SchemaId {
         }
     }
 
-    /// Splits what comes behind it off.
+    /// Splits the identifier from the bytes that follow it.
     pub(crate) fn split(bytes: &[u8]) -> Result<(Self, &[u8]), SerdeError> {
         let split = match bytes.split_first() {
             Some((&NUMBERED, rest)) => rest
@@ -63,14 +63,14 @@ impl std::fmt::Display for SchemaId {
     }
 }
 
-/// Reads an identifier as a registry prints it.
+/// Parses a GUID in the registry's text form.
 pub(crate) fn universal(text: &str) -> Option<[u8; 16]> {
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     let number = u128::from_str_radix(&digits, 16).ok()?;
     (digits.len() == 32).then(|| number.to_be_bytes())
 }
 
-/// The header that says it.
+/// Returns the name of the schema ID header.
 pub(crate) fn header(is_key: bool) -> &'static str {
     if is_key { "__key_schema_id" } else { "__value_schema_id" }
 }

@@ -1,4 +1,4 @@
-//! JSON whose form a schema describes.
+//! JSON Schema serdes.
 use std::fmt;
 use std::marker::PhantomData;
 

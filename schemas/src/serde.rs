@@ -1,4 +1,4 @@
-//! The part of a serde that all languages of schemas share: which schema, under which subject, and where its number goes.
+//! The format-independent part of a serde: schema lookup, subjects and the placement of the schema ID.
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
@@ -63,7 +63,7 @@ pub trait Format: Send + Sync + 'static {
     fn write_state(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.write(writer, value, out)
     }
-    /// Appends the payload of a key. None: keys are written like values.
+    /// Appends the payload of a key. Returns `None` if keys are written like values.
     #[doc(hidden)]
     fn write_key(&self, _key: &Self::Value, _out: &mut Vec<u8>) -> Option<Result<(), SerdeError>> {
         None
@@ -88,7 +88,7 @@ pub trait Format: Send + Sync + 'static {
     }
 }
 
-/// Where the schema of a record that is written comes from.
+/// How the schema for serialization is obtained.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Registered,
@@ -102,12 +102,12 @@ enum Source {
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
     pub(crate) format: F,
-    /// None, here and in `source`: as the settings of the registry say.
+    /// `None`, here and in `source`, selects the registry's setting.
     subject: Option<SubjectName>,
     state_subject: Option<String>,
     source: Option<Source>,
     in_header: bool,
-    /// What is written to each topic, as value and as key.
+    /// The writers for each topic's values and keys.
     topics: [Targets<F::Writer>; 2],
     state: OnceLock<Arc<Target<F::Writer>>>,
     /// By schema ID, and by whether the bytes come from a topic, which may be in another context than state.
@@ -277,7 +277,7 @@ impl<F: Format> SchemaSerde<F> {
         )))
     }
 
-    /// Asks the registry. Whatever goes wrong, no record is to blame.
+    /// Looks up the schema in the registry. No error is attributed to the record.
     fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
         if source != Source::Latest {
             let writer = self.format.writer(None)?;
@@ -300,7 +300,7 @@ impl<F: Format> SchemaSerde<F> {
         }
     }
 
-    /// Registers or finds the schema of the type, after those that it refers to.
+    /// Registers or finds the type's schema, after its references.
     fn place(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
         let mut placed: Vec<Reference> = Vec::new();
         let with_places = |schema: &Schema, placed: &[Reference]| {
@@ -318,7 +318,7 @@ impl<F: Format> SchemaSerde<F> {
             let schema = with_places(schema, &placed);
             let qualified = in_context_of(subject, name);
             ask(&qualified, &schema)?;
-            // Only who looks for a schema is told its version.
+            // Only a lookup returns the version.
             let version = self
                 .registry
                 .found(&qualified, &schema, normalize)?
@@ -418,7 +418,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
 
     fn serialize_at(&self, value: &F::Value, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.target(at)?;
-        // The record may still have that of the one it was made of, which readers would believe.
+        // The record may have inherited the schema ID header of its input record, which readers would trust.
         at.headers.remove(header(at.is_key));
         if target.in_header {
             let id = target.universal.ok_or_else(|| {

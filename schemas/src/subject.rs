@@ -1,4 +1,4 @@
-//! Under which name does a registry keep the schemas of a topic?
+//! Subject name strategies.
 use millstream::dsl::serde::SerdeContext;
 
 /// The subject name strategy. The registry checks compatibility between the versions of a subject.
@@ -17,7 +17,7 @@ pub enum SubjectName {
 }
 
 impl SubjectName {
-    /// For a record of a topic.
+    /// Returns the subject for a record of a topic.
     pub(crate) fn of(&self, at: &SerdeContext<'_>, record: &str) -> String {
         match self {
             Self::Topic => format!("{}-{}", at.topic, if at.is_key { "key" } else { "value" }),

@@ -1,4 +1,4 @@
-//! Changelogs, and files of an instance, may hold anything: no decoder panics, and none believes a length.
+//! Fuzzes the decoders: changelogs and state files can hold any bytes, so none may panic or trust a length.
 
 #[path = "../../fuzz/replay.rs"]
 mod replay;
@@ -31,7 +31,7 @@ fn spec(kind: StoreKind) -> StoreSpec {
     }
 }
 
-/// Restores the bytes as key and as value, twice: the second time there are rows.
+/// Restores the bytes as a key and as a value, first into an empty store and then over existing rows.
 fn restore(kind: &StoreKind, bytes: &[u8]) {
     let specs = [spec(kind.clone())];
     let mut database = StateEngine::in_memory().open_task("0_0", &specs).unwrap();
@@ -48,7 +48,7 @@ fn restore(kind: &StoreKind, bytes: &[u8]) {
                 offset: round,
                 headers: None,
             };
-            // Malformed records are refused with an error.
+            // Malformed records are rejected with an error.
             let _refused = database.restore(StoreIndex(0), &[record], round + 1);
         }
     }
@@ -120,7 +120,7 @@ fn decoders_of_the_log_of_stream_joins_take_any_bytes() {
     let unpack = |bytes: &[u8]| unpacked(&spec(DUPLICATES), vec![(key[..].into(), bytes.into())]);
     decode_everything("log-piece", |bytes| {
         let Ok(rows) = unpack(bytes) else { return };
-        // The key of a row has its segment, but neither of both lengths.
+        // A row key includes the segment, but not the two length fields.
         let lengths = rows.iter().map(|(key, value)| key.len() + value.len());
         assert_eq!(lengths.sum::<usize>(), bytes.len());
     });
@@ -177,7 +177,7 @@ fn decoders_of_suppress_changelogs_take_any_bytes() {
 fn decoders_of_layouts_take_any_bytes() {
     decode_everything("layout", |bytes| {
         let known = Layout::of(&StoreKind::KeyValue { timestamped: true });
-        // Damage is a changed layout, never the one that was written.
+        // A corrupt layout never equals the one that was written.
         assert_eq!(Layout::read(bytes) == known, bytes == known.to_string().as_bytes());
     });
 }
@@ -189,7 +189,7 @@ fn decoders_of_the_process_identity_take_any_bytes() {
     let file = directory.path().join("kafka-streams-process-metadata");
     decode_everything("process-identity", |bytes| {
         std::fs::write(&file, bytes).unwrap();
-        // An identity, or a sentence that names the file.
+        // Either an ID or an error that names the file.
         if let Err(error) = directory.process_id() {
             assert!(error.to_string().contains("kafka-streams-process-metadata"));
         }

@@ -1,4 +1,4 @@
-//! What can go wrong with state, told apart by what to do next.
+//! State errors, classified by how to recover.
 use std::path::PathBuf;
 
 /// An error of a store or its database. Never holds keys or values.
@@ -104,7 +104,7 @@ pub enum StateError {
     },
 }
 
-/// Result of stores.
+/// The result of a store operation.
 pub type Result<T> = std::result::Result<T, StateError>;
 
 impl StateError {

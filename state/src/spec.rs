@@ -1,4 +1,4 @@
-//! What a store is: kind, back end, and where its changelog goes.
+//! Store specifications: kind, backend and changelog.
 use std::sync::Arc;
 
 use crate::{Headers, Result};
@@ -25,7 +25,7 @@ pub enum StoreKind {
         retention_ms: i64,
         /// Windows are dropped in segments of this length.
         segment_interval_ms: i64,
-        /// Several rows for one key and start, told apart by a sequence number (stream-stream joins).
+        /// Allows several rows per key and window start, distinguished by a sequence number, for stream-stream joins.
         retain_duplicates: bool,
     },
     /// Rows `key ++ end(8) ++ start(8)` -> aggregate.
@@ -44,7 +44,7 @@ pub enum StoreKind {
     },
     /// Key-value in memory holding at most `max_entries`; the least recently used is evicted (with a tombstone in the changelog).
     Lru {
-        /// Rows with timestamps, as tables have them. Kafka Streams logs no tombstone for what such a store evicts.
+        /// Rows have timestamps, as in tables. Kafka Streams logs no tombstone when such a store evicts a row.
         timestamped: bool,
         /// Capacity.
         max_entries: usize,
@@ -161,7 +161,7 @@ pub trait ChangeLogger {
 pub enum Admission {
     /// The change can be logged.
     Accepted,
-    /// The logger has written the change, because it had no other way to find out.
+    /// The logger has already written the change, because that was the only way to check it.
     Logged,
     /// The change cannot be logged, for this reason.
     Rejected(String),

@@ -1,4 +1,4 @@
-//! A put allocates the row it keeps, and nothing else.
+//! A put allocates only the row that it stores.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -18,7 +18,7 @@ fn allocations(mut one: impl FnMut(i64)) -> u64 {
     allocation_counter::measure(|| (0..1_000).for_each(&mut one)).count_total
 }
 
-/// Key, value, and what the growing maps and lists take.
+/// The key, the value and the amortised growth of the collections.
 const NEW_ROW: u64 = 2;
 const GROWTH: u64 = 60;
 

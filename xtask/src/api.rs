@@ -3,7 +3,7 @@ use crate::lean;
 use crate::paths;
 use crate::run::{self, Result, cargo_for_tests};
 
-/// What follows `millstream` in the names of the library crates.
+/// The suffixes of the library crates' names.
 const CRATES: [&str; 9] = [
     "", "_state", "_dsl", "_schemas", "_record", "_cluster", "_kafka", "_memory", "_core",
 ];

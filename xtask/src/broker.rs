@@ -1,11 +1,11 @@
-//! `cargo xtask broker start|stop`: Apache Kafka on loopback, for a person.
+//! `cargo xtask broker start|stop`: runs Apache Kafka on loopback for manual use.
 use clap::{Args, Subcommand};
 
 use crate::lean;
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result};
 
-/// What `broker` takes.
+/// Options of `broker`.
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(subcommand)]

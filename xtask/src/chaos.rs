@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: real faults against three real brokers on this machine, with a table of what came of it.
+//! `cargo xtask chaos`: injects faults into three local brokers and reports the outcomes.
 use std::path::PathBuf;
 
 use clap::Args;
@@ -6,7 +6,7 @@ use clap::Args;
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, built, cargo_for_faults};
 
-/// What `chaos` takes.
+/// Options of `chaos`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The approximate duration. Fault counts are scaled to fit, and every scenario runs.
@@ -44,7 +44,7 @@ pub(crate) struct Options {
     teeth: bool,
 }
 
-/// Where the last run of all rows is told of.
+/// The file with the results of the last full run.
 const RESULTS: &str = "integration-tests/chaos-results.md";
 
 pub(crate) fn run(options: &Options) -> Result {

@@ -1,4 +1,4 @@
-//! `cargo xtask conformance PATH...`: recorded behaviour of Kafka Streams against ours.
+//! `cargo xtask conformance PATH...`: compares Millstream with the recorded behaviour of Kafka Streams.
 use std::path::PathBuf;
 
 use clap::Args;
@@ -8,7 +8,7 @@ use crate::run::{self, Result, program_for_tests};
 /// Cases of the repository.
 pub(crate) const CASES: &str = "integration-tests/conformance/cases";
 
-/// What `conformance` takes.
+/// Options of `conformance`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Case files, folders, JSONL files.
@@ -24,7 +24,7 @@ pub(crate) fn run(options: &Options) -> Result {
     if options.print {
         command.arg("--print");
     }
-    // Paths are relative to where the person is; the program runs in the root.
+    // Paths are relative to the user's working directory, but the program runs in the repository root.
     for path in &options.paths {
         let absolute = std::env::current_dir().map_err(|e| e.to_string())?.join(path);
         command.arg(if absolute.exists() { absolute } else { path.clone() });

@@ -5,7 +5,7 @@ use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, program_for_tests};
 use crate::{lean, rocksdb};
 
-/// What `demo` takes.
+/// Options of `demo`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The example to run.
@@ -48,9 +48,9 @@ enum Store {
     Rocksdb,
 }
 
-/// An argument of the example that says where state on disk lies.
+/// The example's argument for its state directory.
 const STATE_DIR: &str = "--state-dir";
-/// An argument that the example has with the feature `http` only, which compiles more.
+/// The example has this argument only with the `http` feature, which adds compile time.
 const HTTP: &str = "--http";
 const PAYMENTS: &str = "--payments";
 
@@ -85,7 +85,7 @@ pub(crate) fn run(options: &Options) -> Result {
     run::run(program_for_tests(options.app.program())?.args(arguments))
 }
 
-/// The store may also be named among the arguments of the example, which does not know it.
+/// Also takes the store from the example's arguments, because the example itself does not accept that option.
 fn chosen(mut store: Store, arguments: &[String]) -> Result<(Store, Vec<&str>)> {
     let mut rest = Vec::new();
     let mut left = arguments.iter().map(String::as_str);

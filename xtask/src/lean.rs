@@ -1,7 +1,7 @@
-//! The build without C and C++: which packages, with what, and how many crates it may compile.
+//! The pure Rust build: its packages, features and crate limit.
 //!
-//! It is the first thing that a new user waits for. Its output goes to where `cargo xtask` itself was compiled, because most of
-//! what that needs is needed here, too.
+//! This is the first build that a new user waits for. It shares the target directory of `cargo xtask` itself, because
+//! most of their dependencies are the same.
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,10 +11,10 @@ use crate::run::{Result, default_env, output};
 
 /// The package of the default demo.
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
-/// The demo may compile so many crates, the workspace's own included: each costs every new user time, before they have seen anything.
+/// The maximum number of crates in the demo, including the workspace's own. Each one delays a new user's first run.
 const MOST: usize = 132;
-/// Those that the checks begin with. Schemas are not among them: what reads their languages takes a minute to compile, and is the same
-/// in the build with everything.
+/// The packages that are checked first. Schemas are excluded: their parsers take a minute to compile and are the same
+/// in the full build.
 const PACKAGES: [&str; 15] = [
     "millstream-record",
     "millstream-cluster",
@@ -32,20 +32,20 @@ const PACKAGES: [&str; 15] = [
     "millstream-test-broker",
     "xtask",
 ];
-/// What they have besides, without C and C++.
+/// Their features that need no C or C++.
 const FEATURES: &str =
     "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,millstream-examples/http";
-/// Crates that compile C or C++, or look for libraries that somebody else has compiled.
+/// Crates that compile C or C++, or search for prebuilt libraries.
 const FOREIGN: [&str; 4] = ["cc", "cmake", "bindgen", "pkg-config"];
 
-/// The cargo that started us, in the repository, with build output where it puts it by itself.
+/// Returns the invoking cargo, run in the repository with its default target directory.
 pub(crate) fn plain_cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(paths::root());
     cargo
 }
 
-/// Where that is.
+/// Returns cargo's default target directory.
 pub(crate) fn target() -> PathBuf {
     let told = std::env::var_os("CARGO_TARGET_DIR").filter(|dir| !dir.is_empty());
     paths::root().join(told.unwrap_or_else(|| "target".into()))
@@ -61,7 +61,7 @@ fn cargo(subcommand: &str) -> Command {
     cargo
 }
 
-/// The same on one package.
+/// Like `cargo`, for one package.
 pub(crate) fn cargo_on(subcommand: &str, package: &str) -> Command {
     let mut command = cargo(subcommand);
     command.args(["--package", package]);
@@ -78,7 +78,7 @@ pub(crate) fn cargo_on_all(subcommand: &str) -> Command {
     command
 }
 
-/// Builds a program of a package with some of its features and runs it; what is added are its arguments.
+/// Returns a command that builds and runs a package's program with these features. Further arguments go to the program.
 pub(crate) fn program(package: &str, name: &str, features: &[&str]) -> Command {
     let mut command = cargo_on("run", package);
     command.args(["--bin", name]);
@@ -94,7 +94,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
     Ok(findings(&output(&mut tree)?))
 }
 
-/// `tree`: a line `name version ...` for each place of a crate.
+/// `tree` has a line `name version ...` for each occurrence of a crate.
 fn findings(tree: &str) -> Vec<String> {
     let crates: BTreeSet<(&str, &str)> = tree
         .lines()

@@ -1,9 +1,9 @@
-//! Where the repository lies and where its build output goes.
+//! Paths of the repository, the cache and the build output.
 use std::path::PathBuf;
 
 /// Root of the clone.
 pub(crate) fn root() -> PathBuf {
-    // As `cargo run` says it: with build output in common, another clone may have compiled this.
+    // Prefer the run-time value: with a shared target directory, another clone may have compiled this binary.
     let told = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     let xtask = told.unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     xtask.parent().unwrap_or(&xtask).to_path_buf()

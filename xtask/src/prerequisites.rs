@@ -1,11 +1,11 @@
-//! What the machine needs besides cargo: finds it, installs it where we may, else prints the one line to run.
+//! Finds system prerequisites, and installs missing ones or prints the command that does.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::run::{Result, run, succeeds};
 
-/// Something that has to be on the machine.
+/// A system prerequisite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// A C++ compiler, for RocksDB.
@@ -28,9 +28,9 @@ pub(crate) enum Need {
     Sqlite,
     /// Counts instructions.
     Valgrind,
-    /// Shows the page of an instance.
+    /// For the test of the web UI.
     Browser,
-    /// MIT Kerberos: its library with headers, and a server of a realm.
+    /// MIT Kerberos: the library, its headers and a KDC.
     Kerberos,
     /// The server and `psql`.
     Postgres,
@@ -109,10 +109,10 @@ impl Need {
     }
 }
 
-/// Names of Chromium and what is made of it, as the test of the web UI looks for them.
+/// The Chromium-based browsers that the test of the web UI looks for.
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
-/// Makes sure that everything is there.
+/// Installs the missing prerequisites, or fails with the command to run.
 pub(crate) fn ensure(needs: &[Need]) -> Result {
     let missing = |needs: &[Need]| needs.iter().copied().filter(|n| !n.is_there()).collect::<Vec<_>>();
     let before = missing(needs);
@@ -160,20 +160,20 @@ fn install_line(needs: &[Need]) -> String {
     )
 }
 
-/// Names of packages depend on what the system knows: it has to be up to date before we ask.
+/// Package names depend on the package index, so it is updated first.
 fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
     let mut update = Command::new(prefix.first().copied().unwrap_or("sh"));
     update
         .args(prefix.iter().skip(1))
         .args(["-c", "apt-get update -qq"])
         .stdout(Stdio::null());
-    // A mirror that does not answer may still have been read before; the installation tells.
+    // If a mirror is unreachable, its cached index may still work. Otherwise the installation fails.
     let _ = update.status();
     let packages = packages(needs);
     format!("DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends {packages} > /dev/null")
 }
 
-/// How to become root without being asked anything; `None` if we cannot.
+/// Returns the command prefix for becoming root without a prompt, if there is one.
 pub(crate) fn privilege() -> Option<&'static [&'static str]> {
     let id = Command::new("id").arg("-u").output().ok()?;
     if id.stdout.trim_ascii() == b"0" {
@@ -182,7 +182,7 @@ pub(crate) fn privilege() -> Option<&'static [&'static str]> {
     succeeds("sudo", &["-n", "true"]).then_some(&["sudo", "-n", "sh"])
 }
 
-/// Debian and Ubuntu differ in which JDK is the default; 17 is there in most, the default is new enough in the rest.
+/// Debian and Ubuntu releases have different default JDKs. Most have 17, and the default of the others is new enough.
 fn jdk_package() -> &'static str {
     let known = Command::new("apt-cache")
         .args(["policy", "openjdk-17-jdk-headless"])
@@ -221,7 +221,7 @@ fn parse_major_version(text: &str) -> Option<u32> {
         .find_map(|w| w.split('.').next()?.parse().ok())
 }
 
-/// Looks where bindgen looks. Headers come in a package of their own and are forgotten easily.
+/// Searches the same paths as bindgen. The headers are a separate package that is often missing.
 fn has_libclang() -> bool {
     let mut places: Vec<PathBuf> = std::env::var_os("LIBCLANG_PATH")
         .map(PathBuf::from)
@@ -257,7 +257,7 @@ fn children(dir: &Path) -> Vec<PathBuf> {
         .unwrap_or_default()
 }
 
-/// The components of rustup that checks need; a minimal toolchain comes without.
+/// Installs the rustup components that the checks need and a minimal toolchain lacks.
 pub(crate) fn ensure_rust_components() -> Result {
     for (subcommand, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
         if succeeds("cargo", &[subcommand, "--version"]) {

@@ -1,4 +1,4 @@
-//! What of many steps is next, and how long it took last time.
+//! Reports the progress of a sequence of steps, with their previous durations.
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs;
@@ -15,10 +15,10 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// `name`: of the times, which other commands have, too.
+    /// `name` selects the file of durations, so that other commands can keep their own.
     pub(crate) fn new(name: &str) -> Self {
         let file = paths::cache().join(format!("{name}-times.json"));
-        // A file that is not there, or not to be read, costs only the forecast.
+        // A missing or unreadable file only disables the estimates.
         let last = fs::read(&file)
             .ok()
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
@@ -54,7 +54,7 @@ impl Progress {
 
     fn finished(&mut self, name: String, time: Duration) {
         self.last.insert(name, time.as_secs_f64());
-        // Where nothing can be written, the next run has no forecast.
+        // If the file cannot be written, the next run has no estimates.
         if let (Some(folder), Ok(text)) = (self.file.parent(), serde_json::to_vec_pretty(&self.last)) {
             let _ = fs::create_dir_all(folder).and_then(|()| fs::write(&self.file, text));
         }

@@ -1,7 +1,8 @@
-//! RocksDB that somebody has compiled already, for tests: 3 seconds instead of 12 minutes.
+//! A prebuilt RocksDB for tests, which takes 3 seconds instead of 12 minutes.
 //!
-//! conda-forge packages the releases of RocksDB, and `librocksdb-sys` can link a library instead of compiling its own copy. It is taken only
-//! when it is exactly the release that `Cargo.lock` names, so tests run what users run. Benchmarks compile their own, as users do.
+//! conda-forge packages RocksDB releases, and `librocksdb-sys` can link one instead of compiling its own copy. It is
+//! used only if it is exactly the release in `Cargo.lock`, so tests run the same code as users. Benchmarks compile
+//! their own, as users do.
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -12,11 +13,11 @@ use crate::run::succeeds;
 
 /// Programs that install packages of conda-forge.
 const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
-/// Variables that `librocksdb-sys` reads: where a library lies, and that none is wanted.
+/// The variables that give `librocksdb-sys` a library directory, or make it compile its own.
 const LIBRARY: &str = "ROCKSDB_LIB_DIR";
 const COMPILE: &str = "ROCKSDB_COMPILE";
 
-/// Lets cargo link the ready library, and what it has built find it.
+/// Makes cargo link the prebuilt library, and its programs find it.
 pub(crate) fn link(command: &mut Command) {
     if let Some(dir) = ready() {
         command.env(LIBRARY, dir);
@@ -24,7 +25,7 @@ pub(crate) fn link(command: &mut Command) {
     }
 }
 
-/// Lets a program that was built so find its library.
+/// Makes a program find the prebuilt library at run time.
 pub(crate) fn find(command: &mut Command) {
     const PLACES: &str = "LD_LIBRARY_PATH";
     if let Some(dir) = ready() {
@@ -36,7 +37,7 @@ pub(crate) fn find(command: &mut Command) {
     }
 }
 
-/// Where the library lies, if there is one; the first call installs it.
+/// Returns the library directory, if available. The first call installs the library.
 pub(crate) fn ready() -> Option<&'static Path> {
     static READY: OnceLock<Option<PathBuf>> = OnceLock::new();
     READY.get_or_init(look).as_deref()
@@ -59,7 +60,7 @@ fn look() -> Option<PathBuf> {
     Some(home.join("lib"))
 }
 
-/// Installs beside the place and moves there what is whole: an interrupted installation leaves nothing that looks ready.
+/// Installs into a temporary directory and renames it, so that an interrupted installation never looks complete.
 fn install(release: &str, home: &Path) -> Option<()> {
     let installer = INSTALLERS.iter().find(|name| succeeds(name, &["--version"]))?;
     let part = home.with_extension(format!("{}.part", std::process::id()));
@@ -80,7 +81,7 @@ fn install(release: &str, home: &Path) -> Option<()> {
         .arg(format!("rocksdb={release}=*_default"))
         .status();
     let is_whole = installed.is_ok_and(|status| status.success()) && part.join("lib/librocksdb.so").exists();
-    // Another run may have been first: what it has put there is the same.
+    // A concurrent run may have installed the same files first.
     let is_there = is_whole && (fs::rename(&part, home).is_ok() || home.is_dir());
     let _ = fs::remove_dir_all(&part);
     if !is_there {

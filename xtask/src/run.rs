@@ -1,4 +1,4 @@
-//! Running programs: says what runs, how long it took, and fails with the command's text.
+//! Runs commands, printing each with its duration and naming it in errors.
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub(crate) const FAULT_FEATURES: &str = "millstream-integration-tests/failpoints
 pub(crate) const RUST_FEATURES: &str = "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,\
      millstream-examples/http,millstream-examples/schemas,millstream-schemas/avro,millstream-schemas/protobuf";
 
-/// The cargo that started us, in the repository, with build output in the shared directory.
+/// Returns the invoking cargo, run in the repository with the shared target directory.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
@@ -34,8 +34,8 @@ pub(crate) fn cargo() -> Command {
 
 /// A subcommand of cargo on the whole workspace, optimised.
 ///
-/// On the whole workspace even for one program, and always with the same features: which features a dependency gets
-/// depends on both, and a difference there would compile RocksDB and librdkafka once more.
+/// Always selects the whole workspace and the same features, even for one program. Both affect the features of
+/// dependencies, and a difference would recompile RocksDB and librdkafka.
 pub(crate) fn cargo_on_workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--profile", "release", "--locked", "--workspace"]);
@@ -43,8 +43,7 @@ pub(crate) fn cargo_on_workspace(subcommand: &str) -> Command {
     command
 }
 
-/// The same where nothing is measured: with a RocksDB that is compiled already, or one that is optimised less, which takes it a quarter
-/// less time.
+/// Like `cargo_on_workspace`, for tests. Uses a prebuilt RocksDB, or a less optimised one that compiles 25 % faster.
 pub(crate) fn cargo_for_tests(subcommand: &str) -> Command {
     let mut command = cargo_on_workspace(subcommand);
     rocksdb::link(&mut command);
@@ -102,13 +101,13 @@ pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
         .collect()
 }
 
-/// Builds a program of the workspace and gives a command that runs it in the repository.
+/// Builds a program of the workspace and returns a command that runs it in the repository.
 pub(crate) fn program(name: &str) -> Result<Command> {
     run(cargo_on_workspace("build").args(["--bin", name]))?;
     Ok(built(name))
 }
 
-/// The same where nothing is measured.
+/// Like `program`, with the build settings for tests.
 pub(crate) fn program_for_tests(name: &str) -> Result<Command> {
     run(cargo_for_tests("build").args(["--bin", name]))?;
     Ok(built(name))
@@ -137,7 +136,7 @@ pub(crate) fn text(command: &Command) -> String {
     text
 }
 
-/// Runs a command with our input and output.
+/// Runs a command with inherited standard streams.
 pub(crate) fn run(command: &mut Command) -> Result {
     println!("> {}", text(command));
     let start = Instant::now();
@@ -150,7 +149,7 @@ pub(crate) fn run(command: &mut Command) -> Result {
     }
 }
 
-/// Runs a command silently and gives its standard output; its errors go to ours.
+/// Runs a command and returns its standard output. Standard error is inherited.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let out = command
         .stdin(Stdio::null())
@@ -185,7 +184,7 @@ pub(crate) fn captured(command: &mut Command) -> Result<String> {
     Err(format!("`{}` ended with {}:\n{said}", text(command), out.status))
 }
 
-/// Whether a command is there and succeeds; it prints nothing.
+/// Returns whether a command exists and succeeds, discarding its output.
 pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
     let mut command = Command::new(program);
     command

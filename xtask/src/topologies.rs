@@ -1,9 +1,10 @@
-//! `cargo xtask topologies --count N`: random topologies against the interpreter of the semantics, more than a test runs.
+//! `cargo xtask topologies --count N`: compares more random topologies with the reference interpreter than the tests
+//! do.
 use clap::Args;
 
 use crate::run::{self, Result, cargo_for_tests};
 
-/// What `topologies` takes.
+/// Options of `topologies`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The number of topologies.

@@ -1,4 +1,4 @@
-//! One workload on Millstream over the loaded input; prints one line of JSON with the peer's fields.
+//! Runs one workload on Millstream over the loaded input, and prints a JSON line with the same fields as the Java peer.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use millstream_bench::workload::{DataSet, Workload};
 #[command(about = "Runs one workload and measures it")]
 struct Arguments {
     workload: Workload,
-    /// What the workload's topics begin with; default: its name.
+    /// The prefix of the workload's topics. Default: its name.
     #[arg(long)]
     name: Option<String>,
     #[arg(long, value_enum, default_value = "alos")]
@@ -34,25 +34,25 @@ struct Arguments {
     /// Record cache; default as Kafka Streams.
     #[arg(long)]
     cache_bytes: Option<usize>,
-    /// Memory of the persistent stores.
+    /// Memory for the persistent stores.
     #[arg(long)]
     state_memory_bytes: Option<usize>,
-    /// What may wait for a commit.
+    /// The limit for uncommitted writes.
     #[arg(long)]
     uncommitted_bytes: Option<usize>,
-    /// Goes on with what an application of this name has committed. Default: a name of its own for each run.
+    /// Resumes from the committed offsets of this application ID. Default: a new ID for each run.
     #[arg(long)]
     id: Option<String>,
-    /// Keeps the state there. Default: a directory that is gone in the end.
+    /// The state directory. Default: a temporary one.
     #[arg(long)]
     state_dir: Option<PathBuf>,
     /// When to close.
     #[arg(long, value_enum, default_value = "end")]
     until: Until,
-    /// Says in this file how many records are processed.
+    /// Writes the number of processed records to this file.
     #[arg(long)]
     progress_file: Option<PathBuf>,
-    /// Makes this file when RUNNING.
+    /// Creates this file when the application is RUNNING.
     #[arg(long)]
     ready_file: Option<PathBuf>,
 }
@@ -65,17 +65,17 @@ enum Mode {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Until {
-    /// As many records as the input has are processed, and their rates measured.
+    /// When the number of input records has been processed. Measures the rates.
     End,
-    /// Everything that earlier runs have left is processed.
+    /// When the backlog of earlier runs has been processed.
     CaughtUp,
-    /// It is RUNNING.
+    /// When the application is RUNNING.
     Running,
-    /// SIGTERM or Ctrl-C.
+    /// On SIGTERM or Ctrl-C.
     Stopped,
 }
 
-/// For each phase: large state takes its time.
+/// The timeout of each phase, long enough for large state.
 const LIMIT: Duration = Duration::from_secs(1_800);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -116,7 +116,7 @@ async fn main() -> Result<(), BoxError> {
 fn builder(arguments: &Arguments, data: &DataSet) -> KafkaStreamsBuilder {
     let eos = arguments.mode == Mode::Eos;
     let commit_ms = arguments.commit_ms.unwrap_or(if eos { 100 } else { 30_000 });
-    // Own names for each run: offsets that an earlier run committed would leave nothing to do.
+    // A new ID for each run, because offsets committed by an earlier run would leave nothing to process.
     let id = arguments.id.clone().unwrap_or_else(|| {
         let mode = if eos { "eos" } else { "alos" };
         format!("millstream-{}-{mode}-{}", data.name(), std::process::id())
@@ -143,7 +143,7 @@ fn builder(arguments: &Arguments, data: &DataSet) -> KafkaStreamsBuilder {
     builder
 }
 
-/// Measures the start, and what it reads back.
+/// Measures start-up and restoration.
 async fn until_running(app: &KafkaStreams, figures: &mut Figures) -> Result<(), BoxError> {
     let mut restoration = Restoration::start()?;
     let running = app.until_running(LIMIT);
@@ -166,7 +166,7 @@ async fn until_running(app: &KafkaStreams, figures: &mut Figures) -> Result<(), 
     Ok(())
 }
 
-/// Until so many records are processed and committed.
+/// Waits until this many records are processed and committed.
 async fn process(
     app: KafkaStreams,
     total: u64,

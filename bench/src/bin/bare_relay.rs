@@ -1,4 +1,4 @@
-//! `relay` without Millstream's runtime: a loop over the clients alone. What the runtime adds is the difference.
+//! The `relay` workload as a plain loop over the clients, to measure the overhead of Millstream's runtime.
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use millstream_bench::transform::{passes, triple};
 #[derive(Parser)]
 #[command(about = "The relay workload as a bare loop over librdkafka")]
 struct Arguments {
-    /// Always `relay`: for the same command line as the application.
+    /// Always `relay`. Accepted so that the command line matches the application's.
     #[arg(value_parser = ["relay"])]
     workload: String,
     #[arg(long, value_enum, default_value = "alos")]
@@ -34,7 +34,8 @@ enum Mode {
 
 const BATCH: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(20);
-/// As the application under exactly-once. At least once, offsets are committed at the end only: less than it does.
+/// The application's exactly-once commit interval. Under at-least-once, this loop commits only at the end, which is
+/// less often than the application.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 
 struct NoWaker;
@@ -152,7 +153,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Text in, text out, as the application: both are checked to be UTF-8, and the key is copied.
+    /// Does the same work as the application: validates key and value as UTF-8, and copies the key.
     fn relay(&mut self, key: &[u8], value: &[u8], timestamp: i64) -> Result<(), BoxError> {
         let (key, value) = (std::str::from_utf8(key)?.to_owned(), std::str::from_utf8(value)?);
         if !passes(value) {
@@ -183,7 +184,7 @@ impl Relay {
             offset: self.next,
             metadata: String::new(),
         }];
-        // No member of the group: nobody else commits.
+        // Commits without joining the group, which has no other members.
         let group = GroupIdentity {
             group_id: "bare".to_owned(),
             member_id: String::new(),

@@ -1,4 +1,4 @@
-//! Reads a topic to its end and does nothing with it: what a record costs before anybody looks at it, by client.
+//! Reads a topic to its end without processing it, to measure each client's cost per record.
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
@@ -22,21 +22,21 @@ struct Arguments {
     bootstrap: String,
 }
 
-/// As many records as a task takes at once.
+/// The number of records that a task takes per batch.
 const BATCH: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Wakes who sleeps on the other side; one wake-up is kept.
+/// Wakes the reading thread. Buffers one wake-up.
 struct Bell(SyncSender<()>);
 
 impl Waker for Bell {
     fn wake(&self) {
-        // Full: it rings already.
+        // If the channel is full, a wake-up is already pending.
         let _ = self.0.try_send(());
     }
 }
 
-/// Equal for equal records, in whatever order their partitions come.
+/// A checksum of the records that does not depend on the order of partitions.
 #[derive(Default)]
 struct Digest(u64);
 

@@ -1,4 +1,4 @@
-//! Questions to a running application: what a read takes here and at another instance, and what it costs those that process.
+//! Measures the latency of local and remote interactive queries, and their effect on processing.
 #![expect(clippy::print_stdout, reason = "its output is what it is for")]
 
 use std::path::Path;
@@ -16,13 +16,13 @@ use millstream_bench::BoxError;
 #[derive(Parser)]
 #[command(about = "Reads the state of two instances while they process")]
 struct Arguments {
-    /// Keys of the table.
+    /// The number of keys in the table.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// Records of each of the two rounds.
+    /// The number of records in each of the two rounds.
     #[arg(long, default_value_t = 4_000_000)]
     records: u64,
-    /// Questions a second in the second round, half of them to the other instance.
+    /// Queries per second in the second round, half of them to the other instance.
     #[arg(long, default_value_t = 1_000)]
     questions: u32,
 }
@@ -34,7 +34,7 @@ fn key(n: u64) -> String {
     format!("card-{n:08}")
 }
 
-/// Times of single reads.
+/// The latencies of individual reads.
 #[derive(Default)]
 struct Times(Vec<Duration>);
 
@@ -73,10 +73,10 @@ async fn instance(cluster: &MemoryCluster, topology: &Topology, folder: &Path) -
     Ok(builder.start_on(cluster.clone(), topology.clone()).await?)
 }
 
-/// Records a second of the whole application.
+/// Returns the application's throughput in records per second.
 async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Arguments) -> Result<f64, BoxError> {
     let (cluster, keys, records) = (cluster.clone(), arguments.keys, arguments.records);
-    // Without processing meanwhile: making records takes about as long.
+    // Pause processing meanwhile, because producing the records takes about as long.
     let handle = app.handle();
     tokio::task::spawn_blocking(move || -> Result<(), Error> {
         let mut writer = cluster.writer(TOPIC, StringSerde, I64Serde)?;
@@ -91,7 +91,7 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
     Ok(arguments.records as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Asks at an even pace until it is aborted.
+/// Sends queries at a constant rate until aborted.
 async fn ask(remote: Remote<String, i64>, keys: u64, a_second: u32) -> Result<Times, Error> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / a_second.max(1));
     let mut times = Times::default();

@@ -1,9 +1,9 @@
-//! Reasons why replaying a dead letter could do damage.
+//! Reasons why replaying a dead letter could be unsafe.
 use millstream::state::Headers;
 
 use crate::invocation::ReplayOptions;
 
-/// Set by the library: what became of the source record.
+/// Set by the library to describe the effects of the source record.
 pub(super) const REPLAY_HEADER: &str = "millstream.replay";
 /// Set by the library on a letter that was too large to be written in full.
 const OMITTED_HEADER: &str = "millstream.payload.omitted";
@@ -20,7 +20,7 @@ pub(super) enum Hazard {
 }
 
 impl Hazard {
-    /// None: the letter is safe to replay. `is_empty`: it has neither key nor value.
+    /// Returns `None` if the letter is safe to replay. `is_empty` means that it has neither key nor value.
     pub(super) fn of(headers: &Headers, is_empty: bool) -> Option<Self> {
         if headers.last(OMITTED_HEADER).is_some() {
             return Some(Self::PayloadOmitted);

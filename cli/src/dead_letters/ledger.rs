@@ -1,23 +1,24 @@
-//! Which letters of a partition have been replayed?
+//! Tracks which dead letters of a partition have been replayed.
 //!
-//! A filter leaves letters out, so one offset does not say it. The committed offset is the first letter that has not been replayed;
-//! its metadata names the stretches behind it that have: `r1:3+2,10+1` are two offsets after a gap of three, and one after ten more.
+//! Filters skip letters, so a single offset is not enough. The committed offset is the first letter that has not been
+//! replayed, and its metadata lists the replayed ranges after it: `r1:3+2,10+1` means two offsets after a gap of three,
+//! and one after a further gap of ten.
 use std::fmt::Write as _;
 
-/// Brokers take 4,096 bytes.
+/// Brokers accept 4,096 bytes of offset metadata.
 const MOST_BYTES: usize = 4_000;
 const FORMAT: &str = "r1:";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// Everything below is done.
+    /// All lower offsets have been replayed.
     pub(super) next: i64,
-    /// Done behind it: first offset and end, in order, with gaps between.
+    /// The replayed ranges after `next`, as start and end. Sorted and not adjacent.
     done: Vec<(i64, i64)>,
 }
 
 impl Ledger {
-    /// None: somebody else has committed this.
+    /// Returns `None` if another program committed the offset.
     pub(super) fn read(next: i64, metadata: &str) -> Option<Self> {
         let mut ledger = Self { next, done: Vec::new() };
         if metadata.is_empty() {
@@ -49,12 +50,12 @@ impl Ledger {
         offset < self.next || self.done.iter().any(|(first, end)| (*first..*end).contains(&offset))
     }
 
-    /// Everything in front of `first` is settled or does not exist any more.
+    /// Drops the offsets below `first`, which have been handled or deleted.
     pub(super) fn forget_below(&mut self, first: i64) {
         self.add(self.next, first);
     }
 
-    /// The same with these offsets; None: more gaps than can be remembered.
+    /// Returns a copy with this range added, or `None` if the metadata would be too large.
     pub(super) fn with(&self, first: i64, end: i64) -> Option<Self> {
         let mut more = self.clone();
         more.add(first, end);

@@ -1,4 +1,4 @@
-//! What does one dead letter say?
+//! Parses a dead letter and its headers.
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use millstream::{cluster::TopicPartition, dsl::engine::RawRecord, state::Headers};
@@ -11,24 +11,24 @@ const ADDED: &str = "__streams.errors.";
 
 /// A record that could not be processed, with the reason.
 pub(super) struct Letter {
-    /// Where the letter itself is.
+    /// The partition in the dead letter topic.
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
-    /// Those that the record had before.
+    /// The headers of the source record.
     pub(super) headers: Headers,
-    /// None: the record is no dead letter.
+    /// `None` if the record is not a dead letter.
     pub(super) source: Option<Source>,
-    /// None: it is safe to replay.
+    /// `None` if it is safe to replay.
     pub(super) hazard: Option<Hazard>,
-    /// Kind of the error.
+    /// The error kind.
     pub(super) error: String,
     pub(super) message: String,
 }
 
-/// Where the record was read.
+/// The position of the source record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Source {
     pub(super) topic: String,
@@ -90,7 +90,7 @@ impl Letter {
         self.source.clone().map(|source| RecordId { source, payload })
     }
 
-    /// Whether it is meant.
+    /// Returns whether the letter matches the filter.
     pub(super) fn passes(&self, filter: &Filter) -> bool {
         let says = |text: &String| {
             let text = text.to_lowercase();

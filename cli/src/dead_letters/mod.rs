@@ -1,4 +1,4 @@
-//! What could an application not process, and how does it get another try?
+//! Lists and replays the records that an application could not process.
 mod hazard;
 mod ledger;
 mod letter;

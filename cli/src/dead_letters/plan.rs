@@ -1,4 +1,4 @@
-//! Decides which dead letters a replay sends: one per source record, and only where that does no damage.
+//! Decides which dead letters a replay sends: one per source record, and only if that is safe.
 use std::collections::{BTreeMap, HashSet};
 
 use millstream::cluster::TopicPartition;
@@ -47,7 +47,7 @@ impl Entry {
     }
 }
 
-/// The fate of a letter that has not been replayed.
+/// The decision for a letter that has not been replayed.
 pub(super) enum Decision<'a> {
     Send(&'a RecordId),
     /// Its record was sent for another letter.
@@ -55,7 +55,7 @@ pub(super) enum Decision<'a> {
     Skip(Hazard),
 }
 
-/// Facts about source records, gathered from all of their letters, whatever the filter.
+/// Facts about source records, gathered from all their letters regardless of the filter.
 pub(super) struct Records {
     options: ReplayOptions,
     sent: HashSet<RecordId>,

@@ -1,4 +1,4 @@
-//! How do dead letters get back to where they came from, each once?
+//! The `dead-letters replay` command, which writes each letter back to its source topic once.
 use std::collections::BTreeMap;
 
 use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
@@ -20,7 +20,7 @@ use crate::{
     terminal::Terminal,
 };
 
-/// Letters in one transaction.
+/// The number of letters per transaction.
 const BATCH: u64 = 500;
 
 pub(super) fn run(
@@ -51,7 +51,7 @@ pub(super) fn run(
     }
     terminal.confirm(yes)?;
     let writer = Writer::open(cluster, &id)?;
-    // Read again: another replay may have gone on until this moment.
+    // Read them again, because another replay may have been running until now.
     let ledgers = self::ledgers(&mut operator, &id, &extent)?;
     let mut replay = Replay {
         records: Records::new(&entries, &ledgers, options),
@@ -103,18 +103,19 @@ fn ledgers(operator: &mut Operator, group: &str, extent: &Extent) -> Result<Ledg
     Ok(ledgers)
 }
 
-/// A replay on its way.
+/// A replay in progress.
 struct Replay<'a> {
     ledgers: Ledgers,
     records: Records,
     topics: &'a BTreeMap<String, i32>,
     filter: &'a Filter,
-    /// Behind the last letter that was looked at. What lies between two letters is no letter, and done with the second.
+    /// The offset after the last letter examined. Offsets between two letters hold no letter, and are recorded with the
+    /// second.
     seen: BTreeMap<TopicPartition, i64>,
     writer: Writer<'a>,
-    /// Committed.
+    /// The number of committed records.
     written: u64,
-    /// Not yet.
+    /// The number of records in the open transaction.
     sent: u64,
     left: u64,
 }

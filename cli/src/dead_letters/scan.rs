@@ -1,4 +1,4 @@
-//! How is a topic read from its first record to where it ends now?
+//! Reads a topic from its first record to its current end.
 use std::{
     sync::Arc,
     thread::{self, Thread},
@@ -17,10 +17,10 @@ use crate::{
 
 const BATCH: usize = 500;
 const SILENCE: Duration = Duration::from_secs(30);
-/// Longest sleep before another look.
+/// The longest sleep between polls.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 
-/// Wakes the thread that made it.
+/// Wakes the thread that created it.
 pub(super) struct Alarm(Thread);
 
 impl Alarm {
@@ -35,7 +35,7 @@ impl Waker for Alarm {
     }
 }
 
-/// A topic with its partitions, each with its first offset and its end.
+/// The partitions of a topic with their start and end offsets.
 pub(super) struct Extent(pub(super) Vec<(TopicPartition, (i64, i64))>);
 
 impl Extent {
@@ -57,7 +57,7 @@ impl Extent {
         lengths.sum()
     }
 
-    /// Hands out every letter, partition after partition.
+    /// Visits every letter, one partition at a time.
     pub(super) fn read(
         &self,
         cluster: &dyn Cluster,
@@ -101,7 +101,7 @@ fn read_partition(
                     each(partition, Letter::read(partition, &record))?;
                 }
             }
-            // Behind the last record there may be marks of transactions.
+            // Transaction markers may follow the last record.
             Fetched::End { position } => next = position,
             Fetched::Nothing => {}
         }

@@ -1,6 +1,6 @@
-//! How are letters written back, and remembered, in one?
+//! Writes replayed records and the replay progress in one transaction.
 //!
-//! Records and the progress behind them are one transaction: whatever breaks, a letter is written and remembered, or neither.
+//! After any failure, a letter is either both written and recorded, or neither.
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) struct Writer<'a> {
     cluster: &'a dyn Cluster,
-    /// Transactional id and group.
+    /// The transactional ID and group ID.
     id: &'a str,
     producer: Box<dyn Producer>,
     topics: BTreeMap<Arc<str>, TopicHandle>,
@@ -34,7 +34,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Ends whoever else writes under this id; from then on what is committed is all that was done.
+    /// Fences other producers with this ID, so that the committed offsets reflect all earlier replays.
     pub(super) fn open(cluster: &'a dyn Cluster, id: &'a str) -> Result<Self> {
         Ok(Self {
             cluster,
@@ -45,7 +45,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Writes the record where it was, if the topic still has that partition. False: brokers do not take it.
+    /// Writes the record to its original partition, if that still exists. Returns `false` if the broker rejects it.
     pub(super) fn send(&mut self, letter: &Letter, source: &Source, partitions: i32) -> Result<bool> {
         if !self.in_transaction {
             self.producer.begin_transaction()?;
@@ -86,7 +86,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// What was sent since the last time becomes visible, together with the progress.
+    /// Commits the records sent so far together with the progress.
     pub(super) fn commit(&mut self, progress: &[OffsetToCommit]) -> Result {
         if !self.in_transaction {
             return Ok(());
@@ -101,15 +101,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// After an error: readers of the topics need not wait until the transaction times out.
+    /// Aborts after an error, so that consumers need not wait for the transaction timeout.
     pub(super) fn give_up(mut self) {
         if self.in_transaction {
-            // If this fails, too, the brokers end it after a minute.
+            // If this fails too, the broker aborts the transaction after a minute.
             let _ = self.renew();
         }
     }
 
-    /// The next producer settles what the last one has left.
+    /// Creates a new producer, which completes or aborts the previous one's transaction.
     fn renew(&mut self) -> Result {
         self.producer = producer(self.cluster, self.id)?;
         self.topics.clear();

@@ -1,6 +1,6 @@
-//! How does an application start over?
+//! The `reset` command.
 //!
-//! [`plan`] looks at what there is, [`steps`] does it, in an order in which an interruption anywhere does no harm.
+//! [`plan`] inspects the application, and [`steps`] applies the plan in an order that is safe to interrupt.
 mod begin;
 mod plan;
 mod steps;
@@ -33,7 +33,7 @@ pub(crate) fn run(
     let mut done = Vec::new();
     let outcome = steps::carry_out(&mut operator, &plan, &mut |step| {
         done.push(step);
-        // Whoever reads this may be gone; what was begun is finished all the same.
+        // Finish the reset even if the output has been closed.
         let _ = terminal.line(&format!("done: {step}"));
     });
     if let Err((step, failure)) = outcome {

@@ -1,4 +1,4 @@
-//! What would a reset do?
+//! Plans a reset.
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -19,27 +19,27 @@ use crate::{
     terminal::{row, table},
 };
 
-/// What is there, and what becomes of it.
+/// The resources that a reset changes.
 pub(super) struct Plan {
     pub(super) application: String,
     /// Its directory on this machine, if there is one.
     pub(super) state: Option<(PathBuf, PathBuf)>,
-    /// Where it begins in its input.
+    /// The start offsets of the input.
     pub(super) begin: Vec<OffsetToCommit>,
     warnings: Vec<String>,
     /// Includes the subscription topics of foreign-key joins.
     pub(super) repartition: Vec<String>,
     pub(super) changelogs: Vec<String>,
-    /// Topics that may be another application's, by the name of that one.
+    /// Topics that may belong to another application, with that application's ID.
     others: BTreeMap<String, String>,
 }
 
-/// Remembers, until a reset is finished, which topics it is about.
+/// Returns the ID of the group that records the topics of an unfinished reset.
 pub(super) fn note(application: &str) -> String {
     format!("{application}-millstream-reset")
 }
 
-/// Where the library keeps the offsets while a new version takes over.
+/// Returns the ID of the group in which the library keeps the offsets during an upgrade.
 pub(super) fn copy(application: &str) -> String {
     format!("{application}-topology-change")
 }
@@ -161,13 +161,13 @@ pub(super) fn refuse_members(name: &str, application: &Application) -> Result {
     Err(Failure::new(Exit::Refused, message))
 }
 
-/// Other applications, whose ids begin with the name of this one.
+/// Other applications whose IDs start with this one's.
 #[derive(Default)]
 struct Owners(BTreeMap<String, bool>);
 
 impl Owners {
-    /// `shop-eu-counts-changelog` looks like a topic of `shop`, and may be one of `shop-eu`: is there such a group? What may not be
-    /// looked at counts as there.
+    /// `shop-eu-counts-changelog` looks like a topic of `shop`, but belongs to `shop-eu` if that group exists. A group
+    /// that we are not authorised to describe is assumed to exist.
     fn other(&mut self, operator: &mut Operator, name: &str, topic: &str) -> Result<Option<String>> {
         for (at, _) in topic.match_indices('-').filter(|(at, _)| *at > name.len()) {
             let candidate = topic.get(..at).unwrap_or_default();

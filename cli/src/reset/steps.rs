@@ -1,9 +1,9 @@
-//! In which order is an application reset?
+//! Applies a reset in an order that is safe to interrupt.
 //!
-//! Local state is only a copy, so it goes first. Then a note is made of the topics in question: the group knows them, and is about to
-//! go. From the moment at which it has gone until the changelogs have, the library refuses to start: state without committed offsets
-//! would count twice. The new offsets come last, and the note goes. Whatever is interrupted, the same command finishes: it finds what
-//! is left by the note.
+//! Local state is only a copy, so it is deleted first. The affected topics are then recorded, because the group that
+//! lists them is deleted next. Until the changelogs are deleted too, the library refuses to start, because state
+//! without committed offsets would count records twice. Finally, the new offsets are committed and the record of the
+//! topics is removed. Repeating the command uses that record to finish an interrupted reset.
 use std::{
     thread,
     time::{Duration, Instant},
@@ -20,7 +20,7 @@ use crate::{
     operator::{LIMIT, Operator},
 };
 
-/// Deleted topics may be seen for a while.
+/// Deleted topics can stay in the metadata for a while.
 const VANISHING: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -48,7 +48,7 @@ const STEPS: [(&str, Step); 8] = [
     }),
 ];
 
-/// Does all steps, and tells of each that is done. An error comes with the step it happened in.
+/// Runs all steps and reports each completed one. An error names the step that failed.
 pub(super) fn carry_out(
     operator: &mut Operator,
     plan: &Plan,
@@ -62,7 +62,7 @@ pub(super) fn carry_out(
 }
 
 fn delete_state(operator: &mut Operator, plan: &Plan) -> Result {
-    // Asked again: people take their time to say yes.
+    // Check again, because members may have joined while the prompt was waiting.
     refuse_members(&plan.application, &operator.application(&plan.application)?)?;
     let Some((dir, _)) = &plan.state else { return Ok(()) };
     state::clean_up(dir, &plan.application).map_err(|error| match error {
@@ -120,7 +120,7 @@ fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
     let start = Instant::now();
     loop {
         let left = operator.admin.partition_counts(topics, LIMIT)?;
-        // Whatever is answered: only what was asked for is deleted.
+        // Delete only the requested topics, whatever the response contains.
         let left = left
             .into_iter()
             .map(|(topic, _)| topic)
@@ -137,7 +137,7 @@ fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
             return Err(Failure::new(Exit::Unreachable, message));
         }
         match operator.admin.delete_topics(&left, VANISHING) {
-            // Deleted already; not every broker knows it.
+            // Already deleted, but not every broker has the new metadata.
             Err(error) if error.is_unknown_topic() => {}
             deleted => deleted?,
         }

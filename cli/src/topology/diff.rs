@@ -1,4 +1,4 @@
-//! What has become of each operator, store and repartition topic?
+//! Matches the operators, stores and repartition topics of two topologies.
 use std::collections::BTreeMap;
 
 use super::{
@@ -7,27 +7,27 @@ use super::{
 };
 
 type Shapes = BTreeMap<String, Shape>;
-/// Its name and its shape.
+/// The name and shape of an operator, store or topic.
 type Thing<'a> = (&'a String, &'a Shape);
 
-/// Names of one kind of things. What has kept its name is not in it.
+/// The changed names of one kind of resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
     pub(super) added: Vec<String>,
     pub(super) lost: Vec<String>,
-    /// Before and after.
+    /// Old and new names.
     pub(super) renamed: Vec<(String, String)>,
 }
 
 pub(super) struct Diff {
     pub(super) operators: Changes,
-    /// Those of global tables are not in it.
+    /// Excludes the stores of global tables.
     pub(super) stores: Changes,
     pub(super) repartition_topics: Changes,
-    /// Both by the name of their store.
+    /// This field and the next are keyed by store name.
     pub(super) ttls: Changes,
     pub(super) timers: Changes,
-    /// Stores whose rows were written by another operator: a number that the library gave has moved to it.
+    /// Stores whose generated name has moved to another operator, which would read the previous one's rows.
     pub(super) mistaken: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ fn named(shapes: BTreeMap<&str, Shape>) -> Shapes {
         .collect()
 }
 
-/// A thing has the shape of the operators that use it.
+/// A resource takes its shape from the operators that use it.
 fn used<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
     let mut shapes: BTreeMap<String, Vec<Shape>> = BTreeMap::new();
     for (name, shape) in users {
@@ -112,7 +112,7 @@ fn repartition_topics(operators: &Operators) -> Shapes {
     }))
 }
 
-/// Finds for each old thing what it is now; the surest signs first.
+/// Matches each old resource with a new one, using the most reliable criteria first.
 fn changes(old: &Shapes, new: &Shapes) -> Changes {
     let (mut old, mut new, mut renamed) = (old.clone(), new.clone(), Vec::new());
     let mut pair = |is_same: &dyn Fn(Thing<'_>, Thing<'_>) -> bool| {
@@ -128,7 +128,7 @@ fn changes(old: &Shapes, new: &Shapes) -> Changes {
             false
         });
     };
-    // A name that somebody has chosen stays with what it was chosen for.
+    // An explicit name always identifies the same resource.
     pair(&|(a, _), (b, _)| a == b && generated(a).is_none());
     pair(&|(a, before), (b, after)| a == b && before.exact == after.exact);
     pair(&|(_, before), (_, after)| before.exact == after.exact);

@@ -1,4 +1,4 @@
-//! What would a new version of a topology change?
+//! The `topology diff` command.
 mod diff;
 mod parse;
 mod report;

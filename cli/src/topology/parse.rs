@@ -1,4 +1,4 @@
-//! Which operators does the text of a topology name?
+//! Parses a topology description.
 use std::collections::BTreeMap;
 
 /// Appended to the name of a store, they name its time index.
@@ -10,18 +10,18 @@ pub(super) type Operators = BTreeMap<String, Operator>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Operator {
-    /// Topics read or written; a pattern is one.
+    /// The topics read or written. A pattern counts as one topic.
     pub(super) topics: Vec<String>,
     pub(super) stores: Vec<String>,
     /// The time indexes of its stores. They are rebuilt locally, so they are not state that could be lost.
     pub(super) indexes: Vec<String>,
     pub(super) parents: Vec<String>,
     pub(super) is_sink: bool,
-    /// Of a global store: it is filled from its topic, whatever it is called.
+    /// A global store is reloaded from its topic, so its name does not matter.
     pub(super) is_global: bool,
 }
 
-/// Reads the text; an error says in which line it is none.
+/// Parses the description. An error names the invalid line.
 pub(super) fn operators(text: &str) -> Result<Operators, String> {
     let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     // A byte order mark or log output may precede it.
@@ -75,7 +75,7 @@ pub(super) fn operators(text: &str) -> Result<Operators, String> {
     Ok(operators)
 }
 
-/// `Source: NAME (topics: [a, b])`, and its like.
+/// Parses a line such as `Source: NAME (topics: [a, b])`.
 fn operator(line: &str) -> Option<(String, Operator)> {
     let (kind, rest) = line.split_once(": ")?;
     let (name, details) = rest.strip_suffix(')')?.split_once(" (")?;

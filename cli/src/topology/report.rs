@@ -1,4 +1,4 @@
-//! What does a person have to know of the difference, and do about it?
+//! Reports the differences between two topologies and the action that each requires.
 use serde_json::{Value, json};
 
 use super::diff::{Changes, Diff};

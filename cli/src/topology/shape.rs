@@ -1,4 +1,4 @@
-//! Which part of another topology is this one? Told by where its records come from, because numbers in names move.
+//! Identifies operators by their upstream graph, because the numbers in generated names shift between versions.
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
@@ -6,23 +6,23 @@ use std::{
 
 use super::parse::{Operator, Operators};
 
-/// What can be told of an operator without its number.
+/// Hashes that identify an operator without its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
-    /// What it is, and everything in front of it.
+    /// Covers the operator and everything upstream.
     pub(super) exact: u64,
-    /// The same without the kinds that names tell.
+    /// Like `exact`, without the operator kinds in generated names.
     pub(super) nameless: u64,
-    /// What it is, and which topics its records come from.
+    /// Covers the operator and its source topics.
     pub(super) origin: u64,
 }
 
-/// So many steps back are looked at.
+/// The number of upstream steps that are hashed.
 const STEPS: usize = 32;
-/// Digits of a number that the library gives.
+/// The length of the number in a generated name.
 const DIGITS: usize = 10;
 
-/// The name without the numbers that the library gives; None: somebody has chosen it.
+/// Returns a generated name without its numbers, or `None` for an explicit name.
 pub(super) fn generated(name: &str) -> Option<String> {
     let mut kind = String::new();
     let mut rest = name;
@@ -80,7 +80,7 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
     shapes.collect()
 }
 
-/// Mixes into the mark of each operator those of everything in front of it.
+/// Mixes the hashes of all upstream operators into that of each operator.
 fn with_above<'a>(above: &BTreeMap<&'a str, Vec<&'a str>>, own: BTreeMap<&'a str, u64>) -> BTreeMap<&'a str, u64> {
     let mut marks = own.clone();
     for _ in 0..STEPS.min(own.len()) {
@@ -116,7 +116,7 @@ fn origin<'a>(operators: &'a Operators, above: &BTreeMap<&'a str, Vec<&'a str>>,
     topics
 }
 
-/// In front of what reads a repartition topic is what writes it.
+/// The parents of a repartition source are the sinks that write its topic.
 fn parents<'a>(operators: &'a Operators, operator: &'a Operator) -> Vec<&'a str> {
     let mut parents: Vec<&str> = operator.parents.iter().map(String::as_str).collect();
     if !operator.is_sink {

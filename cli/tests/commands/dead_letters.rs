@@ -1,4 +1,4 @@
-//! `millstream dead-letters`: are letters shown without harm, and written back once?
+//! Tests of `millstream dead-letters`: escaped listing and exactly-once replay.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{sync::Arc, time::Duration};
@@ -16,7 +16,7 @@ const ESCAPE: &str = "evil\u{1b}[2J\u{9b}31m";
 
 type Text = Option<String>;
 
-/// An application that takes numbers only has met some records, and leaves letters behind.
+/// Runs an application that accepts only numbers, so that other records become dead letters.
 async fn letters() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["text", "numbers", "failed"], 2).unwrap();
@@ -54,14 +54,14 @@ async fn letters() -> MemoryCluster {
     cluster
 }
 
-/// What is in the source topic behind the five records of the beginning.
+/// Returns the records in the source topic after the five original ones.
 fn written_back(cluster: &MemoryCluster) -> Vec<ReceivedRecord<Text, Text>> {
     let serde = || OptionSerde::new(StringSerde);
     let mut reader = cluster.reader("text", serde(), serde(), StartOffset::Earliest).unwrap();
     let mut records = Vec::new();
     reader.read_to_end(|record| records.push(record)).unwrap();
     records.sort_by_key(|record| (record.timestamp_ms, record.offset));
-    // The first of each time is the one of the beginning.
+    // The first record with each timestamp is the original.
     let mut seen = std::collections::BTreeSet::new();
     records.retain(|record| !seen.insert(record.timestamp_ms));
     records

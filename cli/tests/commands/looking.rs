@@ -1,4 +1,4 @@
-//! `millstream describe` and `millstream lag`: is what they say so?
+//! Tests of `millstream describe` and `millstream lag`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -71,7 +71,7 @@ async fn the_lag_is_what_was_written_since() {
     assert!(succeed(&cluster, &["lag", APP]).ends_with("lag of all topics: 3\n"));
 }
 
-/// Somebody who has seen enough after some writes.
+/// An output that closes after a number of writes.
 struct Closing(usize);
 
 impl Write for Closing {

@@ -1,4 +1,4 @@
-//! Each command, on the cluster in memory.
+//! Tests of each command on the in-memory cluster.
 
 mod dead_letters;
 mod looking;

@@ -1,4 +1,4 @@
-//! `millstream reset`: does an application start over, whatever happens on the way?
+//! Tests of `millstream reset`, including interrupted resets.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -65,7 +65,7 @@ async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
                 left: Arc::new(AtomicI64::new(changes)),
                 is_carried_out,
             };
-            // From the end: whoever has forgotten on the way which topics are read begins elsewhere.
+            // With `latest`, a reset that lost track of the input topics would start at other offsets.
             let reset = ["reset", APP, "--yes", "--from", "latest", "--state-dir", state];
             let (outcome, text) = command(&faulty, &reset);
             let is_interrupted = match outcome {

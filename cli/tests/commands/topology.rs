@@ -1,4 +1,4 @@
-//! `millstream topology diff`: does it see what a new version would lose?
+//! Tests of `millstream topology diff`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;

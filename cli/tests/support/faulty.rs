@@ -1,4 +1,4 @@
-//! A cluster that breaks off at one of the requests that change something.
+//! A cluster that fails one of the mutating requests.
 use std::{
     sync::{
         Arc,
@@ -13,12 +13,12 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// So many changes are carried out and answered; the next one breaks.
+/// Lets a number of mutating requests succeed and fails the next one.
 #[derive(Clone)]
 pub struct Faulty {
     pub cluster: MemoryCluster,
     pub left: Arc<AtomicI64>,
-    /// The one that breaks is carried out all the same; only nobody hears of it.
+    /// Whether the failing request takes effect and only its response is lost.
     pub is_carried_out: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What the scenarios share: a small application on the cluster in memory, and commands on it.
+//! Shared test helpers: a small application on the in-memory cluster, and a command runner.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -68,7 +68,7 @@ pub fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
         .collect()
 }
 
-/// What a command comes to, and what it has said. Nobody can be asked.
+/// Runs a command non-interactively and returns its outcome and output.
 pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
     let invocation = Invocation::try_parse_from([&["millstream"], arguments].concat()).unwrap();
     let mut out = Vec::new();
@@ -77,7 +77,7 @@ pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failu
     (outcome, String::from_utf8(out).unwrap())
 }
 
-/// The same for one that has to succeed.
+/// Runs a command that must succeed.
 #[track_caller]
 pub fn succeed(cluster: &dyn Cluster, arguments: &[&str]) -> String {
     let (outcome, text) = command(cluster, arguments);

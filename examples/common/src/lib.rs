@@ -1,7 +1,7 @@
-//! What the examples share: arguments, the cluster and start-up, logging, and random input.
+//! Code shared by the examples: arguments, cluster setup, logging and random input.
 pub mod log;
 pub mod random;
 pub mod setup;
 
-/// Error of an example: something to print.
+/// An error that is only printed.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

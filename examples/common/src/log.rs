@@ -1,7 +1,7 @@
-//! What the library logs, on the terminal of a program.
+//! Terminal logging for the examples.
 use tracing_subscriber::{Layer, filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// Shows errors; with `RUST_LOG=millstream=debug` (or `info,millstream::runtime=trace`) as much as it says.
+/// Logs errors, or what `RUST_LOG` selects, such as `millstream=debug` or `info,millstream::runtime=trace`.
 pub fn log_to_terminal() {
     let wanted = std::env::var("RUST_LOG").unwrap_or_default();
     let wanted = targets(&wanted).unwrap_or_else(|| {

@@ -1,11 +1,11 @@
-//! Random numbers that are the same in every run with the same seed.
+//! A deterministic random number generator.
 
 /// splitmix64.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of a seed.
+    /// Creates a generator with this seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }

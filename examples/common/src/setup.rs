@@ -1,4 +1,4 @@
-//! What the examples have in common: their arguments, the cluster, and starting the application.
+//! Common arguments, cluster connection and application start-up.
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::BoxError;
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// Outlasts the sessions of a previous version, and a restart of the brokers.
 const SERVICE_STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
-/// Partitions of the topics that an example makes.
+/// The partition count of the topics that an example creates.
 pub const PARTITIONS: i32 = 6;
 
 /// See [`GroupProtocol`].
@@ -77,7 +77,7 @@ pub struct CommonArguments {
 }
 
 impl CommonArguments {
-    /// Whether this run makes its input, and so knows when it is at an end.
+    /// Returns whether this run generates its own input, and so ends when that is processed.
     pub fn generates(&self) -> bool {
         self.generate || self.bootstrap.is_none()
     }
@@ -90,7 +90,7 @@ impl CommonArguments {
     }
 }
 
-/// Where the state of a run lies: in the folder of the arguments, or in one that goes with the run.
+/// The state directory: the one in the arguments, or a temporary one.
 pub struct StateDir {
     path: Option<PathBuf>,
     #[cfg(feature = "rocksdb")]
@@ -98,7 +98,7 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// As the arguments say. Where state lives in memory, there is no folder.
+    /// Selects the directory from the arguments. In-memory state needs none.
     #[cfg(not(feature = "rocksdb"))]
     pub fn of(arguments: &CommonArguments) -> Result<Self, BoxError> {
         Ok(Self {
@@ -106,7 +106,7 @@ impl StateDir {
         })
     }
 
-    /// As the arguments say.
+    /// Selects the directory from the arguments.
     #[cfg(feature = "rocksdb")]
     pub fn of(arguments: &CommonArguments) -> Result<Self, BoxError> {
         if arguments.state_dir.is_some() {
@@ -123,7 +123,7 @@ impl StateDir {
     }
 }
 
-/// The cluster that the arguments name: Kafka, or one inside this process.
+/// Connects to Kafka or creates an in-process cluster, depending on the arguments.
 pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError> {
     let Some(servers) = &arguments.bootstrap else {
         return Ok(Arc::new(MemoryCluster::new()));
@@ -152,7 +152,7 @@ pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &
     Ok(is_new)
 }
 
-/// Starts an application on the cluster; returns when it works.
+/// Starts an application and waits until it is running.
 pub async fn start(
     application_id: &str,
     topology: Topology,
@@ -228,7 +228,7 @@ fn configure(
     Ok(builder)
 }
 
-/// Answers from now on, also while state is restored.
+/// The server responds from the start, even while state is being restored.
 #[cfg(feature = "http")]
 fn answering_at(port: u16, host: Option<&str>, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
     let service = millstream::http::HttpService::new(builder.handle());
@@ -242,7 +242,7 @@ fn answering_at(port: u16, host: Option<&str>, builder: KafkaStreamsBuilder) -> 
     builder.application_server(host, port)
 }
 
-/// Ends an example that has done its work; with `--http` it stays for questions.
+/// Stops a finished example. With `--http`, it keeps serving queries.
 #[cfg_attr(feature = "http", expect(clippy::print_stdout, reason = "it says where to look"))]
 pub async fn finish(app: KafkaStreams, arguments: &CommonArguments) -> Result<(), BoxError> {
     #[cfg(feature = "http")]

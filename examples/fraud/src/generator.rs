@@ -1,19 +1,19 @@
-//! Input with fraud planted in it, the same for the same seed.
+//! Generates deterministic payments with injected fraud.
 use super::model::{CardPresent, Payment, Profile};
 use super::rules::USUAL_COUNT;
 use millstream_examples_common::random::Random;
 
-/// First payment, unless it is moved: 2025-01-01T00:00:00Z, in milliseconds.
+/// The default time of the first payment: 2025-01-01T00:00:00Z, in milliseconds.
 const START_MS: i64 = 1_735_689_600_000;
 const STEP_MS: i64 = 10;
 const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
 const BURST: u64 = USUAL_COUNT + 4;
 
-/// How much fraud was planted.
+/// The amount of injected fraud.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted {
-    /// Payments that do not fit the customer.
+    /// Payments that do not match the customer's profile.
     pub profile: u64,
     /// Minutes with too many payments.
     pub burst: u64,
@@ -21,16 +21,16 @@ pub struct Planted {
     pub elsewhere: u64,
 }
 
-/// Something that happened.
+/// A generated event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// To `payments`.
+    /// A record for `payments`.
     Payment(Payment),
-    /// To `card-presents`.
+    /// A record for `card-presents`.
     CardPresent(CardPresent),
 }
 
-/// Makes customers and events.
+/// Generates customers and events.
 pub struct Generator {
     random: Random,
     start_ms: i64,
@@ -41,7 +41,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// So many payments of so many cards.
+    /// Creates a generator for this number of cards and payments.
     pub fn new(seed: u64, cards: u64, payments: u64) -> Self {
         Self {
             random: Random::new(seed),
@@ -53,8 +53,8 @@ impl Generator {
         }
     }
 
-    /// Moves everything, so that the last payment is at most two minutes older than this time. Brokers delete records by their
-    /// own time: what is older than a week would not stay in a topic.
+    /// Shifts all events so that the last payment is at most two minutes before `now_ms`. Brokers apply retention by
+    /// their own clock and would delete records older than a week.
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
         let length_ms = i64::try_from(self.payments).unwrap_or(0).saturating_mul(STEP_MS);
@@ -63,18 +63,18 @@ impl Generator {
         self
     }
 
-    /// What was planted so far.
+    /// Returns the fraud injected so far.
     pub fn planted(&self) -> Planted {
         self.planted
     }
 
-    /// Every card with its profile; a minute before the first payment.
+    /// Returns the profile of every card, timestamped a minute before the first payment.
     pub fn profiles(&self) -> impl Iterator<Item = (String, Profile, i64)> {
         let before = self.start_ms - MINUTE_MS;
         (0..self.cards).map(move |card| (card_name(card), profile_of(card), before))
     }
 
-    /// The next step: what happened, to which card, when. Empty at the end.
+    /// Returns the next events with their cards and timestamps, or none at the end.
     pub fn step(&mut self) -> Vec<(String, Event, i64)> {
         if self.next_payment >= self.payments {
             return Vec::new();
@@ -147,7 +147,7 @@ impl Generator {
         ]
     }
 
-    /// Small payments, one per step, all in the first half of a minute and the next seconds: one window.
+    /// Generates small payments, one per step, early enough in a minute to share one window.
     fn burst(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.planted.burst += 1;
         let home = profile_of(card).home_country;
@@ -174,7 +174,6 @@ fn profile_of(card: u64) -> Profile {
     }
 }
 
-/// Steps until the last payment.
 impl Iterator for Generator {
     type Item = Vec<(String, Event, i64)>;
 

@@ -7,10 +7,11 @@
 //! | `card-presents` | card | [`CardPresent`]: the card was in a terminal |
 //! | `alerts` (out) | card | [`Alert`] |
 //!
-//! The table `risk` has the worst alert of each card; with `--http 8080`, `http://127.0.0.1:8080/tables/risk/CARD` tells it.
+//! The table `risk` has the worst alert of each card. With `--http 8080`, query it at
+//! `http://127.0.0.1:8080/tables/risk/CARD`.
 //!
-//! Three questions are asked about every payment: does it fit the customer ([`rules::against_profile`]), are there too
-//! many or too much in a minute ([`rules::in_a_minute`]), and was the card somewhere else just now ([`rules::elsewhere`])?
+//! Three rules check every payment: against the customer's profile ([`rules::against_profile`]), for a high count or
+//! amount within a minute ([`rules::in_a_minute`]), and against the card's recent location ([`rules::elsewhere`]).
 mod generator;
 mod model;
 mod program;
@@ -26,13 +27,13 @@ pub use topology::topology;
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "fraud-detection";
-/// Payments.
+/// The topic of payments.
 pub const PAYMENTS: &str = "payments";
-/// Customers.
+/// The topic of customer profiles.
 pub const PROFILES: &str = "profiles";
-/// Where cards were.
+/// The topic of card-present events.
 pub const CARD_PRESENTS: &str = "card-presents";
-/// What is found.
+/// The topic of alerts.
 pub const ALERTS: &str = "alerts";
-/// The table that says how bad it stands with a card.
+/// The table with the worst alert of each card.
 pub const RISK: &str = "risk";

@@ -1,10 +1,10 @@
-//! The records of the example, as they are in the topics (JSON).
+//! The JSON records of the example.
 use serde::{Deserialize, Serialize};
 
-/// A card was used to pay.
+/// A card payment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payment {
-    /// Number of the payment.
+    /// The payment ID.
     pub id: u64,
     /// Amount in cents.
     pub amount_cents: u64,
@@ -14,7 +14,7 @@ pub struct Payment {
     pub shop: String,
 }
 
-/// What is known about the owner of a card.
+/// The profile of a cardholder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// Where the customer lives.
@@ -23,7 +23,7 @@ pub struct Profile {
     pub limit_cents: u64,
 }
 
-/// A card was in a terminal.
+/// A card was presented at a terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CardPresent {
     /// Country of the terminal.
@@ -35,33 +35,33 @@ pub struct CardPresent {
 /// Payments of one card in one minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Minute {
-    /// How many.
+    /// The number of payments.
     pub count: u64,
-    /// How much, in cents.
+    /// The total amount in cents.
     pub sum_cents: u64,
 }
 
-/// Which question found it.
+/// The rule that raised the alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Does not fit the customer.
+    /// The payment does not match the customer's profile.
     Profile,
-    /// Too many or too much in a minute.
+    /// The count or amount within a minute is too high.
     Burst,
     /// The card was in another country.
     Elsewhere,
 }
 
-/// Somebody should look at this.
+/// A suspicion of fraud, for review.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// Which question found it.
+    /// The rule that raised the alert.
     pub kind: Kind,
     /// 0 to 100.
     pub score: u32,
-    /// For a person to read.
+    /// Human-readable reasons for the score.
     pub reasons: Vec<String>,
-    /// The payment, if it is about one.
+    /// The payment ID, if the alert concerns a single payment.
     pub payment: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The program: starts the application, makes input, shows what is found, ends with totals.
+//! Runs the application on generated input, and prints the alerts and totals.
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -34,13 +34,13 @@ pub struct Arguments {
     pub seed: u64,
 }
 
-/// Runs until its input is worked off, or (without a generator) until it is stopped.
+/// Runs until the generated input is processed or, without a generator, until it is stopped.
 pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[PAYMENTS, PROFILES, CARD_PRESENTS, ALERTS], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
-    // New ones: an earlier run on the same Kafka may have left alerts.
+    // Read only new alerts: an earlier run on the same cluster may have left some.
     let alerts = cluster.reader(ALERTS, StringSerde, json::<Alert>(), StartOffset::Latest)?;
     if !arguments.common.generates() {
         serve(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
@@ -61,7 +61,7 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     }
 }
 
-/// Writes all input; returns the number of records and what was planted.
+/// Writes all input, and returns the record count and the injected fraud.
 fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, Planted), BoxError> {
     let mut profiles = cluster.writer(PROFILES, StringSerde, json::<Profile>())?;
     let mut payments = cluster.writer(PAYMENTS, StringSerde, json::<Payment>())?;
@@ -84,7 +84,7 @@ fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, P
     Ok((records, generator.planted()))
 }
 
-/// Shows alerts until all input is written and worked off.
+/// Prints alerts until all input is written and processed.
 async fn watch(
     app: &KafkaStreams,
     mut alerts: Reader<String, Alert>,
@@ -92,7 +92,7 @@ async fn watch(
 ) -> Result<Summary, BoxError> {
     let mut summary = Summary::default();
     loop {
-        // In this order: when nothing is left of an input that is complete, all of its alerts are there.
+        // The order matters: if the input was complete and the lag is then zero, all alerts have been written.
         let complete = all_is_written();
         let lag = app.lag().await?;
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
@@ -107,7 +107,7 @@ async fn watch(
     }
 }
 
-/// One line that is written over on a terminal, and a line now and then otherwise.
+/// Prints a status line, in place on a terminal and periodically otherwise.
 #[expect(clippy::print_stdout, reason = "the summary is the program's output")]
 fn show(summary: &Summary, lag: u64) {
     let last = summary.last().unwrap_or_default();

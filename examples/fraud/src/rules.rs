@@ -1,19 +1,19 @@
-//! The rules: what makes a payment suspicious, with a score and reasons. Plain functions, no streams.
+//! The scoring rules, as plain functions.
 use super::model::{Alert, CardPresent, Kind, Minute, Payment, Profile};
 
-/// From this score on, somebody looks.
+/// The lowest score that raises an alert.
 pub const ALERT_SCORE: u32 = 70;
-/// Payments of a card in one minute that are still usual.
+/// The highest normal payment count per card and minute.
 pub const USUAL_COUNT: u64 = 8;
-/// Cents of a card in one minute that are still usual.
+/// The highest normal amount per card and minute, in cents.
 pub const USUAL_SUM_CENTS: u64 = 1_000_000;
 
-/// Cents as an amount.
+/// Formats an amount in cents.
 fn amount(cents: u64) -> String {
     format!("{}.{:02}", cents / 100, cents % 100)
 }
 
-/// How well a payment fits the customer.
+/// Scores a payment against the customer's profile.
 pub fn against_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
     let mut score = 0;
     let mut reasons = Vec::new();
@@ -45,7 +45,7 @@ pub fn against_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
     }
 }
 
-/// A minute of a card with one more payment.
+/// Adds a payment to a card's totals for the minute.
 pub fn with_payment(minute: Minute, payment: &Payment) -> Minute {
     Minute {
         count: minute.count + 1,
@@ -53,7 +53,7 @@ pub fn with_payment(minute: Minute, payment: &Payment) -> Minute {
     }
 }
 
-/// Whether a minute is more than usual.
+/// Scores a card's totals for one minute.
 pub fn in_a_minute(minute: &Minute) -> Alert {
     let mut reasons = Vec::new();
     if minute.count > USUAL_COUNT {
@@ -75,7 +75,7 @@ pub fn in_a_minute(minute: &Minute) -> Alert {
     }
 }
 
-/// Whether the card was in another country than the payment, five minutes apart at most.
+/// Scores a payment against a card-present event within five minutes, which is suspicious in another country.
 pub fn elsewhere(payment: &Payment, present: &CardPresent) -> Alert {
     if payment.country == present.country {
         return Alert {
@@ -97,12 +97,12 @@ pub fn elsewhere(payment: &Payment, present: &CardPresent) -> Alert {
     }
 }
 
-/// Whether somebody looks.
+/// Returns whether the score is high enough for an alert.
 pub fn is_suspicious(alert: &Alert) -> bool {
     alert.score >= ALERT_SCORE
 }
 
-/// Of two alerts the one with the higher score, and the newer of equal ones.
+/// Returns the alert with the higher score, or the newer one on a tie.
 pub fn worse(old: Alert, new: &Alert) -> Alert {
     if new.score >= old.score { new.clone() } else { old }
 }

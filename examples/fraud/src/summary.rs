@@ -1,4 +1,4 @@
-//! What was found so far, for the terminal.
+//! Alert totals for the terminal.
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// One more alert.
+    /// Counts an alert.
     pub fn add(&mut self, card: &str, alert: Alert) {
         *self.alerts.entry(alert.kind).or_default() += 1;
         self.payments.extend(alert.payment.map(|id| (alert.kind, id)));
@@ -23,29 +23,29 @@ impl Summary {
         self.last = Some((card.to_owned(), alert));
     }
 
-    /// All alerts.
+    /// Returns the number of alerts.
     pub fn alerts(&self) -> u64 {
         self.alerts.values().sum()
     }
 
-    /// Alerts of a kind.
+    /// Returns the number of alerts of a kind.
     pub fn of(&self, kind: Kind) -> u64 {
         self.alerts.get(&kind).copied().unwrap_or(0)
     }
 
-    /// Different payments that alerts of a kind are about.
+    /// Returns the number of distinct payments with an alert of this kind.
     pub fn payments(&self, kind: Kind) -> u64 {
         self.payments.iter().filter(|(k, _)| *k == kind).count() as u64
     }
 
-    /// The most recent alert, for a person.
+    /// Formats the most recent alert.
     pub fn last(&self) -> Option<String> {
         let (card, alert) = self.last.as_ref()?;
         Some(format!("{card}: score {}, {}", alert.score, alert.reasons.join("; ")))
     }
 
-    /// Whether everything planted was found. Chance makes some ordinary payments suspicious too, so more is fine; how
-    /// often a burst is reported depends on the record cache.
+    /// Returns whether all injected fraud was detected. Extra alerts are allowed: some ordinary payments are suspicious
+    /// by chance, and the number of alerts per burst depends on the record cache.
     pub fn covers(&self, planted: &Planted) -> bool {
         self.payments(Kind::Profile) >= planted.profile
             && self.payments(Kind::Elsewhere) >= planted.elsewhere

@@ -1,4 +1,4 @@
-//! The topology: three questions about every payment, one topic of alerts.
+//! The topology, which applies three rules to every payment and writes alerts.
 use std::time::Duration;
 
 use millstream::prelude::*;

@@ -1,4 +1,4 @@
-//! Instances that are killed: copies of this program, one of which dies every ten seconds and comes back.
+//! Runs copies of this program, and kills and restarts one every ten seconds.
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub(super) struct Chaos {
 }
 
 impl Chaos {
-    /// Starts copies of this program with these arguments. Each keeps its state in a folder of its own, so that it is the same member
-    /// of the group when it comes back.
+    /// Starts copies of this program with these arguments. Each has its own state directory, so that it rejoins the
+    /// group as the same member.
     pub(super) fn start(arguments: Vec<String>) -> Result<Self, BoxError> {
         let program = std::env::current_exe()?;
         let folder = std::env::temp_dir().join(format!("millstream-decisions-{}", std::process::id()));
@@ -34,7 +34,7 @@ impl Chaos {
             let mut next = 0;
             while wait(&stopped) {
                 if let Some(victim) = copies.get_mut(next) {
-                    // SIGKILL: it says goodbye to nobody.
+                    // SIGKILL, so that it does not leave the group.
                     let _ = victim.kill();
                     let _ = victim.wait();
                     counted.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +58,7 @@ impl Chaos {
         })
     }
 
-    /// How many were killed.
+    /// Returns the number of kills.
     pub(super) fn kills(&self) -> u32 {
         self.kills.load(Ordering::Relaxed)
     }
@@ -84,7 +84,7 @@ fn copy(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child
     Ok(command.spawn()?)
 }
 
-/// False: it is to stop.
+/// Returns `false` if a stop was requested.
 fn wait(stop: &AtomicBool) -> bool {
     let start = Instant::now();
     while start.elapsed() < PAUSE {

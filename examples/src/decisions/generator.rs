@@ -1,4 +1,4 @@
-//! Ten days of payments with fraud planted in them, the same for the same seed.
+//! Generates ten days of deterministic payments with injected fraud.
 use std::collections::BTreeSet;
 
 use super::model::{Chargeback, Customer, Payment};
@@ -8,21 +8,21 @@ const DAY_MS: i64 = 86_400_000;
 const DAYS: i64 = 10;
 const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
-/// Of the cards, so many in a thousand are used at a computer that many use.
+/// The share of cards used on a public computer, per thousand.
 const IN_PUBLIC: u64 = 3;
 /// Customers look at their statements after three days.
 const LATER_MS: i64 = 3 * DAY_MS;
 
-/// Something that happened.
+/// A generated event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A card pays.
+    /// A payment with its card.
     Payment(String, Payment),
-    /// A payment was fraud.
+    /// A chargeback with its payment ID.
     Chargeback(u64, Chargeback),
 }
 
-/// Everything that happens, and what of it is fraud.
+/// The generated events and the IDs of the fraudulent payments.
 pub struct Generator {
     random: Random,
     cards: u64,
@@ -32,7 +32,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// So many honest payments of so many cards; fraud comes on top. The last one is made at `end_ms`.
+    /// Generates this number of cards and legitimate payments, and adds fraud. The last payment is at `end_ms`.
     pub fn new(seed: u64, cards: u64, payments: u64, end_ms: i64) -> Self {
         let mut made = Self {
             random: Random::new(seed),
@@ -62,12 +62,12 @@ impl Generator {
         (0..self.cards).map(|card| (name(card), customer(card)))
     }
 
-    /// What happens, by time.
+    /// Returns the events in time order.
     pub fn events(&self) -> &[(i64, Event)] {
         &self.events
     }
 
-    /// The numbers of payments that are fraud.
+    /// Returns the IDs of the fraudulent payments.
     pub fn fraud(&self) -> &BTreeSet<u64> {
         &self.fraud
     }
@@ -89,7 +89,7 @@ impl Generator {
         id
     }
 
-    /// Seven of ten customers notice.
+    /// Seven in ten customers notice and request a chargeback.
     fn is_fraud(&mut self, at_ms: i64, payment: u64) {
         self.fraud.insert(payment);
         if self.random.below(10) < 7 {
@@ -112,7 +112,7 @@ impl Generator {
         self.pay(at_ms, card, cents, &owner.home_country, &device);
     }
 
-    /// One device, stolen cards: small payments at home, which nothing but the device gives away. It comes back after days.
+    /// Small domestic payments with stolen cards, linked only by their device, which is reused days later.
     fn ring(&mut self, at_ms: i64) {
         let device = format!("burner-{}", self.random.bits());
         for n in 0..12 {
@@ -124,7 +124,7 @@ impl Generator {
         }
     }
 
-    /// A copy of the card in another country, while its owner pays at home.
+    /// A cloned card is used abroad while its owner pays at home.
     fn abroad(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let owner = customer(card);
@@ -139,7 +139,7 @@ impl Generator {
         self.is_fraud(at_ms, payment);
     }
 
-    /// Many payments in a minute: the first ones look like any other.
+    /// Many payments in a minute, of which the first look normal.
     fn burst(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let country = customer(card).home_country;

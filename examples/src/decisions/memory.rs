@@ -11,7 +11,7 @@ pub const DEVICES: &str = "devices";
 /// The store of [`Cards`].
 pub const CARDS: &str = "cards";
 
-/// Tells of each payment what its device has done before.
+/// Adds the history of its device to each payment.
 #[derive(Default)]
 pub struct Devices(Option<KeyValueStore<String, Device>>);
 
@@ -35,7 +35,7 @@ impl FixedKeyProcessor<String, Sign, Evidence> for Devices {
     }
 }
 
-/// Adds what the card has done before.
+/// Adds the history of its card to each payment.
 #[derive(Default)]
 pub struct Cards(Option<KeyValueStore<String, Card>>);
 

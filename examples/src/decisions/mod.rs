@@ -7,10 +7,10 @@
 //! | `chargebacks` | number of the payment | [`Chargeback`]: it was fraud, as the customer said days later |
 //! | `decisions` (out) | number of the payment | [`Decision`], with its reasons |
 //!
-//! Each payment gets the history of its device, rolling features of its card and the customer's row. A [`scoring`] service
-//! then applies [`rules::decide`] over HTTP. A chargeback marks the device of its payment, so the next payment with that
-//! device is declined. All state except the customers expires. With `--http 8080`,
-//! `http://127.0.0.1:8080/tables/decided/1234` tells a decision, whichever instance has it.
+//! Each payment gets the history of its device, rolling features of its card and the customer's row. A [`scoring`]
+//! service then applies [`rules::decide`] over HTTP. A chargeback marks the device of its payment, so the next payment
+//! with that device is declined. All state except the customers expires. With `--http 8080`, any instance returns a
+//! decision at `http://127.0.0.1:8080/tables/decided/1234`.
 //!
 //! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
 #[cfg(feature = "rocksdb")]
@@ -31,13 +31,13 @@ pub use topology::{topology, topology_with};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "card-decisions";
-/// Payments to decide.
+/// The topic of payments to decide.
 pub const PAYMENTS: &str = "card-payments";
-/// Owners of cards, from a database.
+/// The topic of cardholders, captured from a database.
 pub const CUSTOMERS: &str = "bank.public.customers";
-/// What turned out to be fraud.
+/// The topic of chargebacks.
 pub const CHARGEBACKS: &str = "chargebacks";
-/// What was decided.
+/// The topic of decisions.
 pub const DECISIONS: &str = "decisions";
 /// The table of decisions by payment.
 pub const DECIDED: &str = "decided";

@@ -1,16 +1,16 @@
-//! What is in the topics and stores of the example, as JSON.
+//! The JSON records in the example's topics and stores.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Somebody wants to pay.
+/// A payment request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payment {
-    /// Its number.
+    /// The payment ID.
     pub id: u64,
     /// Amount in cents.
     pub cents: u64,
-    /// Where the shop is.
+    /// The country of the shop.
     pub country: String,
     /// The phone or computer.
     pub device: String,
@@ -19,37 +19,37 @@ pub struct Payment {
 /// The owner of a card, a row of the bank's database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Customer {
-    /// Where they live.
+    /// The country of residence.
     pub home_country: String,
     /// Usual limit of one payment in cents.
     pub limit_cents: u64,
 }
 
-/// The customer has not made this payment.
+/// A customer's report of a fraudulent payment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chargeback {
-    /// What they say.
+    /// The customer's explanation.
     pub reason: String,
 }
 
-/// What is known when a payment is decided.
+/// The features on which a payment is decided.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
     /// The card.
     pub card: String,
     /// The payment.
     pub payment: Payment,
-    /// Other cards that have paid with the device in a day.
+    /// The number of other cards used with the device within a day.
     pub other_cards: usize,
     /// Payments with the device that turned out to be fraud.
     pub chargebacks: u32,
-    /// Payments with the card in a minute, this one included.
+    /// The number of payments with the card within a minute, including this one.
     pub in_a_minute: usize,
-    /// Where the card has paid less than an hour ago, if it was another country.
+    /// The country of a payment with the card within the last hour, if it differs.
     pub elsewhere: Option<String>,
 }
 
-/// What a device brings to a store: a payment, or the news that one was fraud.
+/// An update to a device's history: a payment or a chargeback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sign {
     /// A payment of a card.
@@ -58,10 +58,10 @@ pub enum Sign {
     Fraud,
 }
 
-/// What is known of a device.
+/// The history of a device.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Device {
-    /// Cards, and when each has paid last, milliseconds since the epoch.
+    /// The time of each card's last payment, in milliseconds since the epoch.
     pub cards: BTreeMap<String, i64>,
     /// Payments that turned out to be fraud.
     pub chargebacks: u32,
@@ -102,34 +102,34 @@ pub(super) struct Case {
 /// Times and countries of the latest payments of a card.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Card {
-    /// The latest last.
+    /// Oldest first.
     pub payments: Vec<(i64, String)>,
 }
 
-/// What becomes of a payment.
+/// The outcome for a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It goes through.
+    /// The payment is approved.
     Approve,
-    /// The customer is asked first.
+    /// The customer must confirm the payment.
     Ask,
-    /// It does not.
+    /// The payment is declined.
     Decline,
 }
 
-/// A decision, and why.
+/// A verdict with its reasons.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// What becomes of it.
+    /// The outcome for a payment.
     pub verdict: Verdict,
     /// 0 to 100 and above.
     pub score: u32,
-    /// For a person to read.
+    /// Human-readable reasons for the score.
     pub reasons: Vec<String>,
-    /// The card that pays.
+    /// The card used.
     pub card: String,
-    /// The device it is used with.
+    /// The device used.
     pub device: String,
 }
 

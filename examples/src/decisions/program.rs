@@ -1,4 +1,4 @@
-//! The program: starts the application, makes ten days of payments, and tells how well it has decided.
+//! Runs the application on ten days of generated payments and reports the quality of its decisions.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -18,9 +18,9 @@ use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, legacy, to
 use crate::BoxError;
 use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
 
-/// Nobody pays ahead of the decisions for longer.
+/// How far the payments may run ahead of the decisions.
 const HOURS_MS: i64 = 6 * 3_600_000;
-/// For six hours of payments, also when an instance has just been killed.
+/// The timeout for six hours of payments, allowing for an instance that was just killed.
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// Decides card payments while the customer waits.
@@ -45,25 +45,25 @@ pub struct Arguments {
     pub chaos: bool,
 }
 
-/// How well it was decided.
+/// The quality of the decisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Payments with a decision.
     pub decided: usize,
-    /// Payments with more than one, which must not be with `--exactly-once`.
+    /// Payments with several decisions. Must be zero with `--exactly-once`.
     pub repeated: usize,
-    /// Fraud that was asked about or declined.
+    /// Fraudulent payments that were challenged or declined.
     pub caught: usize,
-    /// Fraud that went through.
+    /// Fraudulent payments that were approved.
     pub missed: usize,
-    /// Honest payments that were asked about or declined.
+    /// Legitimate payments that were challenged or declined.
     pub disturbed: usize,
 }
 
-/// Runs until its input is worked off, or (without a generator) until it is stopped.
+/// Runs until the generated input is processed or, without a generator, until it is stopped.
 ///
 /// # Errors
-/// When the application ends with one.
+/// Fails if the application stops with an error.
 pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     let common = common(arguments);
     let cluster = connect(&common)?;
@@ -135,7 +135,7 @@ fn common(arguments: &Arguments) -> CommonArguments {
     arguments.common.clone()
 }
 
-/// Members of a classic group are known by their state directory, so one that comes back is not waited for.
+/// Members of a classic group are identified by their state directory, so a restarted one rejoins without delay.
 #[cfg(feature = "rocksdb")]
 fn common(arguments: &Arguments) -> CommonArguments {
     let mut common = arguments.common.clone();
@@ -145,7 +145,7 @@ fn common(arguments: &Arguments) -> CommonArguments {
     common
 }
 
-/// The arguments that a copy needs to join in.
+/// Returns the arguments for another instance of this application.
 #[cfg(feature = "rocksdb")]
 fn of_a_copy(common: &CommonArguments) -> Vec<String> {
     let mut arguments = vec!["--bootstrap".to_owned(), common.bootstrap.clone().unwrap_or_default()];
@@ -174,7 +174,7 @@ impl Feed {
         })
     }
 
-    /// As Debezium tells of a table that it sees for the first time.
+    /// Writes the customers as a Debezium snapshot.
     fn customers(&mut self, generator: &Generator, at_ms: i64) -> Result<(), BoxError> {
         for (card, customer) in generator.customers() {
             let source = value!({"connector": "postgresql", "db": "bank", "table": "customers", "ts_ms": at_ms});
@@ -218,12 +218,12 @@ impl Figures {
         figures
     }
 
-    /// Of what was asked about or declined, so much was fraud.
+    /// Returns the share of challenged or declined payments that were fraudulent.
     pub fn precision(&self) -> f64 {
         share(self.caught, self.caught + self.disturbed)
     }
 
-    /// Of all fraud, so much was asked about or declined.
+    /// Returns the share of fraudulent payments that were challenged or declined.
     pub fn recall(&self) -> f64 {
         share(self.caught, self.caught + self.missed)
     }

@@ -1,12 +1,12 @@
-//! The rules: plain functions, no streams.
+//! The scoring rules, as plain functions.
 use super::model::{Customer, Decision, Evidence, Verdict};
 
-/// From this score on the customer is asked.
+/// The lowest score that requires confirmation.
 const ASK: u32 = 50;
-/// From this score on nobody is.
+/// The lowest score that is declined.
 const DECLINE: u32 = 80;
 
-/// Adds up what speaks against a payment.
+/// Sums the risk scores of a payment and derives the verdict.
 pub fn decide(evidence: &Evidence, customer: Option<&Customer>) -> Decision {
     let mut score = 0;
     let mut reasons = Vec::new();

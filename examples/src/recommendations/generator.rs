@@ -1,19 +1,19 @@
-//! People with tastes, the same for the same seed.
+//! Generates deterministic clicks of users with preferences.
 use super::model::Click;
 use crate::random::Random;
 
-/// First visit, unless it is moved: 2025-01-01T00:00:00Z, in milliseconds.
+/// The default time of the first visit: 2025-01-01T00:00:00Z, in milliseconds.
 const START_MS: i64 = 1_735_689_600_000;
-/// Between the beginnings of two visits.
+/// The interval between the starts of two visits.
 const STEP_MS: i64 = 2_000;
-/// Between two clicks of a visit.
+/// The interval between two clicks of a visit.
 pub(super) const PAUSE_MS: i64 = 120_000;
 const TASTES: u64 = 25;
 const ITEMS_OF_A_TASTE: u64 = 40;
-/// Of a hundred clicks so many follow no taste.
+/// The percentage of clicks that are random.
 const WHIMS: u64 = 20;
 
-/// Makes clicks.
+/// Generates clicks.
 pub struct Generator {
     random: Random,
     people: u64,
@@ -22,7 +22,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// So many visits of so many people.
+    /// Creates a generator for this number of users and visits.
     pub fn new(seed: u64, people: u64, visits: u64) -> Self {
         Self {
             random: Random::new(seed),
@@ -32,20 +32,20 @@ impl Generator {
         }
     }
 
-    /// Moves everything, so that the last visit begins at about this time. Brokers delete records by their own time.
+    /// Shifts all clicks so that the last visit starts at about `now_ms`. Brokers apply retention by their own clock.
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
         self.start_ms = now_ms - i64::try_from(self.visits).unwrap_or(0).saturating_mul(STEP_MS);
         self
     }
 
-    /// All clicks by their time: person, click, milliseconds since the epoch.
+    /// Returns all clicks in time order, as user, click and milliseconds since the epoch.
     pub fn clicks(mut self) -> Vec<(String, Click, i64)> {
         let mut clicks = Vec::new();
         let mut start = self.start_ms;
         for _ in 0..self.visits {
             let person = self.random.below(self.people);
-            // Everybody has two tastes, and follows one at a time.
+            // Each user has two preferences and follows one at a time.
             let taste = Random::new(person * 2 + self.random.below(2)).below(TASTES);
             for n in (0..).take(usize::try_from(3 + self.random.below(6)).unwrap_or(3)) {
                 let item = self.item(taste);

@@ -20,7 +20,7 @@ pub(super) fn topology() -> Result<Topology, BuildError> {
             Visit::default,
             |_, click, visit| visit.with(&click.item),
             |_, earlier, later| earlier.and(&later),
-            // Longer than nobody clicks: what a visit closes late must still be there.
+            // Must exceed any period without clicks, so that a visit that closes late is still retained.
             Materialized::new().retention(days(1)),
         );
     let neighbours = visits
@@ -29,7 +29,7 @@ pub(super) fn topology() -> Result<Topology, BuildError> {
         .group_by_key()
         .aggregate_with(Neighbours::default, |_, visit, known| known.with(visit), NEIGHBOURS);
 
-    // The click goes to where its item is known, and back with the neighbours.
+    // Repartition the click by item to look up its neighbours, and then by user again.
     let lists = clicks
         .map(|person, click| (click.item.clone(), person.clone()))
         .left_join_with(
@@ -61,7 +61,7 @@ pub(super) fn topology() -> Result<Topology, BuildError> {
     builder.build()
 }
 
-/// What everybody clicks in this hour.
+/// Ranks the most clicked items of the current hour.
 fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Trending>> {
     clicks
         .group_by(|_, click| click.item.clone())

@@ -1,27 +1,27 @@
-//! How lists are made: plain functions, no streams.
+//! The recommendation logic, as plain functions.
 use std::collections::BTreeMap;
 
 use super::model::{Entry, List, Neighbours, Quality, Suggestion, Trending, Visit};
 
-/// Items of a visit that count.
+/// The maximum number of items per visit.
 const MOST_IN_A_VISIT: usize = 30;
-/// Neighbours that are remembered for an item.
+/// The maximum number of neighbours per item.
 const MOST_NEIGHBOURS: usize = 120;
-/// Items of an hour whose clicks are remembered.
+/// The maximum number of items counted per hour.
 const MOST_TRENDING: usize = 60;
-/// Neighbours of a click that come on a list.
+/// The number of neighbours that a click adds to a list.
 const SUGGESTED: usize = 15;
 /// Length of a list.
 const MOST_ENTRIES: usize = 30;
-/// Items that a person is known to have seen.
+/// The maximum number of seen items per user.
 const MOST_SEEN: usize = 100;
-/// What is left of a score after the next click.
+/// The factor by which scores decay with each click.
 const FADING: f64 = 0.8;
-/// A list is judged by its beginning.
+/// The number of leading entries that are evaluated.
 const JUDGED: usize = 10;
 
 impl Visit {
-    /// With one more click.
+    /// Adds a click.
     #[must_use]
     pub fn with(mut self, item: &str) -> Self {
         if self.items.len() < MOST_IN_A_VISIT && !self.items.iter().any(|known| known == item) {
@@ -30,13 +30,13 @@ impl Visit {
         self
     }
 
-    /// Two visits that a click in between has made one.
+    /// Merges two visits that a click has bridged.
     #[must_use]
     pub fn and(self, later: &Self) -> Self {
         later.items.iter().fold(self, |visit, item| visit.with(item))
     }
 
-    /// Each item with the others.
+    /// Pairs each item with the other items of the visit.
     pub fn each(&self) -> Vec<(String, Self)> {
         let others = |item: &String| Self {
             items: self.items.iter().filter(|other| *other != item).cloned().collect(),
@@ -46,7 +46,7 @@ impl Visit {
 }
 
 impl Neighbours {
-    /// Seen together once more. Of too many the rarest are forgotten, which may come back.
+    /// Counts the items of a visit. Above the limit, the rarest are dropped and start from zero if they recur.
     #[must_use]
     pub fn with(mut self, visit: &Visit) -> Self {
         for item in &visit.items {
@@ -56,13 +56,13 @@ impl Neighbours {
         self
     }
 
-    /// The most frequent first.
+    /// Returns the most frequent neighbours first.
     pub fn best(&self) -> Vec<String> {
         best(&self.times, SUGGESTED)
     }
 }
 
-/// Forgets the rarest half of too many.
+/// Drops the rarest half when the limit is exceeded.
 fn keep_most<N: Copy + Ord>(times: &mut BTreeMap<String, N>, most: usize) {
     if times.len() > most {
         let kept = best(times, most / 2);
@@ -77,7 +77,7 @@ fn best<N: Copy + Ord>(times: &BTreeMap<String, N>, count: usize) -> Vec<String>
 }
 
 impl List {
-    /// After a click: what it suggests comes to the front, the rest fades.
+    /// Applies a click: boosts the suggested items and decays the others.
     #[must_use]
     pub fn with(mut self, suggestion: &Suggestion) -> Self {
         self.seen.retain(|item| *item != suggestion.because);
@@ -108,7 +108,7 @@ impl List {
 }
 
 impl Trending {
-    /// The count of an item in an hour. An hour that is over gives way to the next.
+    /// Sets an item's count for an hour. A later hour replaces the current one.
     #[must_use]
     pub fn with(mut self, hour: i64, item: &str, clicks: u64) -> Self {
         if hour > self.hour {
@@ -125,7 +125,7 @@ impl Trending {
     }
 }
 
-/// A click, beside the list that the person had.
+/// Evaluates a click against the user's previous list.
 pub(super) fn judge(item: &str, list: Option<&List>) -> Quality {
     let is_new = list.is_none_or(|list| !list.seen.iter().any(|seen| seen == item));
     let entries = list.into_iter().flat_map(|list| list.entries.iter().take(JUDGED));
@@ -138,7 +138,7 @@ pub(super) fn judge(item: &str, list: Option<&List>) -> Quality {
     }
 }
 
-/// The same click, beside what everybody clicks.
+/// Evaluates the same click against the trending items.
 pub(super) fn judge_popular(item: &str, judged: Quality, trending: Option<&Trending>) -> Quality {
     let is_popular = trending.is_some_and(|trending| best(&trending.times, JUDGED).iter().any(|known| known == item));
     Quality {
@@ -148,7 +148,7 @@ pub(super) fn judge_popular(item: &str, judged: Quality, trending: Option<&Trend
 }
 
 impl Quality {
-    /// With more clicks.
+    /// Adds the counts of `other`.
     #[must_use]
     pub fn and(self, other: &Self) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Recommendations that learn while they are served.
+//! Recommendations that are updated while they are served.
 //!
 //! | topic | key | value |
 //! |---|---|---|
@@ -6,9 +6,9 @@
 //! | `trending` | `all` | [`Trending`]: the ten most clicked items of the last hour |
 //! | `quality` (out) | `all` | [`Quality`]: how often the next click was on the list |
 //!
-//! Clicks become visits, visits tell which items are seen together ([`NEIGHBOURS`]), and each click puts the neighbours of its item on the
-//! person's list. The table [`LISTS`] has these lists; with `--http 8080`, `http://127.0.0.1:8080/tables/lists/person-00007` tells one,
-//! whichever instance has it. Lists and neighbours expire after 30 days without a click.
+//! Clicks are grouped into visits, which show the items that are viewed together ([`NEIGHBOURS`]). Each click adds the
+//! neighbours of its item to the user's list in the table [`LISTS`]. With `--http 8080`, any instance returns a list at
+//! `http://127.0.0.1:8080/tables/lists/person-00007`. Lists and neighbours expire after 30 days without a click.
 mod generator;
 mod legacy;
 mod lists;
@@ -23,15 +23,15 @@ pub use topology::topology;
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "recommendations";
-/// Who has looked at what.
+/// The topic of clicks.
 pub const CLICKS: &str = "clicks";
-/// What everybody looks at.
+/// The topic of the most clicked items.
 pub const TRENDING: &str = "trending";
-/// How good the lists are.
+/// The topic of hit rates.
 pub const QUALITY: &str = "quality";
 /// The table of items that are seen together.
 pub const NEIGHBOURS: &str = "neighbours";
 /// The table of people's lists.
 pub const LISTS: &str = "lists";
-/// The key of what is about everybody.
+/// The key of global aggregates.
 pub const ALL: &str = "all";

@@ -1,33 +1,33 @@
-//! What is in the topics and tables of the example, as JSON.
+//! The JSON records in the example's topics and stores.
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Somebody has looked at an item.
+/// A user viewed an item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Click {
     /// The item.
     pub item: String,
 }
 
-/// What a person has looked at without a longer pause.
+/// The items that a user viewed in one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Visit {
-    /// Each item once, in the order of the first look.
+    /// Distinct items, in the order of their first view.
     pub items: Vec<String>,
 }
 
-/// Items that were seen in the same visits as one.
+/// The items that were viewed in the same visits as a given item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbours {
-    /// How often.
+    /// The number of shared visits per item.
     pub times: BTreeMap<String, u32>,
 }
 
-/// What a click puts on a list.
+/// The items that a click adds to a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suggestion {
-    /// Whose list.
+    /// The owner of the list.
     pub person: String,
     /// The item that was clicked.
     pub because: String,
@@ -40,18 +40,18 @@ pub struct Suggestion {
 pub struct Entry {
     /// The item.
     pub item: String,
-    /// The higher, the earlier on the list.
+    /// Higher scores rank first.
     pub score: f64,
-    /// The item that it is like.
+    /// The clicked item that led to this entry.
     pub because: String,
 }
 
-/// What a person may like, the best first.
+/// A user's recommendations, best first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct List {
-    /// Never one that the person has seen.
+    /// Excludes items that the user has seen.
     pub entries: Vec<Entry>,
-    /// What the person has seen, the latest last.
+    /// The items that the user has seen, oldest first.
     pub seen: Vec<String>,
 }
 
@@ -60,20 +60,20 @@ pub struct List {
 pub struct Trending {
     /// Start of the hour, milliseconds since the epoch.
     pub hour: i64,
-    /// Clicks.
+    /// The click count per item.
     pub times: BTreeMap<String, u64>,
 }
 
-/// How often a click on something new was foreseen by the first ten of a list.
+/// How often the first ten entries of a list predicted a click on a new item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quality {
     /// All clicks.
     pub clicks: u64,
     /// Those on an item that the person had not seen.
     pub new: u64,
-    /// Of these, on the person's list.
+    /// New clicks on an item in the user's list.
     pub foreseen: u64,
-    /// Of these, among the ten items that everybody clicks.
+    /// New clicks on one of the ten trending items.
     pub popular: u64,
 }
 

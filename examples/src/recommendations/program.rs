@@ -1,4 +1,4 @@
-//! The program: starts the application, makes clicks, shows how good the lists are meanwhile.
+//! Runs the application on generated clicks and prints the hit rate as it changes.
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use super::{APPLICATION, CLICKS, QUALITY, TRENDING, legacy, topology};
 use crate::BoxError;
 use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
 
-/// For the clicks of two minutes.
+/// The timeout for two minutes of clicks.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Recommends items to people, and learns from what they click.
@@ -33,10 +33,10 @@ pub struct Arguments {
     pub seed: u64,
 }
 
-/// Runs until its input is worked off, or (without a generator) until it is stopped.
+/// Runs until the generated input is processed or, without a generator, until it is stopped.
 ///
 /// # Errors
-/// When the application ends with one.
+/// Fails if the application stops with an error.
 pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;

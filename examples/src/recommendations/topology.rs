@@ -1,4 +1,4 @@
-//! The topology: clicks to visits, visits to neighbours, neighbours to lists, and a judge.
+//! The topology: derives visits, neighbours and lists from clicks, and evaluates the lists.
 use millstream::prelude::*;
 
 use super::lists::{judge, judge_popular};
@@ -8,10 +8,10 @@ use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
 /// The state of a person or an item expires after this many days without a click.
 const IDLE_DAYS: u64 = 30;
 
-/// Clicks in; lists in the table [`LISTS`], and how good they are in the topic [`QUALITY`].
+/// Reads clicks, and writes lists to the table [`LISTS`] and hit rates to the topic [`QUALITY`].
 ///
 /// # Errors
-/// None, as long as it is not changed.
+/// Fails only if the topology is edited incorrectly.
 pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
@@ -30,7 +30,7 @@ pub fn topology() -> Result<Topology, BuildError> {
             Visit::default,
             |_, click, visit| visit.with(&click.item),
             |_, earlier, later| earlier.and(&later),
-            // Longer than nobody clicks: what a visit closes late must still be there.
+            // Must exceed any period without clicks, so that a visit that closes late is still retained.
             Materialized::named("visits").retention(days(1)),
         );
     let neighbours = visits
@@ -43,7 +43,7 @@ pub fn topology() -> Result<Topology, BuildError> {
             Materialized::named(NEIGHBOURS).ttl(days(IDLE_DAYS)),
         );
 
-    // The click goes to where its item is known, and back with the neighbours.
+    // Repartition the click by item to look up its neighbours, and then by user again.
     let lists = clicks
         .map(|person, click| (click.item.clone(), person.clone()))
         .left_join_with(

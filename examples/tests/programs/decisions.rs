@@ -1,4 +1,4 @@
-//! Decisions: how well they are made, and that each is made once whatever happens.
+//! Tests that decisions are accurate, and are made exactly once under faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use clap::Parser;
 use millstream::prelude::*;

@@ -1,4 +1,4 @@
-//! The examples from end to end on the cluster inside the process.
+//! End-to-end tests of the examples on the in-process cluster.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use clap::Parser;
 use millstream_examples::fraud::Kind;
@@ -37,7 +37,7 @@ async fn fraud(guarantee: &[&str]) {
     let arguments = ["fraud_detection", "--payments", "20000", "--cards", "2000"]
         .iter()
         .chain(guarantee);
-    // An error unless everything planted was found.
+    // Fails unless all injected fraud was detected.
     let summary = fraud::run(&fraud::Arguments::parse_from(arguments)).await.unwrap();
     for kind in [Kind::Profile, Kind::Burst, Kind::Elsewhere] {
         assert!(summary.of(kind) > 0, "{kind:?}: {summary}");

@@ -1,4 +1,4 @@
-//! Fraud detection with three instances on a cluster where things go wrong: the alerts are the same as if nothing had.
+//! Fraud detection on three instances gives the same alerts with and without faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
@@ -28,7 +28,7 @@ fn simulator() -> Simulator {
         .timed_records(fraud::PAYMENTS, StringSerde, json::<Payment>(), payments)
 }
 
-/// By card and alert: different questions about one payment may be answered in different orders.
+/// Sorted by card and alert, because the rules may report on one payment in any order.
 fn alerts(simulator: &Simulator, seed: u64) -> Vec<String> {
     let run = simulator.run(seed).unwrap();
     let alerts = run.read(fraud::ALERTS, StringSerde, json::<Alert>()).unwrap();

@@ -1,4 +1,4 @@
-//! The fraud topology without a cluster: what is an alert, and what is not.
+//! Tests of the fraud topology in the test driver.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use millstream::prelude::*;
 use millstream::testing::{TestInput, TestOutput, TopologyTestDriver};

@@ -1,4 +1,4 @@
-//! Recommendations: better than what is popular, and no click is lost or counted twice.
+//! Tests that recommendations beat the trending items, and that no click is lost or counted twice.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use clap::Parser;
 use millstream::testing::{Simulator, TopologyTestDriver};
@@ -22,7 +22,7 @@ fn lists_foresee_more_than_what_is_popular() {
         .output(recommendations::QUALITY, StringSerde, json::<Quality>())
         .unwrap();
     let judged = output.read_values().unwrap();
-    // Visits count once they are over, so there is nothing to say in the first half hour.
+    // Visits count once they are over, so the lists are empty in the first half hour.
     let (learned, all) = (judged[judged.len() / 2], judged[judged.len() - 1]);
     let (foreseen, popular) = (all.foreseen - learned.foreseen, all.popular - learned.popular);
     assert!(foreseen > 3 * popular && foreseen > 300, "{learned}, and then {all}");
@@ -45,7 +45,7 @@ fn every_click_is_judged_once_whatever_happens() {
     let config = StreamsConfig::new("recommendations").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let simulator = Simulator::new(config, recommendations::topology().unwrap())
         .instances(3)
-        // A damaged global table ends its instance, which reads it anew when it is started again.
+        // A corrupt global table stops its instance, which reloads the table on restart.
         .restart_after(|error| error.kind() == ErrorKind::State)
         .topic(recommendations::CLICKS, 4)
         .topic(recommendations::TRENDING, 1)

@@ -147,7 +147,7 @@ impl<T> Avro<T> {
         // An invalid default that earlier releases accepted fails only the records that need it.
         defaults::check_defaults(&types)
             .or_else(|error| apache_avro::Schema::parse_str(text).map(drop).map_err(|_| error))?;
-        // The name is part of subjects, so an unnamed type needs one that tells it from others.
+        // The name is part of subjects, so an unnamed type needs a unique one.
         if !types[types.root].is_named()
             && let Ok(parsed) = apache_avro::Schema::parse_str(text)
         {
@@ -212,7 +212,7 @@ fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
 
 impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     type Value = T;
-    /// None: the type's own schema.
+    /// `None` means the type's own schema.
     type Writer = Option<Types>;
     type Reader = Plan;
 

@@ -191,7 +191,7 @@ impl Resolver<'_> {
                     .any(|name| unqualified(&name) == unqualified(&written.name))
                     && !rivals().any(|rival| has_name(wanted, rival))
             }),
-            // Where there is nothing to confuse a type with, its name does not matter, as outside of unions.
+            // If there is only one candidate, its name does not matter, as outside of unions.
             same(&|_| is_only_choice),
         ];
         let promoted = || {

@@ -1,4 +1,4 @@
-//! JSON as Kafka Connect writes and wants it: plain, or with its schema in each record.
+//! Kafka Connect JSON, with or without a schema in each record.
 mod column;
 mod debezium;
 mod literal;

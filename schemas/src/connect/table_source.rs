@@ -16,7 +16,7 @@ use crate::value::Mismatch;
 /// A record of the source topic. Without `row` and `columns`, it is a deletion.
 #[derive(Clone)]
 pub(super) struct Update<R> {
-    /// None: a tombstone or a flattened row.
+    /// `None` for a tombstone or a flattened row.
     pub(super) op: Option<Operation>,
     pub(super) database_time: Option<i64>,
     pub(super) row: Option<R>,

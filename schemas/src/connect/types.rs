@@ -10,7 +10,7 @@ pub(super) const DOCUMENT: &str = "document";
 
 /// The part of a schema that affects how values are converted.
 pub(crate) enum Type {
-    /// The JSON value means what it says.
+    /// The JSON value needs no conversion.
     Plain,
     Text,
     /// The key of a JSON object, which may stand for an integer.

@@ -19,7 +19,7 @@ const FORMS: [&str; 5] = [
     r#""{\"__debezium_unavailable_value\":\"__debezium_unavailable_value\"}""#,
     r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
 ];
-/// Stored for a deleted row, so that a replayed update can be told from one whose row was never seen.
+/// Stored for a deleted row, to distinguish a replayed update from one whose row was never seen.
 const DELETED: &str = "null";
 
 pub(super) fn is_placeholder(json: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Protocol Buffers: a schema is a file, and a record says which of its messages it is.
+//! Protobuf serdes. A schema is a `.proto` file, and each record identifies its message by indexes.
 mod variants;
 
 use std::fmt;
@@ -13,9 +13,9 @@ use crate::registry::{Reference, RegistryError, Schema, SchemaKind, SchemaRegist
 use crate::serde::{Format, SchemaSerde};
 pub use variants::ProtobufEnum;
 
-/// Files that every registry has.
+/// Prefixes of the files that are built into every registry.
 const BUILT_IN: [&str; 2] = ["google/protobuf/", "google/type/"];
-/// How the first message of a file is written: its path is `[0]`, and this is shorter than a list of one.
+/// The short form of the message indexes `[0]`, for the first message of a file.
 const FIRST: &[u8] = &[0];
 const FIRST_IN_FULL: &[u8] = &[2, 0];
 
@@ -63,7 +63,7 @@ fn is_built_in(import: &str) -> bool {
     BUILT_IN.iter().any(|folder| import.starts_with(folder))
 }
 
-/// The files that one imports, and their imports before them.
+/// Adds a file's transitive imports, dependencies first.
 fn add_imports(
     file: &FileDescriptorProto,
     files: &[FileDescriptorProto],
@@ -96,7 +96,7 @@ fn schema(file: &FileDescriptorProto) -> Schema {
     }
 }
 
-/// The places of a message in its file, from the outermost to its own.
+/// Returns the indexes of a message in its file, outermost first.
 fn path(file: &FileDescriptorProto, name: &str) -> Option<Vec<i32>> {
     let inside = match file.package() {
         "" => name,
@@ -111,7 +111,7 @@ fn path(file: &FileDescriptorProto, name: &str) -> Option<Vec<i32>> {
     Some(path)
 }
 
-/// A count and the places, each as Protobuf writes numbers that may be negative.
+/// Encodes the count and the indexes as zigzag varints.
 fn written(path: &[i32]) -> Vec<u8> {
     if path == [0] {
         return FIRST.to_vec();
@@ -129,7 +129,7 @@ fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
     let short = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;
     let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
-    // A path is no longer than messages are nested.
+    // The count is bounded by the nesting depth of messages.
     let count = number()? >> 1;
     for _ in 0..count {
         number()?;
@@ -137,7 +137,7 @@ fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
     bytes.split_at_checked(bytes.len() - rest.len()).ok_or_else(short)
 }
 
-/// From the text of a file or its descriptor: registries give either.
+/// Parses `.proto` text or an encoded descriptor. Registries return either.
 fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
     let bytes = BASE64_STANDARD.decode(text.trim()).ok();
     if let Some(file) = bytes.and_then(|bytes| FileDescriptorProto::decode(&*bytes).ok()) {
@@ -150,7 +150,7 @@ fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
 impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
     type Value = T;
     type Writer = ();
-    /// What a record has to say that is this message.
+    /// The message indexes that a record of this type must have.
     type Reader = Vec<u8>;
 
     fn schema(&self) -> &Schema {

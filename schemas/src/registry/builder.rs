@@ -1,4 +1,4 @@
-//! Settings of a registry: where it is, who we are, whom we believe, how long we wait.
+//! Registry client settings: URLs, credentials, TLS and timeouts.
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,7 +15,7 @@ use super::serializer::SerializerSettings;
 use super::{RegistryError, Result, SchemaRegistry};
 
 const URL: &str = "schema.registry.url";
-/// What settings of a registry begin with, whoever reads them.
+/// The prefix of registry properties.
 const PREFIX: &str = "schema.registry.";
 
 /// Configures a schema registry client. Created by [`SchemaRegistry::builder`].
@@ -176,7 +176,7 @@ impl RegistryBuilder {
         let (mut oauth, mut use_oauth) = (OAuth::default(), false);
         for (name, value) in settings {
             let (name, value) = (name.as_ref().trim(), value.as_ref().trim());
-            // Java's clients of a registry take both forms.
+            // Java registry clients accept the name with or without the prefix.
             match name.strip_prefix(PREFIX).unwrap_or(name) {
                 "url" if name == URL => value.clone_into(&mut builder.addresses),
                 "basic.auth.user.info" => builder.authorization = Some(Authorization::Fixed(basic(value))),
@@ -256,14 +256,14 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
     Ok(found)
 }
 
-/// An address without its slash at the end, and the header for a user that is in it.
+/// Splits a URL into its base, without a trailing slash, and the `Authorization` header for its user info.
 pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
     let plain = address.trim_end_matches('/');
     let Some((scheme, rest)) = plain
         .split_once("://")
         .filter(|(scheme, _)| ["http", "https"].contains(scheme))
     else {
-        // What is before an @ may be a password.
+        // The part before an `@` may be a password.
         let shown = address.rsplit('@').next().unwrap_or_default();
         return Err(wrong(
             URL,

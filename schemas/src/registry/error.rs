@@ -1,4 +1,4 @@
-//! Why a registry has not done what it was asked.
+//! Schema registry errors.
 use millstream::dsl::serde::SerdeError;
 
 /// A schema registry error.
@@ -42,7 +42,7 @@ pub enum RegistryError {
 }
 
 impl RegistryError {
-    /// Whether the same question may be answered later.
+    /// Returns whether a retry may succeed.
     pub(super) fn is_temporary(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
@@ -52,7 +52,7 @@ impl RegistryError {
     }
 }
 
-/// No record is to blame for a registry, except for the number of a schema that is not there.
+/// Only a missing or invalid schema is attributed to the record. Other errors mean that the registry is unavailable.
 impl From<RegistryError> for SerdeError {
     fn from(error: RegistryError) -> Self {
         match error {

@@ -1,4 +1,4 @@
-//! A registry inside the process, for tests.
+//! An in-process registry for tests.
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::{Backend, Registered, RegistryError, Result, Schema};
@@ -9,9 +9,9 @@ pub(super) struct Memory(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
-    /// A schema's number is one more than its place.
+    /// A schema's ID is its index plus one.
     schemas: Vec<Schema>,
-    /// Subject and number, in the order of registration.
+    /// Subjects and schema IDs, in registration order.
     versions: Vec<(String, u32)>,
 }
 
@@ -38,7 +38,7 @@ impl Kept {
     }
 }
 
-/// Any will do that is different for each.
+/// Returns a GUID that is unique for each ID.
 fn universal(number: u32) -> [u8; 16] {
     u128::from(number).to_be_bytes()
 }

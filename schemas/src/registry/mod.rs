@@ -1,4 +1,4 @@
-//! The client of a schema registry: asks once for each schema, and waits for a registry that is away.
+//! The schema registry client. Caches schemas and retries while the registry is unavailable.
 mod authorization;
 mod builder;
 mod error;
@@ -26,23 +26,23 @@ use serializer::SerializerSettings;
 
 pub(crate) type Result<T> = std::result::Result<T, RegistryError>;
 
-/// A number that the registry does not have is asked for again after this time: bytes that only look like a record of a
-/// registry would otherwise cost a request each.
+/// How long an unknown schema ID is cached. Otherwise, every record that only looks like the wire format would cost a
+/// request.
 const FORGETS_MISSING: Duration = Duration::from_secs(10);
-/// So many missing numbers are remembered.
+/// The maximum number of cached unknown IDs.
 const MOST_MISSING: usize = 10_000;
-/// Pauses between attempts.
+/// The bounds of the retry backoff.
 const PAUSES: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
 
-/// What a registry can be asked. Each call is one attempt.
+/// The registry operations. Each call makes one attempt.
 trait Backend: Send + Sync {
     fn address(&self) -> String;
     fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema>;
-    /// Registers a schema; the same one gets the same number.
+    /// Registers a schema. Identical schemas get the same ID.
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
     /// Finds a schema that has been registered.
     fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
-    /// A version of a subject; None: the latest.
+    /// Returns a version of a subject, or the latest for `None`.
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered>;
 }
 
@@ -97,7 +97,7 @@ impl SchemaRegistry {
     /// from files and environment variables.
     ///
     /// # Errors
-    /// When `schema.registry.url` is missing, or a setting is invalid or unsupported.
+    /// Fails if `schema.registry.url` is missing, or a setting is invalid or unsupported.
     pub fn from_config(config: &millstream::StreamsConfig) -> Result<Self> {
         Self::from_properties(config.schema_registry_properties())
     }
@@ -172,7 +172,7 @@ impl SchemaRegistry {
         &self.0.settings
     }
 
-    /// IDs count within a context, which is that of `subject`.
+    /// IDs are scoped to the context of `subject`.
     pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
         let key = (id, context_of(subject).unwrap_or_default().to_owned());
         if let Some(known) = get(&self.0.schemas, &key) {
@@ -198,7 +198,7 @@ impl SchemaRegistry {
         }
     }
 
-    /// The schemas that one refers to, and those that these refer to: what others need comes first, each once.
+    /// Returns the transitive references of a schema, each once, dependencies first.
     pub(crate) fn references(&self, schema: &Schema, subject: &str) -> Result<Vec<(String, Schema)>> {
         let mut found = Vec::new();
         self.add_references(schema, subject, &mut found)?;
@@ -219,7 +219,8 @@ impl SchemaRegistry {
         Ok(())
     }
 
-    /// Asks again while there is hope and time. The caller waits: without its schema no record can be read or written.
+    /// Retries transient errors until the timeout. Blocks the caller, which cannot read or write a record without its
+    /// schema.
     fn patiently<T>(&self, ask: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
         let (start, mut pause) = (Instant::now(), PAUSES.start);
         loop {
@@ -235,7 +236,7 @@ impl SchemaRegistry {
     }
 }
 
-/// The address alone: it has no secrets in it.
+/// Shows only the URL, which contains no credentials.
 impl fmt::Debug for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SchemaRegistry")
@@ -253,7 +254,7 @@ where
     map.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
 }
 
-/// Keeps the first one if two come at the same time.
+/// Keeps the first value if two threads race.
 pub(crate) fn put<K: Hash + Eq, V: Clone>(map: &RwLock<HashMap<K, V>>, key: K, value: V) -> V {
     let mut map = map.write().unwrap_or_else(PoisonError::into_inner);
     map.entry(key).or_insert(value).clone()

@@ -1,4 +1,4 @@
-//! The REST interface of a registry.
+//! The client for the registry's REST API.
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,25 +12,25 @@ use crate::framing::{self, SchemaId};
 use crate::subject::context_of;
 
 const CONTENT: &str = "application/vnd.schemaregistry.v1+json";
-/// Longer answers are none of a registry.
+/// No valid registry response is larger.
 const LONGEST_ANSWER: u64 = 64 << 20;
-/// The registry has no such subject, version or schema.
+/// The error codes for an unknown subject, version and schema.
 const NOT_THERE: [u64; 3] = [40401, 40402, 40403];
 
 pub(super) struct Rest {
     pub(super) agent: Agent,
-    /// Without a slash at the end, and without a password.
+    /// Base URLs without credentials or a trailing slash.
     pub(super) addresses: Vec<String>,
-    /// The header that says who we are.
+    /// The source of the `Authorization` header.
     pub(super) authorization: Option<Authorization>,
     /// Further headers of each request.
     pub(super) headers: Vec<(&'static str, String)>,
-    /// The address that answered last.
+    /// The index of the URL that responded last.
     pub(super) current: AtomicUsize,
 }
 
 impl Rest {
-    /// Asks each address in turn, beginning with the one that answered last.
+    /// Tries each URL in turn, starting with the one that responded last.
     fn ask(&self, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         let first = self.current.load(Ordering::Relaxed);
         let mut last = None;
@@ -125,7 +125,7 @@ fn body(schema: &Schema) -> Value {
         .iter()
         .map(|reference| json!({"name": reference.name, "subject": reference.subject, "version": reference.version}));
     let mut body = json!({"schema": schema.text});
-    // Registries of old know neither, and Avro needs neither.
+    // Old registries support neither field, and Avro needs neither.
     if schema.kind != SchemaKind::Avro {
         body["schemaType"] = schema.kind.name().into();
     }
@@ -174,7 +174,7 @@ fn not_understood(what: &str) -> RegistryError {
     RegistryError::Schema(format!("the response of the schema registry lacks {what}"))
 }
 
-/// A subject may hold anything, also a slash.
+/// A subject may contain any character, including a slash.
 fn subject_path(subject: &str) -> String {
     let mut path = "/subjects/".to_owned();
     let _ = write!(path, "{}", utf8_percent_encode(subject, NON_ALPHANUMERIC));

@@ -1,4 +1,4 @@
-//! A schema as registries keep it.
+//! Schemas and references as a registry stores them.
 
 /// The schema format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -14,7 +14,7 @@ pub enum SchemaKind {
 }
 
 impl SchemaKind {
-    /// As registries name it.
+    /// Returns the `schemaType` of the REST API.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Avro => "AVRO",
@@ -22,7 +22,7 @@ impl SchemaKind {
             Self::Json => "JSON",
         }
     }
-    /// Registries leave the name out for Avro.
+    /// Registries omit the type for Avro.
     pub(super) fn of(name: Option<&str>) -> Option<Self> {
         [Self::Avro, Self::Protobuf, Self::Json]
             .into_iter()
@@ -52,14 +52,14 @@ pub struct Schema {
     pub references: Vec<Reference>,
 }
 
-/// What a registry answers when it has a schema under a subject.
+/// The response for a schema that is registered under a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registered {
     pub(crate) number: u32,
-    /// Older registries have none.
+    /// The GUID, which older registries omit.
     pub(crate) universal: Option<[u8; 16]>,
-    /// Not told when a schema is registered.
+    /// Absent from the response to a registration.
     pub(crate) version: Option<u32>,
-    /// Not told either: it is the one that was sent.
+    /// Absent from the response to a registration, where it equals the schema sent.
     pub(crate) schema: Option<Schema>,
 }

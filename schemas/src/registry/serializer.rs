@@ -1,4 +1,4 @@
-//! The settings of Confluent's serializers. Each one that affects a record is obeyed, rejected or logged.
+//! The settings of Confluent's serializers. Each one that affects a record is applied, rejected or logged.
 use super::Result;
 use super::builder::wrong;
 use crate::subject::SubjectName;

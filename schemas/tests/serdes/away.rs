@@ -1,4 +1,4 @@
-//! A registry over HTTP that is away, refuses, or is something else.
+//! Tests against an HTTP registry that is unavailable, rejects requests or is not a registry.
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use millstream_schemas::{RegistryBuilder, SchemaRegistry};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// Answers requests with these, one after the other, and keeps what it was sent. `secure` makes the connection of a client one.
+/// Serves these responses in order and records the requests. `secure` wraps each accepted connection.
 fn answering<S: Read + Write>(
     answers: Vec<(u16, &'static str)>,
     secure: impl Fn(TcpStream) -> S + Send + 'static,
@@ -33,7 +33,7 @@ fn answering<S: Read + Write>(
     (address, asked)
 }
 
-/// Head and body; None: the client has gone.
+/// Reads the head and body of a request, or `None` if the client has disconnected.
 fn request(stream: &mut impl Read) -> Option<String> {
     let (mut text, mut byte) = (String::new(), [0]);
     while !text.ends_with("\r\n\r\n") {

@@ -1,4 +1,4 @@
-//! Programs and schemas change at different times.
+//! Schema evolution between producers and consumers.
 use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
 use millstream::state::Headers;
 use millstream_schemas::{Schema, SchemaKind, SchemaRegistry, SubjectName};
@@ -14,7 +14,7 @@ struct Old {
 const OLD: &str = r#"{"type": "record", "name": "Order", "namespace": "old", "fields": [
     {"name": "cents", "type": "int"}, {"name": "colour", "type": "string"}]}"#;
 
-/// A field has gone, one is wider, one is new.
+/// One field was removed, one widened and one added.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct New {
     tip: i64,
@@ -42,7 +42,7 @@ fn an_avro_record_is_read_with_the_schema_that_it_was_written_with() {
     let bytes = written(&registry.avro_of::<Old>(OLD).unwrap(), &old());
     let read = registry.avro_of::<New>(NEW).unwrap().deserialize(&bytes).unwrap();
     assert_eq!(read, New { tip: 7, cents: 5 });
-    // Whoever knows no colour cannot write for those who want one.
+    // A type without a colour cannot write records for a reader that requires one.
     let back = written(&registry.avro_of::<New>(NEW).unwrap(), &read);
     let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&back).unwrap_err();
     assert!(error.to_string().starts_with("the record does not fit"), "{error}");

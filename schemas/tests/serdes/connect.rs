@@ -1,5 +1,5 @@
-//! What Kafka Connect's `JsonConverter` (4.1.1) has written for events that Debezium's own classes (3.3.1) have made:
-//! `files/connect.tsv`, a kind and a record in each line.
+//! Tests on `files/connect.tsv`: events built by Debezium 3.3.1 and written by Kafka Connect's `JsonConverter` 4.1.1.
+//! Each line has a kind and a record.
 use millstream::dsl::serde::Serde;
 use millstream::prelude::*;
 use millstream::testing::TopologyTestDriver;
@@ -13,7 +13,7 @@ fn recorded(kind: &str) -> &'static str {
     lines.find(|(name, _)| *name == kind).unwrap().1
 }
 
-/// Columns as people want them: decimals and times as text, or as numbers.
+/// A row with decimals and times as text or as numbers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Row {
     id: i64,

@@ -15,7 +15,7 @@ fn row<R: Serialize + DeserializeOwned>(fields: &str, after: &str) -> Outcome<R>
     Ok(debezium::<R>().deserialize(event.as_bytes())?.after.ok_or("no row")?)
 }
 
-/// `price` is read well; `tier` is no number.
+/// `price` is valid; `tier` is not a number.
 #[test]
 fn the_error_names_the_column_that_is_wrong() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -38,7 +38,7 @@ fn a_deletion_of_a_flattened_row_deletes() -> Outcome {
     Ok(())
 }
 
-/// It is no TRUNCATE.
+/// It must not be mistaken for a TRUNCATE.
 #[test]
 fn a_row_without_a_primary_key_is_an_error() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

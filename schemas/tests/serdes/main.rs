@@ -1,4 +1,4 @@
-//! Serdes with a schema registry: the bytes that other languages write, schemas that change, and a registry that is away.
+//! Tests of the schema registry serdes: byte compatibility, schema evolution and registry failures.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod avro_resolution;

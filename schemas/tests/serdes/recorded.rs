@@ -1,6 +1,6 @@
-//! What serializers of other languages have written: Apicurio's for Java (2.3.1, in Confluent's form) and Confluent's for Python
-//! (2.16.2). They differ in nothing but the numbers of schemas, which stand as zeros here. The same values give the same bytes here, so
-//! whoever reads theirs reads ours.
+//! Compares with the output of Apicurio's Java serializer (2.3.1, in Confluent's wire format) and Confluent's Python
+//! serializer (2.16.2). These differ only in their schema IDs, which are zeroed here. Equal bytes mean that their
+//! consumers can read our records.
 use std::fmt::{Debug, Write as _};
 
 use millstream::dsl::serde::{Serde, SerdeContext};
@@ -17,7 +17,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Writes a value, compares what is behind the schema's number, and reads it again.
+/// Serializes a value, compares the bytes after the schema ID, and deserializes it again.
 fn check<T: PartialEq + Debug>(serde: &impl Serde<T>, value: &T, recorded: &str) {
     let headers = Headers::new();
     let at = SerdeContext::value("orders", &headers);

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::support::*;
 
-/// A registry on loopback. `answer` gets the head of each request, in lower case.
+/// Starts a registry on loopback. The callback receives the head of each request, in lower case.
 fn serve(answer: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
     use std::io::{BufRead, BufReader, Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
@@ -121,7 +121,7 @@ fn a_reference_that_was_soft_deleted_is_still_read() -> Outcome {
     Ok(())
 }
 
-/// Ids count within a context. The registry finds the context by `?subject=`, which Confluent's clients send.
+/// IDs are scoped to a context, which the registry derives from `?subject=`. Confluent's clients send that parameter.
 #[test]
 fn a_schema_is_asked_for_with_its_subject() -> Outcome {
     let url = serve(|head| {

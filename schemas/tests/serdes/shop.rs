@@ -45,7 +45,7 @@ pub(crate) fn order() -> Order {
     }
 }
 
-/// What `prost-build` makes of the Protobuf files.
+/// Implements `Name` as `prost-build` would for the Protobuf files.
 macro_rules! named {
     ($($type:ty => $name:literal),*) => {
         $(impl Name for $type {

@@ -1,4 +1,4 @@
-//! Records of Java producers are joined and counted, and come back as Java wrote them.
+//! Records from Java producers are joined and counted, and keep their Java encoding.
 use millstream::prelude::*;
 use millstream::testing::TopologyTestDriver;
 use millstream_schemas::SchemaRegistry;

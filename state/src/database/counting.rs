@@ -1,11 +1,10 @@
-//! How often is a database asked? For tests of what is kept in memory.
+//! A database wrapper that counts reads, for tests of the row caches.
 use std::cell::Cell;
 
 use super::memory::MemoryDatabase;
 use super::{BatchWriter, Database, KeyRange, Mark, RawRow};
 use crate::Result;
 
-/// Counts reads.
 pub(crate) struct Counting {
     pub(crate) rows: MemoryDatabase,
     pub(crate) reads: Cell<usize>,

@@ -1,5 +1,5 @@
-//! Which rows would a disk still have after a crash? Rows in memory behind a model of RocksDB's promises: a batch that was
-//! applied survives the death of the process, and only flushed ones are sure to survive a power cut.
+//! An in-memory model of RocksDB's durability: an applied batch survives a process crash, but only a flushed one is
+//! guaranteed to survive a power failure.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +7,7 @@ use super::memory::{Changes, MemoryDatabase};
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow};
 use crate::{Result, StateError, StoreSpec};
 
-/// A state directory in memory that outlives the engines opened on it. For simulations of crashes.
+/// An in-memory state directory that outlives the engines opened on it, for crash simulations.
 ///
 /// ```
 /// use millstream_state::{MemoryDisk, StateEngine};
@@ -33,7 +33,7 @@ pub struct DiskCopy(BTreeMap<String, Files>);
 
 #[derive(Clone)]
 struct Files {
-    /// Nothing can be read any more.
+    /// Whether the files are corrupt, so that every access fails.
     damaged: bool,
     /// The name of the store in each family.
     stores: Vec<Arc<str>>,
@@ -44,7 +44,7 @@ struct Files {
 }
 
 impl MemoryDisk {
-    /// An empty disk of the instance with this process ID.
+    /// Creates an empty disk for the instance with this process ID.
     pub fn new(process_id: impl Into<Arc<str>>) -> Self {
         Self {
             process_id: process_id.into(),
@@ -119,7 +119,7 @@ impl MemoryDisk {
         self.lock().writes_to_fail = count;
     }
 
-    /// Tasks that have a directory.
+    /// Returns the tasks that have a directory.
     pub fn tasks(&self) -> Vec<String> {
         self.lock().tasks.keys().cloned().collect()
     }
@@ -128,7 +128,7 @@ impl MemoryDisk {
         self.lock().tasks.remove(task);
     }
 
-    /// Families are numbered here, not named as in RocksDB: a task whose stores have changed starts empty.
+    /// Unlike in RocksDB, families are identified by position, so a task whose stores have changed starts empty.
     pub(crate) fn open_stores(&self, task: &str, specs: &[StoreSpec]) -> Result<DiskDatabase> {
         let stores: Vec<Arc<str>> = specs.iter().map(|spec| spec.name.clone()).collect();
         self.lock()
@@ -199,7 +199,7 @@ impl Database for DiskDatabase {
     }
 
     fn mark(&self, family: usize) -> Mark {
-        // Known since the database was opened, damaged or not.
+        // Checkpoints are read on opening, so they are known even if the files are now corrupt.
         let inner = self.disk.lock();
         let files = inner.tasks.get(&self.task);
         files.map_or(Mark::default(), |files| files.rows.mark(family))
@@ -228,7 +228,7 @@ impl Database for DiskDatabase {
     fn wipe(&mut self, family: usize) -> Result<()> {
         self.with(|files| {
             files.rows.wipe(family)?;
-            // Emptying a family is durable at once, like dropping a column family.
+            // Clearing a family is immediately durable, like dropping a column family.
             files.flushed = files.rows.clone();
             files.log.clear();
             Ok(())

@@ -1,20 +1,19 @@
-//! A database cannot be opened: is another instance in the way, is the machine at fault, or are the files damaged?
+//! Classifies a failure to open a database as a lock conflict, an I/O error or corruption.
 //!
-//! The answer decides between "wait", "look at the machine" and "wipe the task", so what a path happens to be called must
-//! not have a say in it.
+//! The class decides whether to wait, fail or wipe the task, so words in the path must not influence it.
 use std::io;
 use std::path::Path;
 
 use crate::StateError;
 
-/// The beginnings of what RocksDB says of its lock file.
+/// Prefixes of RocksDB's lock file errors.
 const LOCKED: [&str; 2] = ["While lock file", "lock hold by current process"];
 const DENIED: [&str; 2] = ["Permission denied", "Read-only file system"];
 const FULL: &str = "No space left on device";
 const NO_DESCRIPTORS: &str = "Too many open files";
 const MISSING: &str = "No such file or directory";
 
-/// `message` is the text of RocksDB, `is_io` its class.
+/// Classifies RocksDB's `message`. `is_io` is whether RocksDB reports it as an I/O error.
 pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
     let path = path.to_owned();
     let damaged = StateError::Damaged {
@@ -33,7 +32,7 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
     } else if LOCKED.iter().any(|locked| text.starts_with(locked)) {
         StateError::Locked { path }
     } else if text.contains(MISSING) {
-        // A missing file is an I/O error for RocksDB, but damage for us.
+        // RocksDB reports a missing file as an I/O error, but it means that the database is corrupt.
         damaged
     } else {
         if text.contains(NO_DESCRIPTORS) {

@@ -1,34 +1,35 @@
-//! How are the rows of a store laid out, and may a changed topology read them?
+//! Records the row layout of each store and detects incompatible topology changes.
 //!
-//! A store is known by its name alone, so a topology that changes its kind would find rows of another shape. The layout
-//! is written beside the marks and compared when the task is opened.
+//! A store is identified only by its name, so a topology that changes its kind would misread its rows. The layout is
+//! stored with the checkpoints and compared when the task is opened.
 use std::fmt;
 
 use crate::{StoreKind, StoreSpec, format::is_append_only};
 
-/// What the rows of most stores are written in. A format grows when the bytes of rows change; rows of older ones are read.
+/// The format version of most stores. It is raised when the row encoding changes; older formats stay readable.
 const FORMAT: u32 = 1;
-/// Of stores with duplicates and without times: rows, chunks of them, and a log. Format 2 has no log, format 1 only rows.
+/// The format of untimestamped stores with duplicates: rows, chunks and a log. Format 2 has no log, and format 1 has
+/// only rows.
 const LOG: u32 = 3;
 
-/// What decides the bytes of a store's rows.
+/// The properties that determine a store's row encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
-    /// Also decides the bytes of the changelog.
+    /// Also determines the changelog format.
     kind: String,
     format: u32,
-    /// Decides only where and how rows are filed here.
+    /// Affects only the local arrangement of rows.
     filing: String,
 }
 
-/// What a changed layout means for the rows there are.
+/// The effect of a layout change on existing rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// They can be read.
+    /// The rows are readable.
     None,
-    /// They cannot, but the changelog makes them anew.
+    /// The rows are unreadable, but can be restored from the changelog.
     Rows,
-    /// The changelog would not help either, or there is none.
+    /// The changelog is incompatible too, or there is none.
     Kind,
 }
 
@@ -59,7 +60,7 @@ impl Layout {
                 ..
             } => (
                 "window with duplicates",
-                // The layout of stores without times has the name it had before there were others.
+                // Untimestamped stores keep their original layout name.
                 format!(
                     "{}segments of {segment_interval_ms} ms",
                     if timestamped { "timestamped, " } else { "" }
@@ -74,7 +75,7 @@ impl Layout {
                 "versioned",
                 format!("a row for each version, segments of {segment_interval_ms} ms"),
             ),
-            // Its rows are never on disk, its changelog is that of a key-value store.
+            // An LRU store is never on disk, and has the changelog of a key-value store.
             StoreKind::Lru { timestamped, .. } => ("key-value", format!("timestamped {timestamped}")),
             StoreKind::Raw => ("raw", String::new()),
             StoreKind::Suppress => ("suppress", String::new()),
@@ -87,7 +88,7 @@ impl Layout {
         }
     }
 
-    /// Reads what `Display` wrote.
+    /// Parses the output of `Display`.
     pub(crate) fn read(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let parts = || {
@@ -100,7 +101,7 @@ impl Layout {
             };
             (layout.to_string() == text).then_some(layout)
         };
-        // Of damage, or of a version that wrote something else.
+        // The bytes are corrupt, or were written by an incompatible version.
         parts().unwrap_or_else(|| Self {
             kind: text.split_once(FILED).map_or(&*text, |(kind, _)| kind).to_owned(),
             format: 0,
@@ -108,7 +109,7 @@ impl Layout {
         })
     }
 
-    /// `logged`: there is a changelog the rows can be made of.
+    /// Compares with the layout on disk. `logged` is whether the rows can be restored from a changelog.
     pub(crate) fn differs_from(&self, found: &Self, logged: bool) -> Change {
         let is_read = (1..=self.format).contains(&found.format);
         if self.kind == found.kind && self.filing == found.filing && is_read {

@@ -1,4 +1,4 @@
-//! Where do committed rows live?
+//! Storage backends for committed rows.
 #[cfg(test)]
 pub(crate) mod counting;
 pub(crate) mod disk;
@@ -22,16 +22,16 @@ pub(crate) type RawRow = (Box<[u8]>, Box<[u8]>);
 /// A range of keys in unsigned byte order.
 pub(crate) type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// What is known about the rows of a family: kept in the same batch as the rows.
+/// The checkpoint of a family, written in the same batch as its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Changelog offset (next to read) the rows stand for.
+    /// The next changelog offset to read.
     pub(crate) offset: Option<i64>,
-    /// Highest time put into a windowed store; -1: nothing was put.
+    /// The highest time written to a windowed store, or -1.
     pub(crate) observed: i64,
 }
 
-/// Of rows nothing is known about. Not the mark of an unlogged store whose windows all start at 0.
+/// The absence of a checkpoint. Differs from that of an unlogged store whose windows all start at 0.
 impl Default for Mark {
     fn default() -> Self {
         Self {
@@ -41,7 +41,7 @@ impl Default for Mark {
     }
 }
 
-/// Takes the content of one atomic batch.
+/// Receives the writes of one atomic batch.
 pub(crate) trait BatchWriter {
     /// Writes the concatenation of `prefix` and `value`.
     fn put(&mut self, family: usize, key: &[u8], prefix: &[u8], value: &[u8]);
@@ -49,32 +49,32 @@ pub(crate) trait BatchWriter {
     /// Deletes all keys below `end`.
     fn delete_below(&mut self, family: usize, end: &[u8]);
     fn mark(&mut self, family: usize, mark: Mark);
-    /// What is known about the task as a whole, under a name.
+    /// Writes a named task metadata entry.
     fn note(&mut self, name: &str, value: &[u8]);
-    /// Whether rows in the order of their keys are written faster.
+    /// Returns whether sorted rows are written faster.
     fn wants_order(&self) -> bool {
         false
     }
 }
 
-/// Gives somebody else the same rows to read.
+/// Creates a read-only handle to the same rows.
 pub(crate) type MakeReader = Arc<dyn Fn() -> Box<dyn Database + Sync> + Send + Sync>;
 
 /// The committed rows of one task: a family per store.
 pub(crate) trait Database: Send {
-    /// Copies a value into `out` (cleared first); false: no such row.
+    /// Replaces `out` with the row's value. Returns whether the row exists.
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool>;
     /// Reads rows in one batch, where that is cheaper, and passes `found` the index of a key with its value. Keys may be left
     /// out, also after an error: [`get`](Self::get) reports that.
     fn get_many(&self, _family: usize, _keys: &[&[u8]], _found: &mut dyn FnMut(usize, Option<&[u8]>)) {}
-    /// Whether [`get_many`](Self::get_many) reads anything.
+    /// Returns whether [`get_many`](Self::get_many) is implemented.
     fn reads_batches(&self) -> bool {
         false
     }
-    /// At most `max_rows` rows of a range, in order or in reverse.
+    /// Returns at most `max_rows` rows of a range, in order or in reverse.
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>>;
-    /// The first rows of a range that begin with a group and are as long as it and so many bytes more; there may be others
-    /// among them.
+    /// Returns the first rows of a range that have the given group prefix and suffix length. Other rows may be
+    /// included.
     fn page_of_group(
         &self,
         family: usize,
@@ -84,10 +84,10 @@ pub(crate) trait Database: Send {
     ) -> Result<Vec<RawRow>> {
         self.page(family, range, false, max_rows)
     }
-    /// Frees the index that a scan has built in memory, and that every write would have to update.
+    /// Frees the in-memory index built by a scan, which every write would otherwise update.
     fn drop_order(&mut self, _family: usize) {}
     fn approximate_count(&self, family: usize) -> Result<u64>;
-    /// Bytes of the files of a family; 0 where there are none.
+    /// Returns the size of a family's files, or 0 if it has none.
     fn disk_bytes(&self, _family: usize) -> Result<u64> {
         Ok(0)
     }
@@ -96,10 +96,10 @@ pub(crate) trait Database: Send {
     fn note(&self, _name: &str) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
-    /// Everything `fill` writes takes effect together, or nothing. A failure poisons the database.
+    /// Atomically applies what `fill` writes. A failure poisons the database.
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()>;
-    /// Takes rows in the order of their keys, each once, with a value or deleted, and then the mark. They need not take effect together:
-    /// what is read again after a crash replaces rows that lie behind the mark. `bytes`: about what they take.
+    /// Bulk-loads sorted, distinct rows and deletions of about `bytes` in total, and then writes the checkpoint. This
+    /// need not be atomic: after a crash, restoration overwrites the rows that are ahead of the checkpoint.
     fn load<'r>(
         &mut self,
         family: usize,
@@ -113,16 +113,15 @@ pub(crate) trait Database: Send {
             Ok(())
         })
     }
-    /// How many bytes of rows are to be loaded at once.
+    /// Returns the preferred size of a bulk load.
     fn load_bytes(&self) -> usize {
         1 << 20
     }
-    /// Empties a family and forgets its mark.
+    /// Clears a family and its checkpoint.
     fn wipe(&mut self, family: usize) -> Result<()>;
     /// Makes everything durable.
     fn flush(&mut self) -> Result<()>;
-    /// How others can read the rows while they are written; `None`: they cannot. Once there are readers, no family can be
-    /// emptied.
+    /// Returns a factory for concurrent readers, if supported. No family can be wiped while readers exist.
     fn share(&self) -> Option<MakeReader> {
         None
     }
@@ -147,7 +146,7 @@ pub(crate) fn write_rows<'r>(
     }
 }
 
-/// `BTreeMap::range` panics on bounds that exclude each other.
+/// Returns whether the range is valid. `BTreeMap::range` panics on inverted bounds.
 pub(crate) fn is_sound(range: KeyRange<'_>) -> bool {
     match range {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
@@ -156,7 +155,7 @@ pub(crate) fn is_sound(range: KeyRange<'_>) -> bool {
     }
 }
 
-/// Adds rows that are newer than those of a page of the database. Both are in order, or in reverse.
+/// Merges newer rows into a page. Both must be sorted in the same direction.
 pub(crate) fn add_newer(page: &mut Vec<RawRow>, newer: impl Iterator<Item = RawRow>, reverse: bool, max_rows: usize) {
     let of_database = page.len();
     page.extend(newer.take(max_rows));
@@ -164,7 +163,7 @@ pub(crate) fn add_newer(page: &mut Vec<RawRow>, newer: impl Iterator<Item = RawR
         return;
     }
     page.sort_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) });
-    // Of two rows of a key the second is the newer one.
+    // For duplicate keys, the second row is the newer one.
     page.dedup_by(|newer, older| {
         let same = newer.0 == older.0;
         if same {

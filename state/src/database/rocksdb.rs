@@ -1,9 +1,9 @@
-//! Rows in RocksDB: one database per task, a column family per store, one more for the marks.
+//! The RocksDB backend: one database per task, with a column family for each store and one for the checkpoints.
 //!
-//! Every batch goes through the write-ahead log, without a sync: after `kill -9` the page cache still has it, so a
-//! restarted instance finds everything that was committed and restores nothing but the transaction in flight. Without a
-//! log, a crash would lose what the memtables held: with 16 MiB and rows of 80 bytes the last 200 000 updates.
-//! Marks are in the same batch as the rows, so after a power cut, too, data and offsets agree.
+//! Every batch goes through the write-ahead log, unsynced. The page cache survives `kill -9`, so a restarted instance
+//! restores only the transaction that was in flight. Without the log, a crash would lose the memtables: with 16 MiB and
+//! 80-byte rows, the last 200,000 updates. Checkpoints are written in the same batch as the rows, so data and offsets
+//! agree after a power failure too.
 mod budget;
 mod heads;
 mod open_files;
@@ -28,25 +28,25 @@ use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
 const MARKS: &str = "millstream-marks";
-/// Begins the keys of layouts in the family of the marks; names of stores hold no zero byte.
+/// The key prefix of layouts in the checkpoint family. Store names contain no zero byte.
 const LAYOUT: &[u8] = b"\0layout ";
-/// Begins the keys of notes, in the same place.
+/// The key prefix of metadata entries in the checkpoint family.
 const NOTE: &[u8] = b"\0note ";
 const MARK_BYTES: usize = 17;
-/// So many rows are worth a file of their own; fewer go the way of all others.
+/// The smallest load that is ingested as a file. Smaller ones are written as a normal batch.
 const FILE_BYTES: usize = 1 << 20;
-/// More at once is no faster.
+/// Larger loads are no faster.
 const MOST_LOADED_BYTES: usize = 128 << 20;
 
 pub(crate) struct RocksDatabase {
-    /// Shared with those who only read.
+    /// Shared with the readers.
     database: Arc<DB>,
     path: PathBuf,
     families: Vec<String>,
     marks: Vec<Mark>,
-    /// Of each family.
+    /// Indexed by family.
     family_options: Vec<Options>,
-    /// Of the one who writes.
+    /// The memtable accounting. Only the writer has it.
     account: Option<Arc<Account>>,
     poisoned: bool,
 }
@@ -55,8 +55,8 @@ impl RocksDatabase {
     pub(crate) fn open(path: &Path, specs: &[StoreSpec], budget: &Budget) -> Result<Self> {
         let options = budget.database_options();
         let families: Vec<String> = specs.iter().map(|spec| format!("store-{}", spec.name)).collect();
-        // RocksDB insists on opening every family there is, also those of stores that the topology has lost. They are kept
-        // until the task is wiped: whoever takes a deployment back finds them, and restores no more than the rest.
+        // RocksDB requires opening every existing family, including those of stores removed from the topology. They are
+        // kept until the task is wiped, so that a rolled-back deployment restores only what it missed.
         let existing = if path.join("CURRENT").exists() {
             DB::list_cf(&options, path).map_err(|error| open_error(path, &error))?
         } else {
@@ -94,7 +94,7 @@ impl RocksDatabase {
         Ok(opened)
     }
 
-    /// The same rows for somebody who only reads them.
+    /// Returns a read-only handle.
     fn reader(&self) -> Self {
         Self {
             database: Arc::clone(&self.database),
@@ -107,14 +107,14 @@ impl RocksDatabase {
         }
     }
 
-    /// From here on its memtables may be written to the disk by others.
+    /// Allows other threads to flush this database's memtables.
     fn attend(&self) {
         if let Some(account) = &self.account {
             account.attend(&self.database);
         }
     }
 
-    /// Rows that a changed topology would read wrongly are refused, or given up where the changelog has them.
+    /// Rejects rows that a changed topology would misread, or discards them if the changelog can restore them.
     fn check_layout(&mut self, family: usize, spec: &StoreSpec) -> Result<()> {
         let wanted = Layout::of_store(spec);
         let row = [LAYOUT, spec.name.as_bytes()].concat();
@@ -176,7 +176,7 @@ impl RocksDatabase {
         })
     }
 
-    /// Writes rows in the order of their keys to a file, which then belongs to the family.
+    /// Writes sorted rows to an SST file and ingests it into the family.
     fn add_file<'r>(&self, family: usize, rows: &mut dyn Iterator<Item = (&'r [u8], Option<&'r [u8]>)>) -> Result<()> {
         let Some(options) = self.family_options.get(family) else {
             return Ok(());
@@ -224,7 +224,7 @@ impl RocksDatabase {
 }
 
 impl Drop for RocksDatabase {
-    /// Who opens the directory next must not find that somebody still writes there.
+    /// Waits for flushes by other threads, which could otherwise still be writing when the directory is reopened.
     fn drop(&mut self) {
         if let Some(account) = &self.account {
             account.leave_alone();
@@ -261,9 +261,9 @@ struct Batch<'a> {
     notes: Vec<(Vec<u8>, Vec<u8>)>,
     added: Added,
     value: Vec<u8>,
-    /// That of the last row: most rows are of the family of the row before them.
+    /// The family of the previous row, which the next row usually shares.
     handle: Option<(usize, &'a ColumnFamily)>,
-    /// A family that does not exist: the batch must not be written.
+    /// Set if a family does not exist. The batch must then not be written.
     failed: Option<StateError>,
 }
 
@@ -358,7 +358,7 @@ impl Database for RocksDatabase {
         options.set_total_order_seek(reverse || !heads::is_shared(range));
         match range.0 {
             Bound::Included(lo) => options.set_iterate_lower_bound(lo),
-            // The smallest key behind `lo`.
+            // The smallest key after `lo`.
             Bound::Excluded(lo) => options.set_iterate_lower_bound([lo, &[0]].concat()),
             Bound::Unbounded => {}
         }
@@ -393,7 +393,7 @@ impl Database for RocksDatabase {
     }
 
     fn mark(&self, family: usize) -> Mark {
-        // Who only reads has no copy of them.
+        // Readers do not cache checkpoints.
         let known = self.marks.get(family).copied();
         known.unwrap_or_else(|| self.read_mark(family).unwrap_or_default())
     }
@@ -439,7 +439,7 @@ impl Database for RocksDatabase {
             rows.put_cf(handle, name, value);
         }
         if let Err(error) = self.database.write(rows) {
-            // Whether a part of it is in the log is open: only opening it anew tells.
+            // Part of the batch may be in the log. Only reopening the database resolves that.
             self.poisoned = true;
             return Err(self.error(&error));
         }
@@ -454,7 +454,8 @@ impl Database for RocksDatabase {
         Ok(())
     }
 
-    /// As a file that becomes part of the database: no row passes a memtable or the log, and files of different times need not be merged soon.
+    /// Ingests the rows as a file, bypassing the memtable and the log. Files of different times need no early
+    /// compaction.
     fn load<'r>(
         &mut self,
         family: usize,
@@ -475,7 +476,7 @@ impl Database for RocksDatabase {
         })
     }
 
-    /// What is loaded needs no memtable, so it may take the memory of those.
+    /// A bulk load needs no memtable, so it may use their memory.
     fn load_bytes(&self) -> usize {
         let memory = self.account.as_ref().map_or(0, |account| account.share());
         (memory / self.families.len().max(1)).min(MOST_LOADED_BYTES)
@@ -488,9 +489,9 @@ impl Database for RocksDatabase {
         if self.marks.get(family) == Some(&Mark::default()) && self.is_empty(family)? {
             return Ok(());
         }
-        // IMPORTANT: the mark goes first, and to the disk. A crash in between then leaves rows without an offset, which
-        // restoring wipes again, and never a mark that stands for rows that are gone: dropping a family is written to
-        // the manifest with a sync, so after a power cut it would outlive a deletion that was only in the log.
+        // IMPORTANT: the checkpoint is deleted and synced first. A crash in between then leaves rows without an offset,
+        // which restoration wipes again, and never a checkpoint without its rows. Dropping a family syncs the manifest,
+        // so after a power failure it would outlive a deletion that was only in the log.
         self.database
             .delete_cf(self.handle(MARKS)?, &name)
             .and_then(|()| self.database.flush_wal(true))

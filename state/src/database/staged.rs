@@ -1,11 +1,11 @@
-//! The writes of a commit that is in flight. The task reads them as if they were committed, while queries and the disk have
-//! only what is.
+//! The writes of an in-flight commit. The task reads them as if they were committed; queries and the disk do not see
+//! them yet.
 use std::ops::Bound;
 
 use super::{BatchWriter, Database, KeyRange, Mark, RawRow, is_sound, write_row};
 use crate::Result;
 
-/// A database and the batch that it takes with the next [`apply`](Database::apply).
+/// A database and the batch that its next [`apply`](Database::apply) writes.
 pub(crate) struct Staged {
     pub(crate) base: Box<dyn Database>,
     batch: Batch,
@@ -68,7 +68,7 @@ impl Batch {
         });
     }
 
-    /// Leaves the last write of each key, in key order. Most stores write in that order already.
+    /// Keeps the last write of each key, sorted by key. Most stores already write in that order.
     fn sort(&mut self) {
         let bytes = &self.bytes;
         for Family { rows, .. } in &mut self.families {
@@ -155,8 +155,8 @@ impl Staged {
         }
     }
 
-    /// Merges the staged rows into pages of the database. Callers take a short page for the end of the range, so this reads on
-    /// where staged deletions have removed rows.
+    /// Merges the staged rows into pages of the database. Callers treat a short page as the end of the range, so this
+    /// keeps reading when staged deletions have removed rows.
     fn merged(
         &self,
         family: usize,
@@ -226,7 +226,7 @@ impl Staged {
 }
 
 impl Family {
-    /// `None`: the batch does not change the row.
+    /// Returns `None` if the batch does not change the row.
     fn get<'a>(&self, bytes: &'a [u8], key: &[u8]) -> Option<Option<&'a [u8]>> {
         match self.rows.binary_search_by(|row| row.key(bytes).cmp(key)) {
             Ok(at) => Some(self.rows[at].value(bytes)),
@@ -291,7 +291,7 @@ impl Database for Staged {
         staged.unwrap_or_else(|| self.base.mark(family))
     }
 
-    /// Writes the staged batch and then what `fill` adds, as one.
+    /// Atomically writes the staged batch followed by what `fill` adds.
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()> {
         let staged = std::mem::take(&mut self.batch);
         self.base.apply(&mut |batch| {

@@ -1,52 +1,50 @@
-//! Parts of row keys that several kinds of stores have.
+//! Row key components shared by several kinds of store.
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
 
 use rustc_hash::FxBuildHasher;
 
-/// Times before the epoch come first, hence the turned sign.
+/// Flips the sign bit so that times before the epoch sort first.
 pub(crate) fn sortable(time: i64) -> [u8; 8] {
     (time ^ i64::MIN).to_be_bytes()
 }
 
-/// The time that [`sortable`] was given.
+/// The inverse of [`sortable`].
 pub(crate) fn sorted_time(bytes: [u8; 8]) -> i64 {
     i64::from_be_bytes(bytes) ^ i64::MIN
 }
 
-/// The end of a row key: the times of a window or session, behind its segment and key, which are its group. At most 16 bytes, filled
-/// up with zeros, as a number, whose order is that of the bytes: all of a store are equally long.
+/// The window or session times at the end of a row key, after its group (segment and record key). Up to 16 bytes,
+/// zero-padded into a number that sorts like the bytes, since all suffixes in a store have the same length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Suffix(u128);
 
 impl Suffix {
-    /// Before all.
     pub(crate) const FIRST: Self = Self(0);
-    /// Behind all.
     pub(crate) const LAST: Self = Self(u128::MAX);
 
-    /// Of these bytes; of a bound, which may be longer, the first ones.
+    /// Converts a suffix. A range bound may be longer and is truncated.
     pub(crate) fn of(end: &[u8]) -> Self {
         let (time, rest) = end.split_at_checked(8).unwrap_or((end, &[]));
         Self(u128::from(left_aligned(time)) << 64 | u128::from(left_aligned(rest)))
     }
 
-    /// The first one of a time.
+    /// The lowest suffix with this time.
     pub(crate) fn from_time(time: i64) -> Self {
         Self(u128::from(time.cast_unsigned()) << 64)
     }
 
-    /// The last one of a time.
+    /// The highest suffix with this time.
     pub(crate) fn to_time(time: i64) -> Self {
         Self(Self::from_time(time).0 | u128::from(u64::MAX))
     }
 
-    /// The first one behind this one.
+    /// The next higher suffix.
     pub(crate) fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The bytes, filled up.
+    /// The zero-padded bytes.
     pub(crate) fn bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
@@ -56,19 +54,19 @@ impl Suffix {
         (self.0 >> 64) as u64
     }
 
-    /// The others, of which there are up to eight.
+    /// The up to eight remaining bytes as a number.
     pub(crate) fn behind_time(self, bytes: usize) -> u64 {
         (self.0 as u64) >> (64 - 8 * bytes.clamp(1, 8))
     }
 
-    /// Both numbers of an end that is so long.
+    /// Both numbers of a suffix of this length.
     pub(crate) fn times(self, suffix_bytes: usize) -> [i64; 2] {
         let behind = self.behind_time(suffix_bytes.saturating_sub(8));
         [self.time().cast_signed(), behind.cast_signed()]
     }
 }
 
-/// Up to eight bytes, the first one the highest.
+/// Reads up to eight bytes as a left-aligned big-endian number.
 fn left_aligned(bytes: &[u8]) -> u64 {
     if let Some(all) = bytes.first_chunk::<8>() {
         return u64::from_be_bytes(*all);
@@ -81,16 +79,16 @@ fn left_aligned(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(filled)
 }
 
-/// The group and the end of a row key; `None`: it is too short, or its end too long.
+/// Splits a row key into group and suffix. Returns `None` if the key is too short or the suffix too long.
 pub(crate) fn split(key: &[u8], suffix_bytes: usize) -> Option<(&[u8], Suffix)> {
     let (group, end) = key.split_at_checked(key.len().checked_sub(suffix_bytes)?)?;
     (end.len() <= size_of::<Suffix>()).then(|| (group, Suffix::of(end)))
 }
 
-/// How many of the last rows are looked at one by one.
+/// The number of trailing rows that are searched linearly.
 const LAST_ROWS: usize = 4;
 
-/// Where it is among rows in the order of their ends, or where it belongs. Most come in the order of time, or nearly so.
+/// Finds the position or insertion point of a suffix. Starts at the end, because rows mostly arrive in time order.
 pub(crate) fn place<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix) -> Result<usize, usize> {
     let older = rows.len().saturating_sub(LAST_ROWS);
     for (at, row) in rows.iter().enumerate().skip(older).rev() {
@@ -104,7 +102,7 @@ pub(crate) fn place<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix)
     older.binary_search_by(|row| end(row).cmp(suffix))
 }
 
-/// Whether two keys are the same. Most are short: comparing them as numbers saves the call that a comparison of bytes is.
+/// Compares two keys. Most are short, and comparing those as integers avoids a call to `memcmp`.
 #[inline]
 pub(crate) fn is_same(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
@@ -117,12 +115,11 @@ pub(crate) fn is_same(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-/// By which a key is found.
 pub(crate) fn hash_of(key: &[u8]) -> u64 {
     FxBuildHasher.hash_one(key)
 }
 
-/// Puts positions in the order of their keys. Most comparisons are between numbers: of windows they hold the end of the key and
+/// Sorts positions by their keys. Most comparisons are between integers, which for windows hold the end of the key and
 /// the time.
 pub(crate) fn sort_by_keys<'k, P: Copy>(positions: &mut [P], key: impl Fn(P) -> &'k [u8]) {
     let Some(first) = positions.first().map(|position| key(*position)) else {
@@ -151,7 +148,7 @@ mod tests {
     #[test]
     fn a_place_is_found_however_far_from_the_end() {
         for length in 0..12 {
-            // Odd times are there.
+            // The rows have odd times.
             let rows: Vec<Suffix> = (0..length).map(|n| Suffix::from_time(2 * n + 1)).collect();
             for time in 0..=2 * length {
                 let wanted = rows.binary_search(&Suffix::from_time(time));

@@ -7,7 +7,7 @@ use crate::StoreKind;
 /// Length of the segment number that starts a window or session key.
 pub(crate) const PREFIX_BYTES: usize = 8;
 
-/// What row keys have behind the key of the record; 0 where there are no segments.
+/// Returns the length of a row key after the record key, or 0 for unsegmented stores.
 pub(crate) fn suffix_bytes(kind: &StoreKind) -> usize {
     match kind {
         StoreKind::Window { .. } => 12,
@@ -16,7 +16,7 @@ pub(crate) fn suffix_bytes(kind: &StoreKind) -> usize {
     }
 }
 
-/// Whether stores of a kind never replace a row.
+/// Returns whether stores of this kind never replace a row.
 pub(crate) fn is_append_only(kind: &StoreKind) -> bool {
     matches!(
         kind,

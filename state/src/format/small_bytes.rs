@@ -1,10 +1,10 @@
-//! Bytes that lie inside of what holds them if they are few: a row that is looked up costs no second miss of the cache.
+//! Byte strings that are stored inline when short, so that a row lookup causes no second cache miss.
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-/// A key. Those of windows and sessions, too, are mostly that short: segment and times take 20 or 24 bytes.
+/// A key. Most window and session keys fit inline too: segment and times take 20 or 24 bytes.
 pub(crate) type Key = Packed<38>;
 /// A value: counters and sums, with or without a timestamp.
 pub(crate) type Value = Packed<22>;
@@ -12,9 +12,8 @@ pub(crate) type Value = Packed<22>;
 /// Bytes, up to `N` of them without an allocation. `N` must be below 256.
 #[derive(Clone)]
 pub(crate) enum Packed<const N: usize> {
-    /// So many of the array.
+    /// The length and the bytes.
     Inline(u8, [u8; N]),
-    /// Longer ones.
     Heap(Box<[u8]>),
 }
 
@@ -34,7 +33,7 @@ impl<const N: usize> Packed<N> {
 }
 
 impl<const N: usize> Packed<N> {
-    /// Bytes of the allocation that so many bytes need beside it.
+    /// Returns the heap bytes needed for this length.
     pub(crate) fn beside(length: usize) -> usize {
         if length <= N { 0 } else { length }
     }
@@ -44,7 +43,7 @@ impl<const N: usize> Packed<N> {
         matches!(self, Self::Inline(..))
     }
 
-    /// Replaces the bytes; as many as before need no allocation.
+    /// Replaces the bytes, without allocating if the length is unchanged.
     pub(crate) fn set(&mut self, bytes: &[u8]) {
         match self {
             Self::Heap(old) if old.len() == bytes.len() => old.copy_from_slice(bytes),

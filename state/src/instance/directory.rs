@@ -1,4 +1,4 @@
-//! The state directory: `<state dir>/<application id>/<task id>`, with a lock and the identity of the instance.
+//! The state directory, `<state dir>/<application id>/<task id>`, with its lock and process ID.
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::instance::identity::Home;
 use crate::{Result, StateError};
 
 const LOCK_FILE: &str = ".lock";
-/// Name and content are those of Kafka Streams, so that a directory can be taken over.
+/// The name and format match Kafka Streams, so that its directory can be taken over.
 const IDENTITY_FILE: &str = "kafka-streams-process-metadata";
 /// Directory of the global stores; named as in Kafka Streams.
 pub(crate) const GLOBAL: &str = "global";
@@ -36,12 +36,11 @@ impl Drop for Directory {
     }
 }
 
-/// A fresh identity.
 pub(crate) fn new_process_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// State is records: where the system has permissions, only the user may look into it.
+/// State contains user data, so only the owner may access the directory on systems with permissions.
 fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
@@ -58,7 +57,7 @@ fn open_private(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// A crash leaves either nothing or all of it.
+/// Writes a file atomically.
 pub(crate) fn write_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside = path.with_extension("tmp");
     fs::write(&aside, bytes)?;
@@ -67,7 +66,7 @@ pub(crate) fn write_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 impl Directory {
-    /// Deletes the state of an application that does not run here, if there is any.
+    /// Deletes the local state of an application that is not running.
     pub(crate) fn clean_up(state_dir: &Path, application_id: &str) -> Result<()> {
         check_name(application_id)?;
         if state_dir.join(application_id).exists() {
@@ -96,7 +95,7 @@ impl Directory {
         &self.path
     }
 
-    /// The identity kept in the directory; made on the first start, and by a copy.
+    /// Returns the stored process ID. Generates one on the first start, and when the directory is a copy.
     pub(crate) fn process_id(&self) -> Result<String> {
         let path = self.path.join(IDENTITY_FILE);
         let mut home = Home::read(&self.path);
@@ -117,7 +116,7 @@ impl Directory {
         Ok(process_id)
     }
 
-    /// Deletes the state if it is of another cluster than this one.
+    /// Deletes the state if it belongs to another cluster.
     pub(crate) fn belong_to(&self, cluster_id: &str) -> Result<()> {
         let mut home = Home::read(&self.path);
         if let Some(other) = home.belongs_elsewhere(cluster_id) {
@@ -131,7 +130,7 @@ impl Directory {
         home.belongs_to(cluster_id)
     }
 
-    /// Deletes the state of all tasks and the global stores. The identity stays.
+    /// Deletes the state of all tasks and the global stores, but keeps the process ID.
     fn clear(&self) -> Result<()> {
         let tasks = self.tasks()?;
         tasks
@@ -219,7 +218,7 @@ fn is_task(name: &str) -> bool {
         .is_some_and(|(subtopology, partition)| number(subtopology) && number(partition))
 }
 
-/// Names become directories: nothing that could lead out of the state directory.
+/// Rejects names that could escape the state directory.
 fn check_name(name: &str) -> Result<()> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let good = !name.is_empty() && name.len() <= 249 && name.bytes().all(legal) && name != "." && name != "..";

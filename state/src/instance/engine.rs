@@ -1,4 +1,4 @@
-//! The state of a whole instance: one directory, one memory budget, one identity.
+//! The state engine of an instance, which owns its directory, memory budget and process ID.
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,7 +29,7 @@ struct Inner {
 /// Names of tasks, and whether their rows are on disk.
 type OpenTasks = Arc<Mutex<HashMap<String, bool>>>;
 
-/// A task is open at most once.
+/// Ensures that a task is open at most once.
 pub(crate) struct TaskLock {
     open: OpenTasks,
     task: String,
@@ -45,7 +45,7 @@ impl Drop for TaskLock {
 }
 
 impl StateEngine {
-    /// RocksDB under `state_dir/application_id`, which is locked for this instance. `memory_bytes` bounds block cache
+    /// Opens RocksDB under `state_dir/application_id` and locks that directory. `memory_bytes` limits the block cache
     /// and write buffers of all tasks together.
     ///
     /// # Errors
@@ -92,7 +92,7 @@ impl StateEngine {
         Self { inner: Arc::new(inner) }
     }
 
-    /// States how many databases will be open, so that those opened from now on share the limits of the process.
+    /// Sets the expected number of open databases, so that those opened from now on share the limits of the process.
     #[doc(hidden)]
     #[cfg_attr(
         not(feature = "rocksdb"),
@@ -134,7 +134,7 @@ impl StateEngine {
         Ok(tasks)
     }
 
-    /// Tasks (`0_1`) that have a directory.
+    /// Returns the tasks (`0_1`) that have a directory.
     ///
     /// # Errors
     /// Fails if the directory cannot be read.
@@ -145,13 +145,13 @@ impl StateEngine {
             .map_or_else(|| Ok(Vec::new()), Directory::tasks)
     }
 
-    /// To be asked before it is opened, which writes to it.
+    /// Call this before opening the task, which writes to its files.
     pub(crate) fn last_written_ms(&self, task: &str) -> Option<i64> {
         let directory = self.inner.directory.as_ref();
         directory.and_then(|directory| directory.last_written_ms(task))
     }
 
-    /// None: nothing is kept on disk.
+    /// Returns `None` if nothing is stored on disk.
     pub(crate) fn on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
         if !self.keeps(specs) {
             return Ok(None);
@@ -167,7 +167,7 @@ impl StateEngine {
         }
     }
 
-    /// Whether there is anything to keep on disk: without it, a task needs no files.
+    /// Returns whether any store is persistent. If not, the task needs no files.
     pub(crate) fn keeps(&self, specs: &[StoreSpec]) -> bool {
         self.inner.disk.is_some() || specs.iter().any(StoreSpec::is_on_disk)
     }
@@ -185,7 +185,7 @@ impl StateEngine {
         })
     }
 
-    /// Deletes everything the task has on disk. It must not be open.
+    /// Deletes a task's files. The task must not be open.
     ///
     /// # Errors
     /// [`StateError::Locked`] when it is open; [`StateError::Io`].
@@ -194,13 +194,13 @@ impl StateEngine {
         self.wipe(task)
     }
 
-    /// Deletes what an [idle task](Self::idle_tasks) has on disk.
+    /// Deletes the files of an [idle task](Self::idle_tasks).
     ///
     /// # Errors
     /// [`StateError::Locked`] if the task is now in use; [`StateError::Io`].
     pub fn wipe_idle_task(&self, task: &str) -> Result<()> {
         let in_memory = |open: &HashMap<_, _>| open.get(task) == Some(&false);
-        // Who runs it without files here will not begin to use them before it is closed.
+        // A task that is open without files does not start to use them before it is closed.
         let _lock = match self.lock(task, true) {
             Err(_) if in_memory(&self.inner.open.lock().unwrap_or_else(PoisonError::into_inner)) => None,
             lock => Some(lock?),

@@ -1,11 +1,10 @@
-//! Is a state directory what it was when it was last used: the same one, of the same cluster?
+//! Detects a state directory that was copied or belongs to another cluster.
 //!
-//! A copied directory has the identity of the first one with it, and two instances with one identity throw each other out of the group.
-//! A copy is known by the file that holds the identity, which was made at another time than the file that was copied; and where that
-//! time is copied as well, as with snapshots of disks and images of containers, by the name of the host. A disk that has moved to
-//! another host looks the same, and a new identity does no harm there.
+//! A copied directory duplicates the process ID, and two instances with the same ID fence each other. A copy is
+//! recognised by the creation time of the process ID file or, where that is preserved (disk snapshots, container
+//! images), by the host name. A disk that moved to another host looks the same, but a new ID is harmless there.
 //!
-//! State of another cluster stands for offsets of changelogs that are not those of this one.
+//! State from another cluster has checkpoints that refer to different changelogs.
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,11 +17,11 @@ use crate::{Result, StateError};
 
 const FILE: &str = "millstream-home";
 
-/// What is written down beside the identity.
+/// The metadata stored next to the process ID.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Home {
-    /// When the file with the identity was made, in nanoseconds since the epoch.
+    /// The creation time of the process ID file, in nanoseconds since the epoch.
     identity_made_ns: Option<u64>,
     host: Option<String>,
     cluster_id: Option<String>,
@@ -31,7 +30,7 @@ pub(crate) struct Home {
 }
 
 impl Home {
-    /// What is not there or cannot be understood is not known: nothing but a warning depends on it.
+    /// Treats missing or unparsable metadata as unknown: only a warning depends on it.
     pub(crate) fn read(directory: &Path) -> Self {
         let path = directory.join(FILE);
         let known: Option<Self> = fs::read(&path)
@@ -52,12 +51,12 @@ impl Home {
         write_aside(&self.path, &bytes).map_err(failed)
     }
 
-    /// Whether the file with the identity is another one than last time, or on another host.
+    /// Returns whether the process ID file or the host has changed since the last start.
     pub(crate) fn is_copy(&self, identity: &Path) -> bool {
         differ(&self.identity_made_ns, &made_ns(identity)) || differ(&self.host, &host())
     }
 
-    /// Remembers the file with the identity.
+    /// Records the current process ID file.
     pub(crate) fn settle(&mut self, identity: &Path) -> Result<()> {
         let seen = (made_ns(identity), host());
         if seen != (self.identity_made_ns, self.host.clone()) {
@@ -67,7 +66,7 @@ impl Home {
         Ok(())
     }
 
-    /// Gives the cluster the state has been of so far, if it is another one.
+    /// Returns the state's previous cluster if it differs from this one.
     pub(crate) fn belongs_elsewhere(&self, cluster_id: &str) -> Option<&str> {
         self.cluster_id.as_deref().filter(|known| *known != cluster_id)
     }
@@ -81,7 +80,7 @@ impl Home {
     }
 }
 
-/// What is not known is no difference.
+/// An unknown value does not count as a difference.
 fn differ<T: PartialEq>(before: &Option<T>, now: &Option<T>) -> bool {
     before.is_some() && now.is_some() && before != now
 }
@@ -91,13 +90,13 @@ fn host() -> Option<String> {
     gethostname::gethostname().into_string().ok()
 }
 
-/// Nothing is kept on disk.
+/// Returns `None`, because this build stores nothing on disk.
 #[cfg(not(feature = "rocksdb"))]
 fn host() -> Option<String> {
     None
 }
 
-/// Not every file system knows.
+/// Not every file system records creation times.
 fn made_ns(file: &Path) -> Option<u64> {
     let made = fs::metadata(file).and_then(|metadata| metadata.created()).ok()?;
     u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()

@@ -1,4 +1,4 @@
-//! What a store asks of its rows, however they are held.
+//! The interface between a store and its in-memory rows.
 use std::ops::Bound;
 
 use crate::Result;
@@ -13,14 +13,14 @@ use crate::rows::time_ordered::Passing;
 pub(crate) struct Group<'a> {
     pub(crate) segment: i64,
     pub(crate) key: &'a [u8],
-    /// Nothing is behind it.
+    /// No row of the group has a higher suffix.
     pub(crate) end: Suffix,
-    /// Where a row key can be composed.
+    /// A buffer for building row keys.
     pub(crate) buffer: &'a mut Vec<u8>,
 }
 
 impl Group<'_> {
-    /// What the keys of its rows begin with.
+    /// Returns the key prefix of the group's rows.
     fn row_key(&mut self) -> &[u8] {
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.segment.to_be_bytes());
@@ -29,11 +29,11 @@ impl Group<'_> {
     }
 }
 
-/// Rows in memory, over those of a database. Nothing that was written is in the database before the next commit.
+/// In-memory rows layered over a database. Writes reach the database only with the next commit.
 pub(crate) trait HeldRows {
     /// Writes a row, or deletes it.
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64);
-    /// Copies the value into `out` (cleared first) and gives the timestamp, -1 where rows have none.
+    /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>>;
     fn page(
         &mut self,
@@ -42,11 +42,12 @@ pub(crate) trait HeldRows {
         reverse: bool,
         max_rows: usize,
     ) -> Result<Vec<Found>>;
-    /// The rows of a group at these times. `None`: they have to be scanned.
+    /// Returns a group's rows in a time range, or `None` if the caller must scan.
     fn of_group(&mut self, _: &dyn Database, _: Group<'_>, _: &Times, _reverse: bool) -> Result<Option<Vec<Found>>> {
         Ok(None)
     }
-    /// Lends times, values and timestamps of the same rows to `f`, as long as it returns true. False: they have to be scanned.
+    /// Passes the times, values and timestamps of the same rows to `f` while it returns `true`. Returns `false` if the
+    /// caller must scan.
     fn lend_group(
         &mut self,
         _: &dyn Database,
@@ -57,7 +58,7 @@ pub(crate) trait HeldRows {
     ) -> Result<bool> {
         Ok(false)
     }
-    /// At most about `max_rows` rows from a key on, in order, into a list (cleared first).
+    /// Replaces the list with up to about `max_rows` rows from `lo` onwards, in order.
     fn list(&mut self, database: &dyn Database, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         list.clear();
         let range = (Bound::Included(lo), Bound::Unbounded);
@@ -65,26 +66,26 @@ pub(crate) trait HeldRows {
         rows.iter().for_each(|row| list.push(&row.key, &row.value));
         Ok(())
     }
-    /// The database has no rows of segments from this one on.
+    /// Records that the database has no rows from this segment onwards.
     fn set_new_from(&mut self, _segment: i64) {}
-    /// Whether rows have an order by time beside that by key.
+    /// Returns whether the rows are also indexed by time.
     fn knows_times(&self) -> bool {
         false
     }
-    /// Writes what a commit has to make final; it stays dirty until `committed`.
+    /// Writes the uncommitted rows, which stay dirty until `committed`.
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>);
-    /// The database has taken the dirty rows. Those below `expired` are gone.
+    /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
     fn committed(&mut self, expired: Option<&[u8]>);
-    /// Nothing was written since the last commit, and nothing is known about it.
+    /// Discards uncommitted writes and cached rows.
     fn forget(&mut self);
     fn is_dirty(&self) -> bool;
-    /// How many committed rows the database does not count, because many lie in one of its own.
+    /// Returns the number of committed rows that the database does not count because they are packed together.
     fn uncounted(&self) -> u64 {
         0
     }
-    /// What the dirty rows take, and what committing them will.
+    /// Returns the memory used by uncommitted rows, including the cost of committing them.
     fn dirty_bytes(&self) -> usize;
-    /// How many bytes of committed rows may stay.
+    /// Sets the memory budget for committed rows.
     fn set_clean_budget(&mut self, bytes: usize);
 }
 
@@ -143,7 +144,7 @@ impl HeldRows for Table {
     fn is_dirty(&self) -> bool {
         self.is_dirty()
     }
-    /// What waits in the record cache counts, too.
+    /// Includes the updates in the record cache.
     fn dirty_bytes(&self) -> usize {
         self.dirty_bytes() + self.waiting_bytes()
     }
@@ -153,7 +154,7 @@ impl HeldRows for Table {
 }
 
 impl HeldRows for Appended {
-    /// Nobody deletes one such row.
+    /// Append-only rows are never deleted individually.
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
         if let Some(value) = value {
             self.put(key, value);
@@ -213,7 +214,7 @@ impl HeldRows for Appended {
     }
 }
 
-/// They have no retention, so nothing expires.
+/// These stores have no retention, so nothing expires.
 impl HeldRows for Passing {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
         self.put(key, value);

@@ -1,7 +1,7 @@
-//! Values by key, found by position: a hash table of positions, values side by side.
+//! A map with stable positions: a hash table of indexes into a vector of values.
 //!
-//! Whoever asks for the key that was asked for last is answered by a comparison: a record reads a few rows of a group and then
-//! writes some.
+//! Repeating the last lookup costs only a key comparison. This is common, because a record reads a few rows of a group
+//! and then writes some.
 use std::cell::Cell;
 
 use hashbrown::HashTable;
@@ -12,7 +12,7 @@ use crate::format::small_bytes::Key;
 pub(crate) struct Keyed<T> {
     positions: HashTable<u32>,
     values: Vec<(Key, T)>,
-    /// Where the last look-up ended.
+    /// The position found by the last lookup.
     last: Cell<usize>,
 }
 
@@ -31,7 +31,7 @@ fn key_at<T>(values: &[(Key, T)], position: u32) -> &[u8] {
 }
 
 impl<T> Keyed<T> {
-    /// The position of a value, which holds until some go, or the hash that its key is to be inserted with.
+    /// Returns the position of a value, valid until the next removal, or the hash to insert its key with.
     pub(crate) fn look_up(&self, key: &[u8]) -> Result<usize, u64> {
         let last = self.last.get();
         if self.values.get(last).is_some_and(|(known, _)| is_same(known, key)) {
@@ -61,7 +61,7 @@ impl<T> Keyed<T> {
         self.at_mut(position)
     }
 
-    /// Adds a value, whose key must not be there and has this hash; its position.
+    /// Inserts a new key with this hash and returns its position.
     pub(crate) fn insert(&mut self, (key, hash): (&[u8], u64), value: T) -> usize {
         let position = self.values.len();
         self.values.push((key.into(), value));
@@ -85,8 +85,8 @@ impl<T> Keyed<T> {
         self.positions.insert_unique(hash, position, hash_at);
     }
 
-    /// Keeps the values that `keep` wants. There may be as many again as there were, so memory goes back only if that was few
-    /// for it.
+    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
+    /// that was mostly unused.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut T) -> bool) {
         let before = self.values.len();
         self.values.retain_mut(|(key, value)| keep(key, value));
@@ -129,7 +129,7 @@ mod tests {
         }
         let found = [&b"c"[..], b"a", b"d"].map(|key| values.get(key));
         assert_eq!(found, [Some(&3), Some(&1), None]);
-        // The last look-up ended at 0, where "b" is going to be.
+        // The last lookup found position 0, where "b" is about to move.
         values.retain(|key, _| key != b"a");
         assert_eq!((values.get(b"a"), values.get(b"b"), values.len()), (None, Some(&2), 2));
         values.put(b"c", 4);

@@ -1,4 +1,5 @@
-//! How do rows in memory go before those of the database? Page by page: a range may be long, and whoever reads it may stop early.
+//! Merges in-memory rows over database rows. Works page by page, because a range may be long and the reader may stop
+//! early.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -7,10 +8,10 @@ use crate::database::{KeyRange, RawRow, is_sound};
 use crate::format::small_bytes::Key;
 use crate::rows::table::Found;
 
-/// What the database has of a range, from one of its ends on.
+/// A page of database rows from one end of a range.
 pub(crate) struct Base {
     pub(crate) rows: Vec<RawRow>,
-    /// How far that is, all included; `None`: to the other end.
+    /// The last key that the page covers, or `None` if it covers the rest of the range.
     pub(crate) passed: Option<Box<[u8]>>,
 }
 
@@ -23,19 +24,19 @@ impl Base {
     }
 }
 
-/// What a range is read from.
+/// The inputs of a merged range read.
 pub(crate) struct Sources<B, N, F, D> {
     /// About a page of the database.
     pub(crate) database: B,
     /// Rows in memory in the wanted direction, deleted ones too.
     pub(crate) newer: N,
-    /// Such a row as a scan gives it; `None`: it is deleted.
+    /// Converts an in-memory row to a scan result, or `None` if it is deleted.
     pub(crate) found: F,
-    /// A row of the database as a scan gives it.
+    /// Converts a database row to a scan result.
     pub(crate) decode: D,
 }
 
-/// Rows of a range that lie in a map, in the wanted direction.
+/// Iterates over a range of a map in the given direction.
 pub(crate) fn in_direction<'m, R>(
     rows: &'m BTreeMap<Key, R>,
     range: KeyRange<'_>,
@@ -48,7 +49,7 @@ pub(crate) fn in_direction<'m, R>(
     })
 }
 
-/// At most about `max_rows` rows of a range, in order or in reverse; empty only at the end of the range.
+/// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
 pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
     range: KeyRange<'_>,
     reverse: bool,
@@ -100,7 +101,7 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
             }
         }
         match last {
-            // Everything on the page is deleted in memory: go on behind it.
+            // Every row of the page is deleted in memory, so continue after it.
             Some(last) if rows.is_empty() && reverse => hi = Bound::Excluded(last),
             Some(last) if rows.is_empty() => lo = Bound::Excluded(last),
             _ => return Ok(rows),

@@ -1,9 +1,9 @@
-//! Rows in memory, over those of a database. Three structures hold them, by what a kind of store does with its rows:
-//! - [`table`]: any row is read and replaced.
-//! - [`append_only`]: no row replaces another; what streams remember of each other.
-//! - [`time_ordered`]: rows come and go with the time; what waits for it to pass.
+//! In-memory rows layered over a database. There is one structure for each access pattern:
+//! - [`table`]: random reads and updates.
+//! - [`append_only`]: rows that are never replaced, for stream-stream joins.
+//! - [`time_ordered`]: rows that are buffered until stream time passes them.
 //!
-//! [`held`] is what a store asks of any of them.
+//! [`held`] is their common interface.
 pub(crate) mod append_only;
 pub(crate) mod held;
 pub(crate) mod keyed;

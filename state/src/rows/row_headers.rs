@@ -1,13 +1,14 @@
-//! How does a row keep the headers of a record?
+//! The encoding of record headers in a row.
 //!
-//! In front of its value: `bytes of headers(4) ++ headers ++ value`, where a header is `length(4) ++ name ++ length(4) ++
-//! value`, and the length -1 stands for null. The changelog has them as headers of the record, as in Kafka Streams.
+//! Headers precede the value: `bytes of headers(4) ++ headers ++ value`, where a header is
+//! `length(4) ++ name ++ length(4) ++ value` and the length -1 means null. The changelog carries them as record
+//! headers, as in Kafka Streams.
 use crate::Headers;
 
 const NULL: u32 = u32::MAX;
 
 fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
-    // A record with headers of 4 GiB does not exist: its broker would have refused it.
+    // The broker would have rejected a record with 4 GiB of headers.
     let length = part.map_or(NULL, |part| u32::try_from(part.len()).unwrap_or(NULL));
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(part.unwrap_or_default());
@@ -37,7 +38,7 @@ fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     Some(Some(part))
 }
 
-/// The headers of a row and the bytes of its value; `None`: no such row.
+/// Splits a row into headers and value. Returns `None` if it is malformed.
 pub(crate) fn split_headers(row: &[u8]) -> Option<(Headers, &[u8])> {
     let mut value = row;
     let mut kept = take_part(&mut value)??;
@@ -49,7 +50,7 @@ pub(crate) fn split_headers(row: &[u8]) -> Option<(Headers, &[u8])> {
     Some((headers, value))
 }
 
-/// Leaves the value of a row, and gives its headers.
+/// Removes and returns the headers of a row, leaving its value.
 pub(crate) fn take_headers(row: &mut Vec<u8>) -> Option<Headers> {
     let (headers, value) = split_headers(row)?;
     let front = row.len() - value.len();

@@ -1,4 +1,4 @@
-//! Rows in the order of their keys, in memory that the next read uses again.
+//! A reusable buffer of rows in key order.
 
 #[derive(Debug)]
 struct Ends {

@@ -1,10 +1,11 @@
-//! How do windows leave? In segments: a row key begins with the number of its segment, so that a segment goes at once.
+//! Segments of window and session stores. A row key starts with its segment number, so that a whole segment can be
+//! dropped at once.
 //!
-//! The rules are those of Kafka Streams: a put into a segment that is still alive is accepted, one into a segment that
-//! has left is dropped; reads are clipped exactly at `observed time - retention + 1`.
+//! As in Kafka Streams, a put into a live segment is accepted and one into an expired segment is dropped. Reads are
+//! clipped exactly at `observed time - retention + 1`.
 use crate::StoreKind;
 
-/// Which part of a changelog key is the time a row is filed under.
+/// The position of the timestamp that selects a changelog key's segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimeAt {
     /// `key ++ start(8) ++ seq(4)`
@@ -56,12 +57,12 @@ impl Segments {
         time.max(0) / self.interval_ms
     }
 
-    /// The first time that is filed in a segment, without those before the epoch.
+    /// Returns the first time of a segment, ignoring times before the epoch.
     pub(crate) fn first_time(&self, id: i64) -> i64 {
         id.saturating_mul(self.interval_ms)
     }
 
-    /// The last time that is filed in a segment.
+    /// Returns the last time of a segment.
     pub(crate) fn last_time(&self, id: i64) -> i64 {
         id.saturating_add(1).saturating_mul(self.interval_ms).saturating_sub(1)
     }
@@ -71,12 +72,12 @@ impl Segments {
         [&self.id(time).to_be_bytes()[..], key].concat()
     }
 
-    /// The first segment that is alive at an observed time.
+    /// Returns the first live segment at an observed time.
     pub(crate) fn first_alive(&self, observed: i64) -> i64 {
         self.id(observed.saturating_sub(self.retention_ms))
     }
 
-    /// The first time of the first segment that is alive.
+    /// Returns the first time of the first live segment.
     pub(crate) fn kept_from(&self, observed: i64) -> i64 {
         self.first_time(self.first_alive(observed))
     }

@@ -1,4 +1,4 @@
-//! What a read of one key gives: windows or sessions side by side, in memory that the next read uses again.
+//! A reusable buffer for the windows or sessions of one key.
 
 /// A window or session of a [`WindowList`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Key-value stores: plain, timestamped, and those that forget the least recently used.
+//! Plain, timestamped and LRU key-value stores.
 use std::{ops::Bound, rc::Rc};
 
 use crate::{
@@ -74,7 +74,7 @@ impl KeyValueStore {
         self.note_use(key, found.is_some());
         Ok(found)
     }
-    /// A row was read: an LRU store hears of it unless the record cache had it, as in Kafka Streams.
+    /// Records a read in the LRU order, unless the record cache served it, as in Kafka Streams.
     fn note_use(&self, key: &[u8], found: bool) {
         let forgets = self.max_entries.is_some() && !self.core.is_read_only();
         if forgets && found && self.core.is_read_past_cache(key) {
@@ -117,8 +117,9 @@ impl KeyValueStore {
         self.core.log(key, value, logged_at(), context.headers())
     }
 
-    /// A row of an LRU store was written or deleted; others may have to go. Kafka Streams does so beneath the record
-    /// cache, too: what is put there counts only when it is flushed, and is found there after it has gone here.
+    /// Records a write or deletion in an LRU store and evicts rows above its capacity. As in Kafka Streams, this
+    /// happens below the record cache: a cached put counts only when flushed, and stays visible in the cache after its
+    /// eviction here.
     fn evict(&self, max: usize, key: &[u8], present: bool, context: &dyn UpdateContext) -> Result<()> {
         let database = &self.core.database;
         database.recency(self.core.index, |recency| {
@@ -217,7 +218,7 @@ impl Beneath for KeyValueStore {
     }
 }
 
-/// The smallest key behind all keys with the prefix.
+/// Returns the smallest key after all keys with the prefix.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix.get(..=last)?.to_vec();
@@ -262,7 +263,7 @@ impl Iterator for Rows {
     }
 }
 
-/// A range read in pages that grow, as most ranges are short.
+/// Reads a range in pages of increasing size, because most ranges are short.
 pub(crate) struct Scan {
     core: Rc<Core>,
     lo: Bound<Rc<[u8]>>,
@@ -288,7 +289,7 @@ impl Scan {
 }
 
 impl Scan {
-    /// Rows that have been read already.
+    /// Wraps rows that have already been read.
     pub(crate) fn of(core: Rc<Core>, rows: Vec<Found>) -> Self {
         Self {
             page: rows.into_iter(),

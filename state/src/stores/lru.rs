@@ -1,20 +1,20 @@
-//! Which row of an LRU store was used least recently?
+//! The eviction order of an LRU store.
 //!
-//! The order belongs to the rows: it is kept beside them for as long as they live, is made by restoring them in the
-//! order of the changelog, and goes back to where it was when a transaction is discarded.
+//! The order is part of the store's state: restoration rebuilds it in changelog order, and discarding a transaction
+//! rolls it back.
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-/// Who was used when.
+/// The keys in order of use.
 #[derive(Default)]
 pub(crate) struct Recency {
     clock: u64,
     turn_of: FxHashMap<Arc<[u8]>, u64>,
     by_turn: BTreeMap<u64, Arc<[u8]>>,
-    /// The turns at the last commit of all keys that were used or forgotten since.
+    /// For each key used or evicted since the last commit, its position in the order at that commit.
     before: FxHashMap<Arc<[u8]>, Option<u64>>,
     /// The same for a commit that is in flight.
     staged: FxHashMap<Arc<[u8]>, Option<u64>>,
@@ -42,7 +42,7 @@ impl Recency {
         (known.unwrap_or_else(|| key.into()), turn)
     }
 
-    /// Forgets the eldest if there are more than `max`: its row has to go.
+    /// Removes and returns the least recently used key if there are more than `max`. The caller deletes its row.
     pub(crate) fn evict_beyond(&mut self, max: usize) -> Option<Arc<[u8]>> {
         if self.by_turn.len() <= max {
             return None;

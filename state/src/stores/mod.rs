@@ -1,4 +1,4 @@
-//! What a store of each kind answers. [`core`] is what they share: rows, record cache, changelog.
+//! The store types. [`core`] holds what they share: rows, record cache and changelog.
 pub(crate) mod core;
 pub(crate) mod key_value;
 pub(crate) mod lru;

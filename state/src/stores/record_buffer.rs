@@ -1,7 +1,7 @@
-//! Which records of a stream still wait for a table with history to catch up?
+//! Buffers stream records until a versioned table has caught up.
 //!
-//! Every record waits, none replaces another. A row is what the changelog has: `0 ++ time(8) ++ key ++ number(4)` to the
-//! record in the format of buffered updates. The order of rows is that of leaving.
+//! Records never replace each other. As in the changelog, a row maps `0 ++ time(8) ++ key ++ number(4)` to the record
+//! in the suppression buffer format. Rows are released in key order.
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use crate::stores::core::Core;
 use crate::stores::suppress::{BufferValue, Values, encode};
 use crate::{RecordContext, Result, StateError, StoreIndex, UpdateContext};
 
-/// Kafka Streams puts it in front of rows that are ordered by time.
+/// Kafka Streams' prefix for time-ordered rows.
 const PREFIX: u8 = 0;
 const TIME_ENDS: usize = 9;
 const NUMBER_BYTES: usize = 4;
@@ -27,11 +27,11 @@ pub struct Waited<'a> {
     pub context: &'a RecordContext,
 }
 
-/// No row has an earlier time; `i64::MAX`: there is none.
+/// A lower bound for the times of the rows, or `i64::MAX` if there are none.
 #[derive(Clone, Copy)]
 struct Earliest {
     time: i64,
-    /// Which life of the overlay was looked at.
+    /// The generation of the overlay for which this is valid.
     life: u64,
 }
 
@@ -114,10 +114,10 @@ impl RecordBuffer {
         self.release_until(until, |row| f(row).map(|()| true)).map(|_| ())
     }
 
-    /// The same for the records up to a time, as long as `f` returns true. Returns false if `f` has ended it.
+    /// Like `release`, for the records up to a time, while `f` returns `true`. Returns `false` if `f` stopped it.
     ///
     /// # Errors
-    /// Those of `release`.
+    /// Same as `release`.
     #[doc(hidden)]
     pub fn release_until<E: From<StateError>>(
         &self,
@@ -125,7 +125,7 @@ impl RecordBuffer {
         mut f: impl FnMut(Waited<'_>) -> std::result::Result<bool, E>,
     ) -> std::result::Result<bool, E> {
         let mut page: VecDeque<Found> = VecDeque::new();
-        // One to leave and one to see what comes next: the usual case.
+        // Usually one row is released and the next ends the loop.
         let mut page_rows = 2;
         loop {
             let earliest = self.earliest()?;
@@ -142,7 +142,7 @@ impl RecordBuffer {
             };
             let (time, key) = self.split(&first.key)?;
             if time > earliest {
-                // The earliest time known was that of a row which is gone.
+                // The previous bound came from a row that has been removed.
                 self.set_earliest(time);
                 continue;
             }
@@ -180,7 +180,7 @@ impl RecordBuffer {
     /// Returns a lower bound for the times of the records, or `i64::MAX`.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
         let life = self.core.life();

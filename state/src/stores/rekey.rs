@@ -112,7 +112,7 @@ impl Rekeying {
     /// Returns about `max_rows` further keys, and none only at the end.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     pub fn next_keys(&mut self, max_rows: usize) -> Result<Vec<StoredKey>> {
         let is_packed = Self::is_append_only(&self.core.spec.kind);
         let rows = self.page(
@@ -130,7 +130,7 @@ impl Rekeying {
     /// Replaces further keys of an append-only store atomically, in the database only. Returns false at the end.
     ///
     /// # Errors
-    /// Of the database or of `new_key`.
+    /// Propagates errors from the database and `new_key`.
     pub fn rewrite_page<E: From<StateError>>(
         &mut self,
         new_key: impl Fn(&[u8]) -> std::result::Result<Vec<u8>, E>,
@@ -158,7 +158,7 @@ impl Rekeying {
     /// Moves a row, and returns whether `to` had one already. Without `merge`, the newer of the two is kept.
     ///
     /// # Errors
-    /// Of the database, the changelog or `merge`.
+    /// Propagates errors from the database, the changelog and `merge`.
     pub fn move_row<E: From<StateError>>(
         &self,
         from: &StoredKey,

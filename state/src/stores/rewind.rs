@@ -35,7 +35,7 @@ pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
         }
     }
     let headers = Headers::new();
-    // The records of a join cannot be deleted. They are out of reach until their time comes.
+    // Join records cannot be deleted. They are unreachable until stream time catches up.
     if !is_append_only(&core.spec.kind) {
         for key in future {
             core.put(&key, None, -1)?;

@@ -9,25 +9,25 @@ use crate::rows::table::Found;
 use crate::stores::core::{Beneath, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
-/// Takes both times of a row, value and timestamp; false: no more of them.
+/// Receives a row's two times, value and timestamp. Returns `false` to stop.
 pub(crate) type LendTimes<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
 /// A cached row can be any number of segments ahead. A scan skips the empty ones in between.
 const MAX_LENT_SEGMENTS: i64 = 4;
 
 impl Segments {
-    /// Whether a read sees a row of this time: it has not expired, or is still in the record cache.
+    /// Returns whether a row is visible: it has not expired, or is still in the record cache.
     pub(crate) fn shows(&self, core: &Core, time: i64, row_key: &[u8]) -> bool {
         time >= self.readable_from(core.observed()) || core.is_in_cache(row_key)
     }
 
-    /// A row of this time comes into the store: time goes on, and segments leave. Gives its segment; None: the row has
-    /// expired.
+    /// Advances the observed time for a new row and expires segments. Returns the row's segment, or `None` if the row
+    /// has expired.
     pub(crate) fn take(&self, core: &Core, time: i64) -> Option<i64> {
         let observed = core.observe(time);
         let (segment, first) = (self.id(time), self.first_alive(observed));
         let alive = match core.spec.backend {
-            // Kafka Streams' store in memory is exact, the one on disk goes by whole segments.
+            // Kafka Streams' in-memory store expires exactly; the persistent one expires whole segments.
             StoreBackend::InMemory => time >= self.readable_from(observed),
             StoreBackend::Persistent => segment >= first,
         };
@@ -37,13 +37,13 @@ impl Segments {
         alive.then_some(segment)
     }
 
-    /// Empties the record cache of a store. Time goes on in it only now.
+    /// Flushes the record cache. Only then does the store's observed time advance.
     pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>, refresh: Option<Refresh<'_>>) -> Result<u64> {
         core.flush(f, refresh, &InSegments { segments: self, core })
     }
 
-    /// Lends the rows of a key at these times to `f` as long as it returns true: both times, value, timestamp. False: they
-    /// have to be scanned, and `f` may have heard of some of them.
+    /// Passes the times, value and timestamp of a key's rows in a time range to `f` while it returns `true`. Returns
+    /// `false` if the caller must scan; `f` may already have received some rows.
     pub(crate) fn lend_rows(
         &self,
         core: &Core,
@@ -52,7 +52,7 @@ impl Segments {
         reverse: bool,
         f: LendTimes<'_>,
     ) -> Result<bool> {
-        // Who takes them has no place for headers.
+        // The callback cannot receive headers.
         if core.spec.keeps_headers() {
             return Ok(false);
         }
@@ -89,9 +89,9 @@ impl Segments {
         Ok(true)
     }
 
-    /// Rows of all keys at these times that can be seen from some time on, in order of time. Whoever asks goes on with
-    /// later times. None: the store has no index by time, or
-    /// the record cache has rows of segments that have gone: they have to be scanned.
+    /// Returns the visible rows of all keys in a time range, in time order. Later calls must request later times.
+    /// Returns `None` if the caller must scan, because the store has no time index or the record cache has rows of
+    /// expired segments.
     pub(crate) fn by_time(&self, core: &Core, (from, to): (i64, i64), seen_from: i64) -> Result<Option<Vec<Found>>> {
         if !core.knows_times() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
             return Ok(None);
@@ -109,7 +109,8 @@ impl Segments {
         Ok(Some(found))
     }
 
-    /// The segments in which a scan may see rows of these times, in order. They are few, however far apart times are.
+    /// Returns, in order, the segments in which a scan may find rows of this time range. Their number is small for any
+    /// range.
     pub(crate) fn seen(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
         let range = |first: i64, observed: i64| {
             let (first, last) = (from.max(first), to.min(observed));
@@ -133,7 +134,7 @@ impl Segments {
     }
 }
 
-/// A store in segments, beneath its record cache.
+/// A segmented store below its record cache.
 struct InSegments<'a> {
     segments: &'a Segments,
     core: &'a Core,
@@ -157,11 +158,11 @@ impl Beneath for InSegments<'_> {
     }
 }
 
-/// Segments of the rows that came into the record cache since the last commit. They may be older than those that are alive.
+/// The segments of rows cached since the last commit, which may have expired.
 #[derive(Default)]
 pub(crate) struct CachedSegments {
     ids: RefCell<BTreeSet<i64>>,
-    /// The one that was added last: most rows go where the row before them went.
+    /// The segment added last, which the next row usually shares.
     last: Cell<Option<i64>>,
 }
 

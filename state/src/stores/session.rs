@@ -1,4 +1,4 @@
-//! Sessions of keys.
+//! The session store.
 use std::rc::Rc;
 
 use crate::format::{PREFIX_BYTES, suffix_bytes};
@@ -52,7 +52,7 @@ impl SessionStore {
         self.segments.readable_from(observed)
     }
 
-    /// The same for [`find_kept`](Self::find_kept).
+    /// Like [`readable_from`](Self::readable_from), for [`find_kept`](Self::find_kept).
     #[doc(hidden)]
     pub fn kept_from(&self, observed: i64) -> i64 {
         self.segments.kept_from(observed)
@@ -131,10 +131,10 @@ impl SessionStore {
         Ok(())
     }
 
-    /// All sessions that end between two times (inclusive) and are still there, which includes expired ones of
-    /// segments that have not been dropped: an operator that emits sessions when they close may come late. It goes on from
-    /// `latest_end`; a read costs what it gives, once a segment was read for the first time. They come in the order of
-    /// their ends; those that end together as in Kafka Streams: on disk by start, in memory by key.
+    /// Returns all retained sessions that end in an inclusive time range. This includes expired ones whose segment has
+    /// not been dropped, because an emit-on-close operator may run late. The operator resumes from `latest_end`; after
+    /// a segment's first read, the cost is proportional to the result. Sessions are ordered by end and then, as in
+    /// Kafka Streams, by start on disk and by key in memory.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -238,7 +238,7 @@ impl SessionStore {
             return Ok(true);
         }
         let segment = self.segments.take(&self.core, end);
-        // The changelog does not see the segment.
+        // The changelog key has no segment prefix.
         self.with_key_in(segment.unwrap_or_default(), key, (start, end), |row_key| {
             if segment.is_some() {
                 self.core.table.borrow_mut().put(row_key, value, -1);
@@ -253,7 +253,7 @@ impl SessionStore {
     /// must [`put`](Self::put) it.
     ///
     /// # Errors
-    /// Those of `put`.
+    /// Same as `put`.
     #[doc(hidden)]
     #[inline]
     pub fn admit(
@@ -278,7 +278,7 @@ impl SessionStore {
         self.with_key_in(self.segments.id(end), key, (start, end), f)
     }
 
-    /// The same where the segment is known.
+    /// Builds the row key for a known segment.
     fn with_key_in<R>(&self, segment: i64, key: &[u8], (start, end): (i64, i64), f: impl FnOnce(&mut [u8]) -> R) -> R {
         let suffix = [&end.to_be_bytes()[..], &start.to_be_bytes()];
         self.core.with_row_key(segment, key, &suffix, f)
@@ -324,12 +324,12 @@ pub struct SessionRows {
     earliest_end: i64,
     latest_end: i64,
     latest_start: i64,
-    /// All of them, where the order is not that of the scans.
+    /// All rows, if the result order differs from the scan order.
     sorted: Option<std::vec::IntoIter<Result<SessionRow>>>,
 }
 
 impl SessionRows {
-    /// In the order of Kafka Streams' store in memory: by end, by key, and the last start first.
+    /// Sorts like Kafka Streams' in-memory store: by end, then key, then descending start.
     fn by_end(mut self, reverse: bool) -> Self {
         let mut rows: Vec<Result<SessionRow>> = std::iter::from_fn(|| self.advance()).collect();
         rows.sort_by(|a, b| match (a, b) {

@@ -15,7 +15,7 @@ pub(crate) trait CommittedState {
 }
 
 pub(crate) struct DatabaseCell<D: ?Sized = dyn CommittedState> {
-    /// Spares a virtual call when a row is in memory.
+    /// Avoids a virtual call when a row is in memory.
     pub(crate) open: Cell<bool>,
     pub(crate) inner: RefCell<D>,
 }
@@ -39,7 +39,7 @@ impl<D: CommittedState + ?Sized> DatabaseCell<D> {
         }
     }
 
-    /// Lends the order of use of an LRU store.
+    /// Calls `f` with the eviction order of an LRU store.
     pub(crate) fn recency<R>(&self, store: StoreIndex, f: impl FnOnce(&mut Recency) -> R) -> Option<R> {
         self.inner.borrow_mut().recency(store).map(f)
     }

@@ -64,7 +64,7 @@ pub(crate) fn write_entry(time: u64, key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// The first entries of a timeline. Reading on from its end avoids the tombstones of the entries that have been removed.
+/// The first entries of a timeline. Resuming from its end skips the tombstones of removed entries.
 struct Head {
     /// All entries up to `end`.
     entries: BTreeSet<Key>,
@@ -133,7 +133,7 @@ fn entry_bytes(entry: &[u8]) -> usize {
 enum Kept {
     /// Nothing has been read or written yet.
     Unknown,
-    /// The heads have all entries, which take so many bytes, and the store has none.
+    /// The heads hold all entries, of this total size, and the store holds none.
     InMemory(usize),
     InStore,
 }

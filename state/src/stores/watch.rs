@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::StateError;
 
-/// What readers of one store hear from its writer.
+/// The state that a store's writer publishes to its readers.
 pub(crate) struct Published {
     pub(crate) version: AtomicU64,
     /// Highest time put so far.
@@ -13,15 +13,15 @@ pub(crate) struct Published {
 
 pub(crate) struct Shared {
     pub(crate) stores: Vec<Published>,
-    /// A reader has met rows that cannot be read.
+    /// Set when a reader has found corrupt rows.
     pub(crate) damaged: AtomicBool,
 }
 
-/// What a reader has heard so far.
+/// A reader's view of the published state.
 pub(crate) struct Watch {
     shared: Arc<Shared>,
     store: usize,
-    /// No version: the first look is always news.
+    /// Starts with an invalid version, so that the first check reports a change.
     seen: std::cell::Cell<u64>,
 }
 
@@ -31,16 +31,16 @@ impl Watch {
         Self { shared, store, seen }
     }
 
-    /// The store has been written since the last call: its highest time.
+    /// Returns the store's highest time if it has been written since the last call.
     pub(crate) fn news(&self) -> Option<i64> {
         let published = self.shared.stores.get(self.store)?;
-        // Acquire: who sees the version sees the rows and the time that were written before it. A row that is read
-        // between the writing and the raising of the version is newer than its version, and forgotten with it.
+        // Acquire: a reader that sees the version also sees the rows and the time written before it. A row read between
+        // the write and the version increment is newer than its version, and is invalidated with it.
         let version = published.version.load(Ordering::Acquire);
         (self.seen.replace(version) != version).then(|| published.observed.load(Ordering::Relaxed))
     }
 
-    /// An error that no task can get over by being opened anew.
+    /// Wraps an error that reopening the task cannot fix.
     pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
         if error.is_damage() {
             self.shared.damaged.store(true, Ordering::Relaxed);

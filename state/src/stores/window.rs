@@ -1,4 +1,4 @@
-//! Windows of keys.
+//! The window store.
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -145,7 +145,8 @@ impl WindowStore {
     /// Fails if the database cannot be read.
     pub fn get_with_headers(&self, key: &[u8], start: i64, value: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         value.clear();
-        // Of duplicates Kafka Streams looks for the one that was put last into the store, and in memory for none.
+        // With duplicates, Kafka Streams looks up the store's latest sequence number on disk, and finds nothing in
+        // memory.
         let sequence = match self.core.spec.backend {
             StoreBackend::Persistent if self.retain_duplicates => self.core.row_sequence.get(),
             _ => 0,
@@ -164,12 +165,12 @@ impl WindowStore {
         self.core.spec.keeps_headers()
     }
 
-    /// Lends `segment(8) ++ key ++ start(8) ++ sequence(4)`; behind the segment it is the key of the changelog.
+    /// Builds the row key `segment(8) ++ key ++ start(8) ++ sequence(4)`. Without the segment, it is the changelog key.
     fn with_row_key<T>(&self, key: &[u8], start: i64, sequence: i32, f: impl FnOnce(&mut [u8]) -> T) -> T {
         self.with_key_in(self.segments.id(start), key, (start, sequence), f)
     }
 
-    /// The same where the segment is known.
+    /// Builds the row key for a known segment.
     fn with_key_in<T>(
         &self,
         segment: i64,
@@ -198,8 +199,8 @@ impl WindowStore {
         let is_logged =
             self.core.needs_admission(key, value, context) && self.admit(key, value, (start, timestamp), context)?;
         if self.retain_duplicates && value.is_none() && self.core.spec.backend == StoreBackend::Persistent {
-            // Deleting one of several duplicates means nothing, not even that time has passed: only the changelog hears
-            // of it. (Kafka Streams' store in memory does take its time.)
+            // With duplicates, a deletion is only logged and does not advance the observed time. (Kafka Streams'
+            // in-memory store does advance it.)
             self.log(key, None, start, context.timestamp(), context)?;
             return Ok(true);
         }
@@ -221,7 +222,7 @@ impl WindowStore {
         } else {
             context.timestamp()
         };
-        // Deleting one of several duplicates means nothing: only the changelog hears of it.
+        // With duplicates, a deletion is only logged.
         let Some(segment) = segment.filter(|_| value.is_some() || !self.retain_duplicates) else {
             self.log(key, value, start, logged_at, context)?;
             return Ok(segment.is_some());
@@ -455,7 +456,7 @@ impl Keys {
         }
     }
 
-    /// The key, if there is but one.
+    /// Returns the key if the range has only one.
     fn single(&self) -> Option<&Rc<[u8]>> {
         self.lo.as_ref().filter(|_| self.lo == self.hi)
     }
@@ -465,8 +466,7 @@ impl Keys {
     }
 }
 
-/// Rows of a range of keys, segment by segment. What is outside of the range of keys is left out, and what has expired,
-/// unless it is still in the record cache.
+/// Scans a key range segment by segment. Skips other keys, and expired rows that are not in the record cache.
 pub(crate) struct SegmentScans {
     pub(crate) core: Rc<Core>,
     segments: Segments,
@@ -489,7 +489,7 @@ impl SegmentScans {
         reverse: bool,
     ) -> Self {
         let ids = segments.seen(&core, from, to, readable_from);
-        // Only the record cache has rows that have expired and are seen all the same.
+        // Expired rows are visible only through the record cache.
         let times = if core.is_cached() {
             (from, to)
         } else {
@@ -508,7 +508,7 @@ impl SegmentScans {
         }
     }
 
-    /// Rows of the key, if there is but one, as far as they are in memory.
+    /// Returns the rows of a single-key range if they are in memory.
     fn known(&self, segment: i64) -> Result<Option<Scan>> {
         let Some(key) = self.keys.single() else {
             return Ok(None);
@@ -534,8 +534,8 @@ impl SegmentScans {
                 } else {
                     i64::MAX.to_be_bytes()
                 };
-                // A shorter key followed by a large time may sort behind a longer key: Kafka Streams' bound, which
-                // drops the bytes of the key that are smaller than the first byte of the time.
+                // A shorter key followed by a large time may sort after a longer key. Like Kafka Streams, truncate the
+                // key at its first byte that is smaller than the first byte of the time.
                 let kept = if single {
                     hi.len()
                 } else {

@@ -1,15 +1,15 @@
-//! Until when was a copy of the state whole?
+//! Records when a task's state was last complete.
 //!
-//! A changelog forgets: a deletion stands in it for `delete.retention.ms`, and is then compacted away with the row it deleted. A copy
-//! that was last whole before that time keeps the row, and reading on does not tell it otherwise. So the time at which nothing was
-//! missing is kept with the rows. Whoever runs the task says it, this crate reads no clock.
+//! Compaction removes a tombstone after `delete.retention.ms`. State that was last complete before then would keep the
+//! deleted row even after catching up, so that time is stored with the rows. The caller supplies it; this crate reads
+//! no clock.
 use crate::{Result, TaskDatabase, TaskState};
 
 const NAME: &str = "whole-at-ms";
-/// A time is written again when it has moved that far.
+/// The time is rewritten when it has changed by this much.
 const STEP_MS: u64 = 60_000;
 
-/// The time that was written last, for the one who writes the next.
+/// The time that was last written.
 pub(crate) struct Written(std::cell::Cell<Option<i64>>);
 
 impl Written {
@@ -30,7 +30,7 @@ impl Written {
     }
 }
 
-/// Also back, if the clock was put back.
+/// Also detects a clock that was set back.
 fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
     before_ms.is_none_or(|before| before.abs_diff(at_ms) >= STEP_MS)
 }
@@ -84,7 +84,7 @@ mod tests {
         let engine = StateEngine::on_memory_disk(&MemoryDisk::new("p"));
         let mut database = engine.open_task("0_0", &[]).unwrap();
         assert_eq!(database.whole_at_ms().unwrap(), None);
-        // The last one: the clock was put back.
+        // In the last case, the clock was set back.
         for (at_ms, noted) in [
             (1_000_000, 1_000_000),
             (1_059_999, 1_000_000),

@@ -26,22 +26,22 @@ use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind,
 
 /// The committed state of one task: `Send`, so that it can be restored away from the stream thread.
 pub struct TaskDatabase {
-    /// First: nobody may read any more when the databases are closed.
+    /// Declared first, so that readers are locked out before the databases close.
     pub(crate) showing: Option<Showing>,
     specs: Vec<StoreSpec>,
     persistent: Staged,
     memory: Staged,
     /// Per store; only LRU stores use theirs.
     recency: Vec<Recency>,
-    /// Per store: what [`restore_later`](Self::restore_later) has kept back.
+    /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
     loads: Vec<Option<Load>>,
-    /// Per store: rows that its database does not count, because many of them lie in one.
+    /// Per store: the number of rows that the database does not count because they are packed together.
     pub(crate) uncounted: Arc<[AtomicU64]>,
     poisoned: bool,
     directory: Option<PathBuf>,
-    /// When its files were last written before it was opened, in milliseconds since the epoch.
+    /// The modification time of its files before it was opened, in milliseconds since the epoch.
     last_written_ms: Option<i64>,
-    /// Of whoever writes it.
+    /// Held only by the writer.
     _lock: Option<TaskLock>,
 }
 
@@ -73,7 +73,7 @@ impl TaskDatabase {
         Self::of_both(specs, persistent, memory, Some(lock))
     }
 
-    /// `lock`: none for somebody who only reads.
+    /// `lock` is `None` for a reader.
     pub(crate) fn of_both(
         specs: &[StoreSpec],
         persistent: Box<dyn Database>,
@@ -95,7 +95,7 @@ impl TaskDatabase {
         }
     }
 
-    /// Where its files are, and what they said before it was opened.
+    /// Sets the directory, and its modification time from before opening.
     pub(crate) fn found(mut self, directory: Option<PathBuf>, last_written_ms: Option<i64>) -> Self {
         self.directory = directory;
         self.last_written_ms = last_written_ms;
@@ -233,7 +233,7 @@ impl TaskDatabase {
         })
     }
 
-    /// In some stores what a record does depends on the rows that are there. `None`: this is another store.
+    /// Restores a store in which a record's effect depends on existing rows. Returns `None` for other stores.
     fn restore_onto_others(
         &mut self,
         store: StoreIndex,
@@ -295,7 +295,7 @@ impl TaskDatabase {
         stores.try_for_each(|store| self.write_load(store, true))
     }
 
-    /// `all`: also if it is little because most rows were replaced.
+    /// With `all`, also writes a load that is small after deduplication.
     fn write_load(&mut self, store: StoreIndex, all: bool) -> Result<()> {
         let family = store.0 as usize;
         let Some(kept_back) = self.loads.get_mut(family) else {
@@ -324,8 +324,8 @@ impl TaskDatabase {
         })
     }
 
-    /// The changelog tells who was written when. It may hold more rows than fit: tables log no tombstone for a row that
-    /// was forgotten.
+    /// Rebuilds the eviction order from the changelog. That may hold more rows than fit, because tables log no
+    /// tombstone on eviction.
     fn restore_lru(
         &mut self,
         family: usize,
@@ -360,7 +360,7 @@ impl TaskDatabase {
         Ok(())
     }
 
-    /// Who was used when, in an LRU store.
+    /// Returns the eviction order of an LRU store.
     pub(crate) fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
         self.recency.get_mut(store.0 as usize)
     }
@@ -379,7 +379,7 @@ impl TaskDatabase {
         if let Some(uncounted) = self.uncounted.get(store.0 as usize) {
             uncounted.store(0, Ordering::Relaxed);
         }
-        // Rows that somebody could be reading cannot be emptied.
+        // Readers must be locked out before rows are cleared.
         let showing = self.showing.take();
         if let Some(showing) = &showing {
             showing.begin_wipe();
@@ -412,7 +412,7 @@ impl TaskDatabase {
         self.flush()
     }
 
-    /// How others can read the rows on disk and those in memory.
+    /// Returns reader factories for the persistent and the in-memory database.
     pub(crate) fn share(&self) -> Option<[MakeReader; 2]> {
         Some([self.persistent.base.share()?, self.memory.base.share()?])
     }
@@ -421,7 +421,7 @@ impl TaskDatabase {
         Some(self.share()?.map(|reader| reader()))
     }
 
-    /// One batch for the persistent stores; those in memory follow, as they cannot fail.
+    /// Writes one batch for the persistent stores, and then updates the in-memory ones, which cannot fail.
     pub(crate) fn apply(&mut self, fill: &mut dyn FnMut(bool, &mut dyn BatchWriter) -> Result<()>) -> Result<()> {
         if self.poisoned {
             return Err(StateError::Poisoned);
@@ -515,8 +515,8 @@ fn restore_versions(
     })
 }
 
-/// The key behind all windows and sessions that have expired since a store was at an earlier time; `None`: there are none. Who only restores them, as a
-/// standby does for months, lets them go, too.
+/// Returns the key after all windows and sessions that have expired since `before`, if any. A standby that only
+/// restores, possibly for months, must drop them too.
 fn newly_expired(spec: &StoreSpec, before: i64, observed: i64) -> Option<[u8; 8]> {
     let segments = Segments::of(&spec.kind)?;
     let first = segments.first_alive(observed);
@@ -529,10 +529,10 @@ fn malformed(spec: &StoreSpec) -> StateError {
     }
 }
 
-/// Takes the key of a row, what its value begins with, and the rest; `None`: it is deleted.
+/// Receives a row's key, value prefix and value, which is `None` for a deletion.
 type TakeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
 
-/// Gives the rows that records of a changelog stand for to `f`, and raises `observed` to their times where a store has any.
+/// Converts changelog records to rows for `f`. In segmented stores, advances `observed` to their times.
 fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i64, f: TakeRow<'_>) -> Result<()> {
     let segments = Segments::of(&spec.kind);
     let may_be_chunk = is_append_only(&spec.kind);
@@ -573,7 +573,7 @@ fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: TakeRow
     f(key, prefix, kept.as_deref().or(record.value));
 }
 
-/// The database as the stores of a task share it; taken out when the task closes.
+/// The database shared by a task's stores. Taken when the task closes.
 pub(crate) type SharedDatabase = DatabaseCell<Option<TaskDatabase>>;
 
 impl SharedDatabase {

@@ -1,10 +1,9 @@
-//! What does every instance hold whole? The stores of global tables: one thread fills them from their topics, the tasks of all
-//! stream threads read them.
+//! Global stores. One thread loads them from their topics, and the tasks of all stream threads read them.
 //!
-//! The rows lie in one database, and with them, in the same batch, how far each partition of their topics has been read. A
-//! commit of the writer shows its rows to all readers at once and then raises the version of each store it changed. Readers
-//! keep rows they have read until they see another version, so that neither side ever waits for the other: with rows on
-//! disk there is no lock at all, with rows in memory one for as long as a batch takes to be put in.
+//! The rows share one database, and the position of each source partition is written in the same batch. A commit makes
+//! its rows visible atomically and then increments the version of each changed store. Readers cache rows until the
+//! version changes, so neither side blocks the other: persistent stores need no lock, and in-memory stores are locked
+//! only while a batch is applied.
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -19,7 +18,7 @@ use crate::{
 };
 
 const NAME: &str = crate::instance::directory::GLOBAL;
-/// Stores of positions: of topics whose rows are on disk, and in memory. No store of a user has a blank in its name.
+/// The stores for the positions of persistent and in-memory stores. User store names contain no space.
 const POSITIONS: [(&str, StoreBackend); 2] = [
     ("positions on disk", StoreBackend::Persistent),
     ("positions in memory", StoreBackend::InMemory),
@@ -38,7 +37,7 @@ impl GlobalReader {
         self.shared.stores.len()
     }
 
-    /// The database and the stores of one task. Nothing is ever logged.
+    /// Opens the database and stores for one task, without changelogs.
     pub(crate) fn open(
         &self,
         logger: &Rc<dyn ChangeLogger>,
@@ -164,8 +163,8 @@ impl GlobalState {
         for row in of_topic {
             positions.put(&row.key, None, -1, &no_record())?;
         }
-        // First the positions, and to the disk: a crash in between leaves rows without positions, which are emptied
-        // again, and never positions of rows that are gone.
+        // Delete and sync the positions first. A crash in between leaves rows without positions, which are cleared
+        // again, and never positions without rows.
         self.state.commit(&[])?;
         self.state.flush()?;
         self.state.wipe(store)
@@ -233,7 +232,7 @@ impl Published {
     }
 }
 
-/// Topics have no byte 0 in their names.
+/// Topic names contain no zero byte.
 fn position_prefix(topic: &str) -> Vec<u8> {
     [topic.as_bytes(), &[0]].concat()
 }

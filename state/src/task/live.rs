@@ -18,9 +18,9 @@ use crate::{
     SuppressBuffer, TaskDatabase, VersionedStore, WindowStore,
 };
 
-/// Committed rows of one store that stay in memory where nobody says how many.
+/// The default row cache size of a store.
 const CLEAN_BYTES: usize = 2 << 20;
-/// At least so many: the hot keys of a store.
+/// The minimum, which is enough for a store's hot keys.
 const MIN_CLEAN_BYTES: usize = 64 << 10;
 
 /// A time index is read in order, so a small part of its store's row cache is enough.
@@ -28,7 +28,7 @@ const INDEX_SHARE: usize = 8;
 /// The default memory budget for an instance's persistent stores.
 pub const STATE_MEMORY_BYTES: usize = 64 << 20;
 
-/// Bytes of committed rows that one of so many stores may keep.
+/// Returns one store's share of the row cache.
 fn clean_share(row_cache_bytes: usize, cache_share: usize, stores: usize) -> usize {
     (row_cache_bytes / stores.max(1)).max(cache_share).max(MIN_CLEAN_BYTES)
 }
@@ -64,7 +64,7 @@ struct Inner {
     database: Rc<SharedDatabase>,
     cores: Vec<Rc<Core>>,
     handles: HashMap<Arc<str>, Handle>,
-    /// The global stores, of which nothing is ever committed here.
+    /// The global stores, which this task never commits.
     globals: Option<Rc<SharedDatabase>>,
     global_cores: Vec<Rc<Core>>,
     notes: PendingNotes,
@@ -164,13 +164,13 @@ impl TaskState {
         &self.inner.whole
     }
 
-    /// The stores with rows that a commit would change, and their highest times.
+    /// Returns the stores with uncommitted rows, and their highest times.
     pub(crate) fn dirty(&self) -> Vec<(StoreIndex, i64)> {
         let dirty = self.inner.cores.iter().filter(|core| core.is_dirty());
         dirty.map(|core| (core.index, core.observed())).collect()
     }
 
-    /// How others can read the committed rows.
+    /// Returns reader factories for the persistent and the in-memory database.
     pub(crate) fn share(&self) -> Result<[MakeReader; 2]> {
         self.inner.database.with_mut(|database| {
             database
@@ -179,12 +179,12 @@ impl TaskState {
         })
     }
 
-    /// Lets any thread ask for committed rows.
+    /// Returns a view for queries from any thread.
     pub(crate) fn view(&self) -> Result<Option<CommittedView>> {
         self.inner.database.with_mut(|database| Ok(database.view()))
     }
 
-    /// Empties a store and forgets its offset.
+    /// Clears a store and its checkpoint.
     pub(crate) fn wipe(&self, store: StoreIndex) -> Result<()> {
         self.inner.database.with_mut(|database| database.wipe(store))?;
         if let Some(core) = self.inner.cores.get(store.0 as usize) {
@@ -375,7 +375,7 @@ impl TaskState {
     /// before the first write.
     ///
     /// # Errors
-    /// Of the database or the changelog.
+    /// Propagates errors from the database and the changelog.
     #[doc(hidden)]
     pub fn rewind(&self, limit: i64, to: i64) -> Result<()> {
         self.inner.cores.iter().try_for_each(|core| rewind(core, limit, to))

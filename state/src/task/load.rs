@@ -1,32 +1,32 @@
-//! Rows that are being restored, before they are written: most changelogs write their keys more than once, and a database takes many rows
-//! in the order of their keys with a fraction of the work of as many single ones.
+//! Buffers rows during restoration. Most changelogs repeat their keys, and a sorted bulk load is far cheaper than
+//! individual writes.
 use std::mem::size_of;
 
 use crate::database::Mark;
 
 /// Lengths of key and value.
 const HEAD_BYTES: usize = 2 * size_of::<u32>();
-/// Instead of the length of a value.
+/// The value length that marks a deletion.
 const DELETED: u32 = u32::MAX;
-/// Beside its bytes a row takes its place in the order.
+/// The memory that a row needs for sorting.
 const PLACE_BYTES: usize = size_of::<Place>();
 
-/// The beginning of a row's key behind what all keys have in common, and where the row is.
+/// The first bytes of a row's key after the common prefix, and the row's position.
 type Place = (u64, usize);
 
-/// Rows of one store as they came.
+/// The rows of one store in changelog order.
 pub(crate) struct Load {
-    /// What they stand for, with those that are written.
+    /// The checkpoint that includes these rows.
     pub(crate) mark: Mark,
-    /// One behind the other: lengths, key, value.
+    /// Concatenated rows: lengths, key and value.
     bytes: Vec<u8>,
     rows: usize,
-    /// How many bytes all keys begin with.
+    /// The length of the prefix common to all keys.
     in_common: usize,
 }
 
 impl Load {
-    /// `mark`: what the written rows stand for.
+    /// `mark` is the checkpoint of the rows already written.
     pub(crate) fn new(mark: Mark) -> Self {
         Self {
             mark,
@@ -36,7 +36,7 @@ impl Load {
         }
     }
 
-    /// Memory that it takes until it is written.
+    /// Returns the memory used until the rows are written.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len() + self.rows * PLACE_BYTES
     }
@@ -59,7 +59,7 @@ impl Load {
         self.rows += 1;
     }
 
-    /// Lengths of the row at a place; nothing behind the last one.
+    /// Returns the lengths of the row at `at`, or `None` at the end.
     fn lengths(&self, at: usize) -> Option<(usize, Option<usize>)> {
         let (key, rest) = self.bytes.get(at..)?.split_first_chunk()?;
         let value = u32::from_ne_bytes(*rest.first_chunk()?);
@@ -85,7 +85,7 @@ impl Load {
         (key, value)
     }
 
-    /// Where the last row of each key is, in the order of the keys.
+    /// Finds the last row of each key, in key order.
     pub(crate) fn newest(&self) -> Newest<'_> {
         let mut places: Vec<Place> = Vec::with_capacity(self.rows);
         let mut at = 0;
@@ -108,7 +108,7 @@ impl Load {
     }
 }
 
-/// The rows that are left when later ones have replaced earlier ones.
+/// The newest row of each key.
 pub(crate) struct Newest<'a> {
     load: &'a Load,
     places: Vec<Place>,
@@ -120,12 +120,12 @@ impl Newest<'_> {
         self.places.iter().map(|(_, at)| self.load.row(*at))
     }
 
-    /// Whether most rows have been replaced: the rest may wait for more.
+    /// Returns whether most rows were replaced, so that the rest can stay buffered.
     pub(crate) fn is_small(&self) -> bool {
         self.places.len() < self.load.rows / 4
     }
 
-    /// The same rows without those that were replaced.
+    /// Returns a copy without the replaced rows.
     pub(crate) fn compact(&self) -> Load {
         let mut load = Load::new(self.load.mark);
         self.iter().for_each(|(key, value)| load.push(key, &[], value));
@@ -137,7 +137,7 @@ fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Eight bytes of a key from a place on, as a number in the order of the keys.
+/// Returns eight bytes of a key, starting at `from`, as a number that sorts like the key.
 fn head(key: &[u8], from: usize) -> u64 {
     let rest = key.get(from..).unwrap_or_default();
     if let Some(head) = rest.first_chunk() {
@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    /// Numbers without a pattern.
+    /// A deterministic random number generator.
     fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
         let mut state = seed;
         move |below| {

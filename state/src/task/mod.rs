@@ -1,9 +1,9 @@
 //! The state of one task.
-//! - [`committed`]: what its databases hold, opened and restored away from the stream thread.
-//! - [`live`]: that with everything written since, on the stream thread.
+//! - [`committed`]: its databases, opened and restored off the stream thread.
+//! - [`live`]: the committed state plus uncommitted writes, on the stream thread.
 //! - [`load`]: rows that are being restored, before they are written.
 //! - [`view`]: the committed rows, for other threads.
-//! - [`global`]: the stores that every instance holds whole.
+//! - [`global`]: the stores that are fully replicated to every instance.
 pub(crate) mod age;
 pub(crate) mod committed;
 pub(crate) mod global;

@@ -1,14 +1,14 @@
-//! What is known of a task as a whole, besides its rows and their marks: small values under a name.
+//! Named metadata entries of a task.
 //!
-//! A note that belongs to a commit becomes part of its batch, so that rows and notes agree whatever happens. Wiping a store leaves
-//! them; wiping the task takes them along.
+//! An entry that belongs to a commit is written in its batch, so rows and metadata always agree. Entries survive wiping
+//! a store, but not wiping the task.
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::database::BatchWriter;
 use crate::{Result, TaskDatabase, TaskState};
 
-/// Waits for the next commit.
+/// Entries to write with the next commit.
 #[derive(Default)]
 pub(crate) struct PendingNotes(RefCell<BTreeMap<String, Vec<u8>>>);
 

@@ -1,7 +1,7 @@
-//! What do other threads see of a task? The rows of its last commit, until the task closes.
+//! Read access to a task's committed rows from other threads.
 //!
-//! A reader borrows the databases for one look-up or one page of rows, never longer. So whoever closes a task, or empties a store of
-//! it, waits for no reader that takes its time.
+//! A reader borrows the databases for only one lookup or one page, so a slow reader never blocks closing the task or
+//! wiping a store.
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,14 +18,14 @@ use crate::{
 /// The rows on disk and those in memory.
 pub(crate) type Readers = [Box<dyn Database + Sync>; 2];
 
-/// Where readers find the databases; nothing once the task has closed.
+/// The databases shared with readers. Empty once the task has closed.
 #[derive(Default)]
 struct Shown {
     readers: RwLock<Option<Readers>>,
     wipes: AtomicU64,
 }
 
-/// The end of whoever owns the databases. Its drop waits for the look-up or page that somebody may just be reading.
+/// The owner's handle. Dropping it waits for any lookup or page read in progress.
 pub(crate) struct Showing(Arc<Shown>);
 
 impl Showing {
@@ -79,7 +79,7 @@ impl Drop for Showing {
 #[derive(Clone)]
 pub struct CommittedView {
     specs: Arc<[StoreSpec]>,
-    /// Of each store, the rows that its database does not count.
+    /// Per store: the number of rows that the database does not count.
     uncounted: Arc<[AtomicU64]>,
     shown: Arc<Shown>,
 }
@@ -192,7 +192,7 @@ impl Shown {
     }
 }
 
-/// One of the databases, borrowed anew for each read.
+/// One of the databases, borrowed separately for each read.
 struct Borrowed {
     shown: Arc<Shown>,
     which: usize,
@@ -304,7 +304,7 @@ mod tests {
         Ok(store.get(key, &mut value)?.map(|_| value))
     }
 
-    /// Engines whose databases lie in memory, and on a disk.
+    /// An in-memory engine and one on a simulated disk.
     fn engines() -> [StateEngine; 2] {
         [
             StateEngine::in_memory(),

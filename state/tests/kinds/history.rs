@@ -1,4 +1,4 @@
-//! Versioned stores against maps that never forget.
+//! Compares versioned stores with a model that keeps every version.
 use std::collections::BTreeMap;
 
 use millstream_state::{StoreKind, StoreSpec, TaskState, VersionedRow};
@@ -79,7 +79,7 @@ impl Kind for Versioned {
         let mut newest_first = versions.iter().rev();
         let deletes_newest = value.is_none() && matches!(newest_first.next(), Some((at, Some(_))) if *at == time);
         if deletes_newest && !matches!(newest_first.next(), Some((_, Some(_)))) {
-            // Kafka Streams knows of a deletion by the end of the value before it.
+            // Kafka Streams represents a deletion as the end of the previous value's validity.
             versions.remove(&time);
             assert_eq!(valid_to, -1);
             return;
@@ -101,7 +101,7 @@ impl Kind for Versioned {
             present.iter().find(valid_at)
         };
         assert_eq!(store.get_as_of(key, time).unwrap().map(owned).as_ref(), expected);
-        // Of times that are still answered for.
+        // Clamped to the history retention.
         let (from, to) = (time.max(model.oldest()), (time + 40).max(model.oldest()));
         let mut expected = present;
         expected.retain(|(_, begin, end)| *begin <= to && end.is_none_or(|end| end > from));

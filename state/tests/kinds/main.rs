@@ -1,5 +1,5 @@
-//! Every kind of store against a plain model: whatever is put, flushed, committed, dropped, opened anew or expired, both
-//! answer alike, and the changelog makes the same store again.
+//! Compares every kind of store with a model through puts, flushes, commits, discards, reopening and expiry. Restoring
+//! the changelog must reproduce the store.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod history;
@@ -22,7 +22,7 @@ const STORE: StoreIndex = StoreIndex(0);
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// `ahead`: of the newest time so far.
+    /// `ahead` is relative to the newest time so far.
     Put {
         key: u8,
         value: Option<u16>,
@@ -40,7 +40,7 @@ enum Step {
     Overlap,
     Discard,
     Reopen,
-    /// A store made of the changelog answers alike.
+    /// Checks a store that is restored from the changelog.
     Restore,
 }
 
@@ -69,13 +69,13 @@ trait Kind: Copy {
     fn spec(&self) -> StoreSpec;
     /// Puts into both.
     fn put(&self, state: &TaskState, model: &mut Self::Model, key: &[u8], value: Option<&[u8]>, time: i64);
-    /// Compares what both answer. Reading may leave traces in the model.
+    /// Compares reads of the store and the model. A read may update the model.
     fn read(&self, state: &TaskState, model: &mut Self::Model, key: &[u8], time: i64, reverse: bool);
-    /// What a store made of these records knows.
+    /// Returns the model of a store restored from these records.
     fn restored(&self, model: &Self::Model, _records: &[Logged]) -> Self::Model {
         model.clone()
     }
-    /// What was not committed is gone, and so is the record cache.
+    /// Models the loss of uncommitted writes and of the record cache.
     fn forget(&self, _model: &mut Self::Model) {}
     /// Flushes the record cache.
     fn flush(&self, _state: &TaskState, _model: &mut Self::Model) {}
@@ -84,7 +84,7 @@ trait Kind: Copy {
 struct Pair<K: Kind> {
     kind: K,
     engine: StateEngine,
-    /// The files are closed and opened again; otherwise only the live state is made anew.
+    /// Whether to reopen the files, or only recreate the live state.
     on_disk: bool,
     changelog: Rc<Changelog>,
     committed_records: usize,
@@ -181,7 +181,7 @@ impl<K: Kind> Pair<K> {
         self.committed_records = records;
     }
 
-    /// What was not committed is gone, from the changelog as well.
+    /// Discards the uncommitted writes and their changelog records.
     fn lose(&mut self) {
         self.staged = None;
         self.live = self.committed.clone();
@@ -269,7 +269,7 @@ models! {
     windows: timed::Windows { duplicates: false, caching: false, scale: 1 };
     cached_windows: timed::Windows { duplicates: false, caching: true, scale: 1 };
     windows_with_duplicates: timed::Windows { duplicates: true, caching: false, scale: 1 };
-    // Rows not far apart are in one row of the database.
+    // Rows that are close in time share one database row.
     windows_with_duplicates_in_chunks: timed::Windows { duplicates: true, caching: false, scale: 64 };
     sessions: timed::Sessions { caching: false };
     cached_sessions: timed::Sessions { caching: true };

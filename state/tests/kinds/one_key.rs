@@ -1,4 +1,4 @@
-//! Windows of one key, as joins read them: the same rows as in a scan of everything, whatever is in memory.
+//! Single-key window reads, as used by joins, must match a full scan regardless of what is cached.
 use std::rc::Rc;
 
 use millstream_state::{StateEngine, StateError, StoreIndex, TaskOptions, TaskState, WindowList, WindowStore};
@@ -21,7 +21,7 @@ fn scanned(store: &Rc<WindowStore>, key: &[u8], from: i64, to: i64) -> Result<Ve
 #[test]
 fn a_read_of_one_key_has_the_rows_of_a_scan_before_and_after_commits_aborts_and_restarts() -> Result<(), StateError> {
     for duplicates in [true, false] {
-        // 0: at least so many stay in memory as the store keeps in any case.
+        // With 0, the store uses its minimum row cache.
         let options = TaskOptions::default();
         let (engine, changelog) = (StateEngine::in_memory(), Changelog::new());
         let database = engine.open_task("0_0", &[windows(duplicates)])?;

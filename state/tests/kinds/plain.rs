@@ -17,7 +17,7 @@ type Rows = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 #[derive(Clone, Default)]
 pub(crate) struct Model {
     rows: Rows,
-    /// What the operators behind the cache have been told.
+    /// The rows as downstream operators have received them.
     told: Rows,
 }
 
@@ -49,7 +49,7 @@ impl Kind for KeyValue {
         let mut value = Vec::new();
         let found = store.get(key, &mut value).unwrap().map(|time| (value, time));
         assert_eq!(found.as_ref(), model.rows.get(key));
-        // From the key on, up to some other.
+        // Scans from the key to an arbitrary upper bound.
         let hi = [(time % 4) as u8];
         let rows = store.range(Some(key), Some(&hi), reverse);
         let rows: Vec<_> = rows

@@ -1,4 +1,4 @@
-//! LRU stores against a list in order of use, behind a map that is the record cache.
+//! Compares LRU stores with a list in order of use, with a map as the record cache.
 use std::collections::BTreeMap;
 
 use millstream_state::{StoreKind, StoreSpec, TaskState};
@@ -18,7 +18,7 @@ pub(crate) struct Lru {
 pub(crate) struct Model {
     /// Key and value, the eldest first.
     rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Whatever was written or read: there is room for all of it.
+    /// Every row written or read. The cache never fills up.
     cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Keys that wait in the cache, in the order of their last update.
     waiting: Vec<Vec<u8>>,
@@ -40,7 +40,7 @@ impl Model {
         Some(row.1.clone())
     }
 
-    /// Reading is use, if the cache has nothing to say.
+    /// A read counts as a use only on a cache miss.
     fn get(&mut self, key: &[u8], caching: bool) -> Option<Vec<u8>> {
         if let Some(known) = self.cache.get(key) {
             return known.clone();
@@ -102,7 +102,7 @@ impl Kind for Lru {
         assert_eq!(rows, expected);
     }
 
-    /// Reads left no trace in the changelog, and those of a table have no tombstones of what was forgotten.
+    /// Reads are not logged, and tables log no tombstones for evicted rows.
     fn restored(&self, _: &Model, records: &[Logged]) -> Model {
         let mut model = Model {
             bare: true,

@@ -17,11 +17,11 @@ pub(crate) struct Model {
     /// By key and time; more than one value only with duplicates.
     rows: BTreeMap<Row, Vec<Vec<u8>>>,
     observed: i64,
-    /// How many times as long segments are.
+    /// The multiplier for the segment length.
     scale: i64,
-    /// What the record cache has, also of what it has handed on.
+    /// The rows in the record cache, including flushed ones.
     cache: BTreeMap<Row, Option<Vec<u8>>>,
-    /// What it has not handed on, in the order of the last updates.
+    /// The unflushed rows, least recently updated first.
     waiting: Vec<Row>,
 }
 
@@ -49,7 +49,8 @@ impl Model {
         (self.observed - RETENTION_MS * self.scale + 1).max(0)
     }
 
-    /// The time a store has seen is that of its changelog, and a cache does not log what came and went.
+    /// A restored store's observed time comes from its changelog, which lacks rows that were created and deleted in the
+    /// cache.
     fn restored(&self, records: &[Logged], behind: usize) -> Self {
         let time = |key: &[u8]| *key[..key.len() - behind].last_chunk::<8>().unwrap();
         let times = records.iter().map(|(key, ..)| i64::from_be_bytes(time(key)));
@@ -61,14 +62,14 @@ impl Model {
         }
     }
 
-    /// The store hears of it only when the cache is flushed.
+    /// The update reaches the store only when the cache is flushed.
     fn put_cached(&mut self, row: Row, value: Option<&[u8]>) {
         self.waiting.retain(|other| *other != row);
         self.waiting.push(row.clone());
         self.cache.insert(row, value.map(<[u8]>::to_vec));
     }
 
-    /// Hands on what has come; gives how many rows had expired.
+    /// Flushes the cache and returns the number of expired rows.
     fn flush(&mut self) -> u64 {
         let mut expired = 0;
         for row in std::mem::take(&mut self.waiting) {
@@ -158,7 +159,7 @@ impl Kind for Windows {
         let store = state.window("windows").unwrap();
         let put = store.put(key, value, time, time, &context(time)).unwrap();
         if self.duplicates && value.is_none() {
-            // Not even the time passes.
+            // The observed time does not advance either.
             assert!(put);
             return;
         }

@@ -1,4 +1,4 @@
-//! A disk that was copied as a whole, as snapshots and images are, is known by the host it is on.
+//! A disk snapshot or image is recognised as a copy by its host name.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;

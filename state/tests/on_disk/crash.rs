@@ -1,4 +1,4 @@
-//! A process that dies at any moment leaves data and offsets that agree; damage is reported, and wiping helps.
+//! Data and offsets agree after a crash at any moment. Corruption is reported, and wiping recovers from it.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::Path;

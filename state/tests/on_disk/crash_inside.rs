@@ -85,7 +85,7 @@ fn work(dir: &Path, wiping: bool) -> ! {
     }
 }
 
-/// Lets children die inside of the step, one after the other on the same files; gives how many did.
+/// Crashes successive child processes inside the step, on the same files. Returns the number of crashes.
 fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) -> usize {
     if let Ok(order) = std::env::var(CHILD) {
         let (micros, dir) = order.split_once(' ').unwrap();
@@ -109,7 +109,7 @@ fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) 
     died
 }
 
-/// Every row is of the round the offset says.
+/// Asserts that every row belongs to the round that the offset names.
 fn is_whole(dir: &Path) {
     let database = engine(dir).open_task("0_0", &[key_value()]).unwrap();
     let offset = database.offset(STORE);

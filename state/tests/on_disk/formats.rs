@@ -1,4 +1,4 @@
-//! What an earlier version has written is read by every later one, byte for byte.
+//! Every version must read the on-disk formats of all earlier versions.
 //!
 //! `formats/<n>/` holds what the first version with on-disk format `n` wrote: the database of a task, its changelog records and the
 //! rows they stand for. It is never changed. A version that writes other bytes raises the format in `layout.rs`, and adds a directory:
@@ -64,7 +64,7 @@ impl ChangeLogger for Log {
     }
 }
 
-/// Writes, overwrites and deletes in every kind of store; gives what was logged.
+/// Writes, overwrites and deletes in every kind of store, and returns the changelog.
 fn write(database: TaskDatabase) -> (TaskDatabase, Vec<Line>) {
     let log = Rc::new(Log::default());
     let state = TaskState::new(database, log.clone(), 0);
@@ -149,7 +149,7 @@ fn rows_text(database: &TaskDatabase) -> String {
 }
 
 fn directory(format: u32) -> PathBuf {
-    // Asked while the test runs: a build that two clones share has the directory of either in it.
+    // Read at run time, because a build shared by two clones embeds the directory of either.
     Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap())
         .join("tests/formats")
         .join(format.to_string())
@@ -159,7 +159,7 @@ fn text(format: u32, name: &str) -> String {
     fs::read_to_string(directory(format).join(name)).unwrap()
 }
 
-/// The files of the task, without what a database writes for people.
+/// Copies a task's files, except RocksDB's info logs.
 fn copy_task(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -173,7 +173,7 @@ fn copy_task(from: &Path, to: &Path) {
     }
 }
 
-/// What this version writes; and, if somebody wants a directory for a new format, that directory.
+/// Returns what this version writes, and creates the directory of a new format if requested.
 fn present() -> (Vec<Line>, String) {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();

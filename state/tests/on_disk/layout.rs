@@ -1,4 +1,4 @@
-//! A changed topology does not read rows of another shape.
+//! A changed topology must not misread rows of another layout.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::support::{Changelog, context, spec};

@@ -1,4 +1,4 @@
-//! State that outlives its process: directories, crashes and formats.
+//! Tests of persistent state: directories, crashes and formats.
 
 mod batched_reads;
 mod copied_disk;

@@ -1,4 +1,4 @@
-//! All tasks of a process share the memory for writes: what they have written goes to the disk when it is worth a file.
+//! All tasks of a process share the write buffers, and memtables are flushed only when large enough.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! A key-value store against a map: whatever is written, committed, dropped or opened anew, both hold the same.
+//! Compares a key-value store with a map through writes, commits, discards and reopening.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;

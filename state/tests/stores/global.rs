@@ -1,4 +1,4 @@
-//! One writes, others read: what readers see of a global store, and what its directory remembers.
+//! Visibility and persistence of global stores.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
@@ -101,7 +101,7 @@ fn a_reader_in_another_thread_never_sees_half_a_batch() {
                 let store = task.key_value("kv").unwrap();
                 let mut highest = 0;
                 while highest < 300 {
-                    // One page is one moment: all rows of a batch carry its number.
+                    // A page is a consistent snapshot: all rows of a batch carry its number.
                     let rows: Vec<_> = store.range(None, None, false).map(Result::unwrap).collect();
                     if let Some(first) = rows.first() {
                         assert_eq!(rows.len(), 4);

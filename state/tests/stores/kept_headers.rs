@@ -1,4 +1,4 @@
-//! Rows that keep the headers of a record: what reads see, what is logged, and what is restored of it.
+//! Reading, logging and restoring rows that keep record headers.
 #![expect(clippy::unwrap_used, reason = "helpers of tests, too, stop at what must not be")]
 
 use std::{cell::RefCell, rc::Rc};

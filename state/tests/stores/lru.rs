@@ -1,4 +1,4 @@
-//! A store that forgets the least recently used: what it forgets, when, and what it knows after a restart.
+//! Eviction and restoration of LRU stores.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
@@ -38,7 +38,7 @@ fn keys(store: &Rc<KeyValueStore>) -> String {
         .collect()
 }
 
-/// Flushes the cache; gives the keys handed out, an upper-case letter where there was a value before.
+/// Flushes the cache and returns the forwarded keys, in upper case if they had a previous value.
 fn flush(store: &KeyValueStore) -> String {
     let mut updates = String::new();
     store
@@ -117,7 +117,7 @@ fn an_update_that_waits_in_the_cache_survives_the_eviction_of_its_row() {
     put(&store, b"b", 2);
     assert_eq!(flush(&store), "ab");
     logged(&changelog);
-    // c and d push a and b out; then the new a arrives, which by then had no value before.
+    // c and d evict a and b. The new a is then flushed without a previous value.
     put(&store, b"c", 3);
     put(&store, b"d", 4);
     put(&store, b"a", 5);
@@ -161,7 +161,7 @@ fn a_discard_brings_back_rows_and_their_order() {
     put(&store, b"a", 1);
     put(&store, b"b", 2);
     state.commit(&[(STORE, 2)]).unwrap();
-    // Uses a, forgets b, then a: none of it counts.
+    // Uses a, then evicts b and a. The discard undoes all of it.
     store.get(b"a", &mut Vec::new()).unwrap();
     put(&store, b"c", 3);
     put(&store, b"d", 4);

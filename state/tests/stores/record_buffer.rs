@@ -1,4 +1,4 @@
-//! Records that wait for a table: order, lateness, commit and abort, and the way back from the changelog.
+//! The stream-table join buffer: ordering, late records, commit, abort and restoration.
 use std::rc::Rc;
 
 use crate::support::{Changelog, context, spec};
@@ -17,7 +17,7 @@ fn put(buffer: &RecordBuffer, key: &str, value: &str, time: i64) -> Result<bool,
     buffer.put(key.as_bytes(), value.as_bytes(), &context(time), GRACE_MS)
 }
 
-/// What leaves: value and time.
+/// Returns the values and times of the released records.
 fn release(buffer: &RecordBuffer) -> Result<Vec<(String, i64)>, StateError> {
     let mut left = Vec::new();
     buffer.release(GRACE_MS, |row| {

@@ -1,4 +1,4 @@
-//! A store restored from the changelog equals the store that wrote it; caches log what they hand out.
+//! A restored store equals the store that wrote the changelog, and caches log what they forward.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
@@ -50,7 +50,7 @@ fn windows_come_back_and_expired_ones_cannot_be_read() {
     for start in [0, 10, 150] {
         assert!(store.put(b"k", Some(&[1]), start, start, &context(start)).unwrap());
     }
-    // The segment of 0 has left, the one of 60 lives: 60 is written but cannot be read any more at 170.
+    // The segment of 0 has expired and that of 60 is live: 60 is stored, but no longer readable at 170.
     assert!(
         !store.put(b"k", Some(&[1]), 0, 0, &context(0)).unwrap(),
         "a window in a segment that has left"
@@ -68,7 +68,7 @@ fn windows_come_back_and_expired_ones_cannot_be_read() {
     assert_eq!(starts(&restored(windows(false), &changelog), false), [150, 170]);
 }
 
-/// A standby restores for months, and nobody commits there.
+/// A standby can restore for months without a commit.
 #[test]
 fn windows_and_sessions_that_have_expired_leave_while_others_are_restored() {
     let sessions = StoreKind::Session {
@@ -152,7 +152,7 @@ fn duplicates_are_numbered_and_a_null_is_only_logged() {
     assert_eq!(sequences, [1, 2, 3]);
 }
 
-/// A task is given away and comes back: its log has what it has written itself, and the rest was restored.
+/// A task is revoked and reassigned. Its log has its own writes, and the rest is restored.
 #[test]
 fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
     let (first, second) = (Changelog::new(), Changelog::new());
@@ -171,7 +171,7 @@ fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
     let state = TaskState::new(engine.open_task("0_0", &[windows(true)]).unwrap(), first.clone(), 0);
     put(&state, 0..20);
     state.commit(&[(STORE, 20)]).unwrap();
-    // Somebody else goes on, and a copy of the state stays here.
+    // Another instance takes over, and this one keeps a standby replica.
     let mut database = state.into_database().unwrap();
     let elsewhere = restored(windows(true), &first);
     let store = elsewhere.window("windows").unwrap();

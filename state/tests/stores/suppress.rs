@@ -1,4 +1,4 @@
-//! The buffer of a suppressed table: order, bounds, commit and abort, and the way back from its changelog.
+//! The suppression buffer: ordering, bounds, commit, abort and restoration.
 use std::rc::Rc;
 
 use crate::support::{Changelog, context, spec};
@@ -19,7 +19,7 @@ fn text(bytes: Option<&[u8]>) -> Option<String> {
     bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// What leaves up to a time: key, new, old, time of its record.
+/// Evicts up to a time and returns each key, new value, old value and timestamp.
 fn evict(buffer: &SuppressBuffer, until: i64) -> Result<Vec<Left>, StateError> {
     let mut left = Vec::new();
     buffer.evict_while(
@@ -181,7 +181,7 @@ fn a_buffer_comes_back_from_its_changelog() -> Result<(), StateError> {
     let totals = buffer.totals()?;
 
     let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
-    // In two batches: the second one meets the rows of the first.
+    // In two batches, so that the second updates the rows of the first.
     changelog.with_records(|records| {
         let (first, second) = records.split_at(3);
         database.restore(StoreIndex(0), first, 3)?;

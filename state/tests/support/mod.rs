@@ -1,4 +1,4 @@
-//! What the tests of stores share: specs, a context, a changelog that remembers.
+//! Shared test helpers: store specs, a record context and a recording changelog.
 #![allow(
     dead_code,
     unreachable_pub,

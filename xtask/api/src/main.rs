@@ -86,8 +86,8 @@ fn items(json: &Value) -> Result<String, Box<dyn Error>> {
     Ok(api.items().map(|item| format!("{item}\n")).collect())
 }
 
-/// What was promised and is not there. Methods are listed with one of the paths of their type, and which one may change: they are compared
-/// without modules, and the names of types with them.
+/// Returns the baseline lines that are missing. A method is listed under one of its type's paths, and that choice may
+/// change, so methods are compared without modules and type names with them.
 fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
     let bare: BTreeSet<String> = present.lines().map(without_modules).collect();
     let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
@@ -103,7 +103,7 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// The path of a type, trait, module, macro or free function; None for what belongs to one.
+/// Returns the path of a type, trait, module, macro or free function, or `None` for a member of one.
 fn name(line: &str) -> Option<&str> {
     const KINDS: [&str; 9] = [
         "struct", "enum", "union", "trait", "mod", "type", "use", "const", "macro",

@@ -1,4 +1,4 @@
-//! A compiled criterion benchmark `operators`: what is in it, and what it measures.
+//! Lists and runs the benchmarks in a compiled `operators` binary.
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,7 +9,7 @@ use super::criterion::{self, Id};
 use crate::paths;
 use crate::run::{Result, cargo_on_workspace, output, quietly};
 
-/// A binary and what it is called in tables.
+/// A benchmark binary and its label in tables.
 #[derive(Clone, Debug)]
 pub(crate) struct Binary {
     pub(crate) name: String,
@@ -17,7 +17,7 @@ pub(crate) struct Binary {
 }
 
 impl Binary {
-    /// That of this tree.
+    /// Builds the binary of this checkout.
     pub(crate) fn build() -> Result<Self> {
         let mut cargo = cargo_on_workspace("bench");
         cargo.args(["--bench", "operators", "--no-run"]);
@@ -49,9 +49,9 @@ impl Binary {
         Ok(criterion::listed(&text))
     }
 
-    /// Runs a benchmark: thousand records per CPU second, or nothing when this binary does not have it.
+    /// Runs a benchmark and returns thousands of records per CPU second, or `None` if this binary does not have it.
     ///
-    /// A process of its own for each benchmark, so that binaries take turns within seconds.
+    /// Each benchmark gets its own process, so that compared binaries alternate within seconds.
     pub(crate) fn measure(&self, id: &Id) -> Result<Option<f64>> {
         let home = paths::target().join("bench-operators");
         if home.exists() {

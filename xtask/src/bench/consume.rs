@@ -1,4 +1,4 @@
-//! `cargo xtask bench consume`: one topic read by either client of records, and what the one costs by the other.
+//! `cargo xtask bench consume`: compares the cost of reading one topic with each Kafka client.
 use clap::Args;
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::processes::{Broker, Peer, last_json};
 use crate::prerequisites::{self, Need};
 use crate::run::{Result, built, output, program};
 
-/// What `bench consume` takes.
+/// Options of `bench consume`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The number of records in the topic.
@@ -23,7 +23,7 @@ pub(crate) struct Options {
 const TOPIC: &str = "relay-in";
 const CLIENTS: [&str; 2] = ["native", "rdkafka"];
 
-/// What one client needs at best.
+/// A client's best result.
 #[derive(Debug, PartialEq)]
 struct Best {
     client: &'static str,

@@ -1,4 +1,4 @@
-//! What criterion says: names of benchmarks, and what it saved about one.
+//! Parses criterion's benchmark list and saved results.
 use std::fs;
 use std::path::Path;
 
@@ -31,13 +31,13 @@ impl Id {
     }
 }
 
-/// What it lists.
+/// Parses criterion's list of benchmarks.
 pub(crate) fn listed(text: &str) -> Vec<Id> {
     let names = text.lines().filter_map(|line| line.strip_suffix(": benchmark"));
     names.filter_map(Id::parse).collect()
 }
 
-/// Thousand records per second from the directory of a run; nothing if the benchmark did not run.
+/// Reads thousands of records per second from a run's directory, or `None` if the benchmark did not run.
 pub(crate) fn saved(home: &Path, id: &Id) -> Result<Option<f64>> {
     let saved = home.join(&id.full).join("new");
     if !saved.exists() {
@@ -54,7 +54,7 @@ fn json(path: &Path) -> Result<Value> {
     serde_json::from_str(&text).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// As criterion prints it: from the slope, which the few long samples of a slow benchmark do not have.
+/// Uses the slope, as criterion does, or the mean for a slow benchmark with too few samples.
 fn rate(benchmark: &Value, estimates: &Value) -> Option<f64> {
     let records = benchmark["throughput"]["Elements"].as_f64()?;
     let slope = estimates["slope"]["point_estimate"].as_f64();

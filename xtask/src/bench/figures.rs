@@ -1,11 +1,10 @@
-//! Best and median of several runs, and how a figure is written.
+//! Summary statistics and number formatting.
 
-/// The highest.
 pub(crate) fn best(rates: &[f64]) -> Option<f64> {
     rates.iter().copied().max_by(f64::total_cmp)
 }
 
-/// The mean of the two in the middle when their number is even.
+/// For an even count, this is the mean of the two middle values.
 pub(crate) fn median(rates: &[f64]) -> Option<f64> {
     let mut sorted = rates.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -14,7 +13,7 @@ pub(crate) fn median(rates: &[f64]) -> Option<f64> {
     Some((lower + upper) / 2.0)
 }
 
-/// `2 510`: tens are enough from a hundred on.
+/// Formats a number like `2 510`, rounded to tens from 100 upwards.
 pub(crate) fn figure(value: Option<f64>) -> String {
     let Some(value) = value else {
         return "–".to_owned();

@@ -10,7 +10,7 @@ use crate::paths;
 use crate::prerequisites::{self, Need};
 use crate::run::{Result, quietly};
 
-/// What `bench instructions` takes.
+/// Options of `bench instructions`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Regular expressions of benchmarks (default: those in the table of `docs/performance.md`).
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-/// Of what happens to records only, not of criterion.
+/// Counts only the instructions that process records, excluding criterion's.
 fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<Counted> {
     let file = paths::target().join("callgrind.operators");
     let mut valgrind = Command::new("valgrind");
@@ -65,7 +65,7 @@ fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<Counted> {
     parse(&profile).ok_or_else(|| format!("{}: no calls of the driver in {}", id.full, file.display()))
 }
 
-/// What a profile says.
+/// The totals of a profile.
 #[derive(Debug, PartialEq, Eq)]
 struct Counted {
     instructions: u64,
@@ -75,7 +75,7 @@ struct Counted {
 /// The sum of all costs, and the calls of the driver's function that takes a record.
 fn parse(profile: &str) -> Option<Counted> {
     let (mut total, mut records) = (None, 0);
-    // A name stands behind its number the first time only.
+    // A name follows its number only on first use.
     let (mut of_driver, mut calls_driver) = (None, false);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or_else(|| line.strip_prefix("fn=")) {

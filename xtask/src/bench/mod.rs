@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: micro-benchmarks, the figures of operators, and `bench peer`: side by side with Kafka Streams.
+//! `cargo xtask bench`: micro-benchmarks, operator costs and comparisons with Kafka Streams.
 mod binary;
 mod consume;
 mod criterion;
@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, cargo_on_workspace, program};
 
-/// What `bench` takes.
+/// Options of `bench`.
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(subcommand)]

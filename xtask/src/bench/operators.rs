@@ -8,7 +8,7 @@ use super::tables::{self, Row};
 use crate::prerequisites::{self, Need};
 use crate::run::Result;
 
-/// What `bench operators` takes.
+/// Options of `bench operators`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Runs per benchmark.
@@ -45,7 +45,7 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-/// Run by run, so that the runs of a benchmark lie minutes apart, and those of the binaries seconds.
+/// Measures round by round, so that repetitions of a benchmark are minutes apart and compared binaries only seconds.
 fn measure(binaries: &[Binary], ids: &[Id], runs: u32) -> Result<Vec<Row>> {
     let empty = |id: &Id| Row {
         id: id.clone(),

@@ -71,7 +71,7 @@ impl Peer {
         last_json(&output(&mut self.command(arguments))?)
     }
 
-    /// The same for one that prints several.
+    /// Like `line`, for a command that prints several.
     pub(crate) fn lines(&self, arguments: &[&str]) -> Result<Vec<Value>> {
         let said = output(&mut self.command(arguments))?;
         Ok(said
@@ -81,9 +81,9 @@ impl Peer {
     }
 }
 
-/// What a program has printed last.
+/// Parses the last JSON line of a program's output.
 pub(super) fn last_json(text: &str) -> Result<Value> {
-    // Maven colours the end of its output even when it says nothing.
+    // Maven appends colour codes even in quiet mode.
     let start = text.rfind("\n{").map_or_else(|| text.find('{'), |at| Some(at + 1));
     let line = start.and_then(|at| text.get(at..)).unwrap_or_default();
     serde_json::from_str(line.trim()).map_err(|e| format!("no line of JSON ({e}) in: {text}"))

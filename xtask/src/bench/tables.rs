@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::criterion::Id;
 use super::figures::{best, figure, median};
 
-/// A benchmark and its rates, those of each binary.
+/// A benchmark and its rates for each binary.
 pub(crate) struct Row {
     pub(crate) id: Id,
     pub(crate) rates: Vec<Vec<f64>>,
@@ -13,7 +13,7 @@ pub(crate) struct Row {
 
 type Figure = fn(&[f64]) -> Option<f64>;
 
-/// Operators without state, and those with state, best and median.
+/// Formats the best and median rates of stateless and stateful operators.
 pub(crate) fn all(rows: &[Row]) -> String {
     let (without, with): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| row.id.is_stateless());
     let mut text = String::new();
@@ -64,7 +64,7 @@ fn stateful(rows: &[&Row], value: Figure) -> String {
     text
 }
 
-/// A number of keys as in the title of a column.
+/// Formats a key count as a column title.
 fn title(keys: u64) -> String {
     match keys {
         1_000_000.. if keys.is_multiple_of(1_000_000) => format!("{} M keys", keys / 1_000_000),
@@ -73,7 +73,7 @@ fn title(keys: u64) -> String {
     }
 }
 
-/// Binaries beside each other.
+/// Formats the binaries side by side.
 pub(crate) fn compared(names: &[&str], rows: &[Row]) -> String {
     let mut text = "| |".to_owned();
     for name in names {

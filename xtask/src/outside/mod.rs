@@ -1,5 +1,5 @@
-//! Is the library of use from outside of this repository? Follows the page for newcomers word by word, then takes the library
-//! from git and from its packages instead of from the clone.
+//! Checks that the library is usable outside this repository. Follows the tutorial literally, and then depends on the
+//! library through git and through its packages instead of the clone.
 mod page;
 
 use std::fs;
@@ -11,9 +11,9 @@ use crate::run::{self, Result, output};
 use crate::{lean, paths};
 
 const PAGE: &str = "docs/getting-started.md";
-/// Where the page has the clone.
+/// The path of the clone in the tutorial.
 const CLONE: &str = "../millstream";
-/// What the program of the README prints, among others.
+/// A line that the README's program prints.
 const OF_README: &str = "3 no";
 const CLI: &str = "millstream-cli";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -22,7 +22,7 @@ pub(crate) fn check() -> Result {
     let folder = std::env::temp_dir().join(format!("millstream-newcomer-{}", std::process::id()));
     fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
     let done = newcomer(&folder);
-    // What is left of it does no harm, and the system clears it away.
+    // Any remaining files are harmless, and the system removes them.
     let _ = fs::remove_dir_all(&folder);
     done
 }
@@ -70,7 +70,7 @@ fn newcomer(folder: &Path) -> Result {
     )
 }
 
-/// Does what the page says. Gives the folder of the project and what its program prints.
+/// Follows the tutorial, and returns the project directory and its program's output.
 fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
     let (mut place, mut last) = (folder.to_path_buf(), Vec::new());
     for step in steps(&read(&paths::root().join(PAGE))?) {
@@ -85,7 +85,7 @@ fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
                     Some((program, arguments)) if program == "cargo" => {
                         expect(cargo(&place).args(arguments), &output)?;
                         if words.get(1).is_some_and(|verb| verb == "new") {
-                            // The versions that everything else here is tested with, compiled already.
+                            // Use the tested dependency versions, which are already compiled.
                             let project = place.join(words.last().map_or("", String::as_str));
                             fs::copy(paths::root().join("Cargo.lock"), project.join("Cargo.lock"))
                                 .map_err(|e| format!("Cargo.lock: {e}"))?;

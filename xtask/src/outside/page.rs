@@ -1,6 +1,5 @@
-//! What a page tells its reader to do: files to write, and commands with what they print.
+//! Extracts the steps of a tutorial: files to write, and commands with their expected output.
 
-/// One thing to do.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A block of code below a line that ends with a path in backticks and a colon.

@@ -1,4 +1,4 @@
-//! One instance in a child process. The parent sends one command per line, and the child answers each with one line.
+//! One instance in a child process. The parent sends one command per line, and the child replies to each with one line.
 use std::{
     io::{BufRead, BufReader, Write},
     path::PathBuf,
@@ -117,7 +117,7 @@ impl Instance {
         Ok(Self(child, answers))
     }
 
-    /// A number as the command waits until so many records are processed and committed.
+    /// A numeric command waits until that many records are processed and committed.
     pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
         writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
         let mut answer = String::new();

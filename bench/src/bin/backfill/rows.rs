@@ -15,7 +15,7 @@ pub(crate) enum Engine {
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// Of event time.
+    /// The duration in event time.
     pub(crate) seconds: i64,
     /// Records per second of event time.
     pub(crate) rate: i64,
@@ -26,7 +26,7 @@ pub(crate) struct Row {
     /// A fifth of the payments are on one card.
     pub(crate) hot: bool,
     pub(crate) kill: bool,
-    /// Write while the application runs, so many times faster than event time.
+    /// Write while the application runs, at this multiple of event time.
     pub(crate) live_speed: Option<i64>,
     pub(crate) engines: &'static [Engine],
 }

@@ -35,7 +35,7 @@ pub(crate) struct Broker {
     cluster: KafkaCluster,
     server: JvmCluster,
     relay: Relay,
-    /// Of topics that are created from now on.
+    /// The partition count of new topics.
     pub(crate) partitions: i32,
     start_ms: u64,
     shared: HashMap<(Data, u64, &'static str, i32), Input>,

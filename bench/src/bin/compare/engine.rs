@@ -1,6 +1,7 @@
-//! An engine in a child process. It prints `ok` when it is up, and answers each line with `ok [NOTE]` or `error TEXT`.
+//! An engine in a child process. It prints `ok` when it is up, and replies to each line with `ok [NOTE]` or
+//! `error TEXT`.
 //!
-//! | Command | The engine answers when |
+//! | Command | The engine replies when |
 //! |---|---|
 //! | a [`Job`] as JSON | all tasks are running, with their input withheld |
 //! | `resume` | input is released |
@@ -75,7 +76,7 @@ pub(crate) struct Job {
 pub(crate) struct Process {
     child: Child,
     answers: Receiver<String>,
-    /// The last command is unanswered.
+    /// Whether the reply to the last command is pending.
     is_busy: bool,
 }
 
@@ -132,7 +133,7 @@ impl Process {
         )?)
     }
 
-    /// Waits for an answer. An engine may also report an error without a command.
+    /// Waits for a reply. An engine may also report an error without a command.
     pub(crate) fn answer(&mut self, timeout: Duration) -> Result<Option<String>, BoxError> {
         let line = match self.answers.recv_timeout(timeout) {
             Ok(line) => line,

@@ -51,7 +51,7 @@ fn the_target_table_equals_the_sql_join_after_random_changes_and_kills() {
         || Some(sql("select * from differences order by key, id limit 100")).filter(|rows| !rows.is_empty());
     let mut application = Program::start(&["order-details"], &broker, state.path());
     application.wait_while(differences);
-    // Every row is joined again, which reveals damage to the stores.
+    // Every row is joined again, which reveals corrupt stores.
     sql("update customers set name = name || '!'");
     application.wait_while(differences);
 

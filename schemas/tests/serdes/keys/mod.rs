@@ -1,4 +1,4 @@
-//! Equal keys are one key, whichever program encoded them.
+//! Equal keys match, whichever program encoded them.
 mod equal;
 mod migration;
 mod own_schema;

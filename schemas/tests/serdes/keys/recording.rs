@@ -1,4 +1,4 @@
-//! An application with every kind of store, and what commit cd8736c left of it after it had read foreign keys.
+//! An application with every kind of store, and its state after commit cd8736c had processed keys from other producers.
 //!
 //! `files/keys-cd8736c/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::{

@@ -1,8 +1,7 @@
-//! The rows of one store in this process: found by a hash of their key, and in the order of their keys once somebody has
-//! asked for a range.
+//! The rows of an in-memory store: a hash table, plus an ordered index built by the first range query.
 //!
-//! An update of a row costs a look-up whatever the number of keys; only new and deleted keys touch the order, and only
-//! if there is one. The hash table is in shards that grow by themselves, so that no put waits for all rows to move.
+//! An update costs one lookup regardless of the number of keys; only inserts and deletes touch the index. The hash
+//! table is sharded so that no put has to rehash all rows.
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault};
 use std::ops::Bound;
@@ -15,7 +14,7 @@ use crate::database::{KeyRange, Mark, RawRow};
 use crate::format::small_bytes::{Key, Value};
 
 pub(super) const SHARDS: usize = 64;
-/// The hash bits that choose a shard: neither the lowest nor the highest, which find the place in it.
+/// Selects the shard from the middle bits of the hash, because the table uses the lowest and highest.
 const SHARD_SHIFT: u32 = 40;
 
 pub(super) type Hasher = BuildHasherDefault<FxHasher>;
@@ -23,7 +22,7 @@ type Shard = HashMap<Key, Value, Hasher>;
 
 #[derive(Clone)]
 enum Rows {
-    /// Each by its key.
+    /// Rows indexed by their whole key.
     Single(Vec<Shard>),
     /// Windows and sessions.
     Grouped(Grouped),
@@ -32,7 +31,7 @@ enum Rows {
 #[derive(Clone)]
 pub(super) struct Family {
     rows: Rows,
-    /// All keys, from the first range on.
+    /// All keys in order. Built by the first range query.
     order: OnceLock<BTreeSet<Key>>,
     pub(super) mark: Mark,
 }
@@ -43,7 +42,7 @@ pub(super) fn shard_of(key: &[u8]) -> usize {
 }
 
 impl Family {
-    /// `suffix_bytes`: of row keys behind the key of a record; 0: nothing.
+    /// `suffix_bytes` is the length of a row key after the record key, or 0.
     pub(super) fn new(suffix_bytes: usize) -> Self {
         Self {
             rows: match Grouped::new(suffix_bytes) {
@@ -55,7 +54,7 @@ impl Family {
         }
     }
 
-    /// Forgets all rows and the mark.
+    /// Removes all rows and the checkpoint.
     pub(super) fn wipe(&mut self) {
         *self = Self::new(match &self.rows {
             Rows::Grouped(grouped) => grouped.suffix_bytes(),
@@ -142,7 +141,7 @@ impl Family {
         self.order.take();
     }
 
-    /// At most `max_rows` rows of a sound range, in order or in reverse.
+    /// Returns at most `max_rows` rows of a valid range, in order or in reverse.
     pub(super) fn page(&self, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Vec<RawRow> {
         let order = self.order.get_or_init(|| match &self.rows {
             Rows::Grouped(grouped) => grouped.keys().collect(),
@@ -157,7 +156,7 @@ impl Family {
         }
     }
 
-    /// The first rows of a range that begin with `group` and are as long as it and `suffix_bytes` more.
+    /// Returns the first rows of a range whose keys consist of `group` and a suffix of `suffix_bytes`.
     pub(super) fn page_of_group(
         &self,
         (group, suffix_bytes): (&[u8], usize),
@@ -203,7 +202,7 @@ mod tests {
         }
     }
 
-    /// The same changes before and after the order was asked for, beside a map that is always in order.
+    /// Applies the same changes before and after the index is built.
     #[test]
     fn a_range_has_the_rows_of_a_sorted_map_whenever_it_is_read() {
         let everything = (Bound::Unbounded, Bound::Unbounded);

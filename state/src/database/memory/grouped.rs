@@ -1,5 +1,5 @@
-//! Rows of windows and sessions in memory: those of one key side by side in the order of their times, so that a put is one
-//! look-up, and a read sees no rows of other keys.
+//! In-memory window and session rows, grouped by key and sorted by time. A put takes one lookup, and a read visits no
+//! rows of other keys.
 use std::collections::HashMap;
 use std::ops::Bound;
 
@@ -8,10 +8,10 @@ use crate::database::{KeyRange, RawRow};
 use crate::format::keys::{Suffix, place, split};
 use crate::format::small_bytes::{Key, Value};
 
-/// Row keys of a group differ in their ends only, which are the times of windows and sessions. In order.
+/// The rows of one group, sorted by the suffix that holds their window or session times.
 type Group = Vec<(Suffix, Value)>;
 
-/// Rows whose keys all end with equally many bytes of time, by what is before that.
+/// Rows with a fixed-length time suffix, indexed by the rest of the key.
 #[derive(Clone)]
 pub(super) struct Grouped {
     suffix_bytes: usize,
@@ -24,7 +24,7 @@ fn end_of((end, _): &(Suffix, Value)) -> &Suffix {
 }
 
 impl Grouped {
-    /// None: the ends of row keys are too long, or there are none.
+    /// Returns `None` if the suffix is empty or too long.
     pub(super) fn new(suffix_bytes: usize) -> Option<Self> {
         (1..=size_of::<Suffix>()).contains(&suffix_bytes).then(|| Self {
             suffix_bytes,
@@ -52,7 +52,7 @@ impl Grouped {
         group.get(at).map(|(_, value)| &**value)
     }
 
-    /// True: the row is new.
+    /// Returns whether the row is new.
     pub(super) fn put(&mut self, key: &[u8], value: Value) -> bool {
         let Some((group, suffix)) = split(key, self.suffix_bytes) else {
             return false;
@@ -80,12 +80,12 @@ impl Grouped {
         }
     }
 
-    /// True: there was such a row.
+    /// Returns whether the row existed.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let Some((group, suffix)) = split(key, self.suffix_bytes) else {
             return false;
         };
-        // An empty group stays until its segment goes: a session that grows is taken out and put in again.
+        // An empty group stays until its segment expires, because a growing session is removed and reinserted.
         let rows = self
             .shards
             .get_mut(shard_of(group))
@@ -132,7 +132,7 @@ impl Grouped {
         suffix.get(..self.suffix_bytes).unwrap_or_default()
     }
 
-    /// Rows of a group, in order. The bounds begin with the group.
+    /// Returns a group's rows in order. Both bounds must start with the group.
     pub(super) fn page(&self, group: &[u8], range: KeyRange<'_>, max_rows: usize) -> Vec<RawRow> {
         let Some(rows) = self.group(group) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Rows in this process; nothing survives.
+//! A non-persistent database.
 mod family;
 mod grouped;
 
@@ -19,7 +19,7 @@ pub(crate) struct MemoryDatabase {
 }
 
 impl MemoryDatabase {
-    /// Without windows and sessions, or without knowing of them: nothing but their speed depends on it.
+    /// Creates families that are not grouped by window or session. This affects only speed.
     pub(crate) fn new(families: usize) -> Self {
         Self {
             families: vec![Family::new(0); families],
@@ -27,7 +27,7 @@ impl MemoryDatabase {
         }
     }
 
-    /// A family for each store.
+    /// Creates a family for each store.
     pub(crate) fn of(specs: &[StoreSpec]) -> Self {
         let families = specs.iter().map(|spec| Family::new(suffix_bytes(&spec.kind)));
         Self {
@@ -36,7 +36,7 @@ impl MemoryDatabase {
         }
     }
 
-    /// Carries out what a batch collected.
+    /// Applies a collected batch.
     pub(crate) fn replay(&mut self, changes: Changes) {
         for change in changes.0 {
             let (index, change) = match change {
@@ -73,7 +73,7 @@ enum FamilyChange {
     Mark(Mark),
 }
 
-/// Collects first, so that a batch that fails half-way changes nothing.
+/// Buffers a batch, so that a failure halfway through changes nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Changes(Vec<Change>);
 
@@ -161,7 +161,7 @@ impl Database for MemoryDatabase {
     }
 }
 
-/// Rows that one thread writes and others read: a batch is seen as a whole or not at all.
+/// Rows that one thread writes and others read. Batches become visible atomically.
 #[derive(Clone)]
 pub(crate) struct SharedMemory(Arc<RwLock<MemoryDatabase>>);
 

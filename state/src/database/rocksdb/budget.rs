@@ -1,4 +1,4 @@
-//! The resources that all databases of a process share, and the options that keep each within its part.
+//! Resources shared by all databases of a process, and the options that limit each one's share.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -11,11 +11,11 @@ use crate::{StoreKind, StoreSpec, row_cache_bytes};
 
 const MIB: usize = 1 << 20;
 const MEMTABLE_BYTES: usize = 16 * MIB;
-/// Memory is taken in pieces of this size: a memtable that holds a few rows takes one.
+/// The arena block size, which is the minimum that a non-empty memtable allocates.
 const ARENA_BYTES: usize = 64 << 10;
-/// A filter has a tenth of the size of its memtable.
+/// A memtable's Bloom filter is a tenth of its size.
 const FILTER_PART: usize = 10;
-/// One hint for all rows of a memtable.
+/// Uses one insert hint for all rows of a memtable.
 const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
 /// Otherwise each database reserves tens of megabytes on disk for its log and its manifest.
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
@@ -23,13 +23,14 @@ const NO_PREALLOCATION: &str = "allow_fallocate=false";
 const WAL_BYTES: usize = 1024 * MIB;
 const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
 const BLOCK_BYTES: usize = 4096;
-/// Tables that are merged at once where rows leave soon: most have gone before they would have been merged twice, and few are looked for.
+/// The number of files compacted at once for short-lived rows. Most expire before a second compaction, and few are
+/// read.
 const FILES_OF_PASSING_ROWS: i32 = 8;
-/// Few of them come so far that compressing them saves anything.
+/// Few short-lived rows reach a level where compression pays off.
 const COMPRESSION_OF_PASSING_ROWS: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Lz4];
 
-/// What all databases of the process share.
+/// The resources shared by all databases of the process.
 pub(crate) struct Budget {
     cache: Cache,
     write_memory: Arc<WriteMemory>,
@@ -39,7 +40,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Of what the row caches leave, half is for write buffers, half for blocks, filters and indexes.
+    /// Splits the memory left by the row caches evenly between write buffers and the block cache.
     pub(crate) fn new(memory_bytes: usize) -> Self {
         let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
         let write_bytes = memory_bytes / 2;
@@ -57,7 +58,7 @@ impl Budget {
         self.expected_databases.store(count, Relaxed);
     }
 
-    /// Including the one that is being opened.
+    /// Counts the databases, including the one being opened.
     fn databases(&self) -> usize {
         self.expected_databases
             .load(Relaxed)
@@ -78,7 +79,7 @@ impl Budget {
 
     /// Opens the account of a database with these families, and returns the options of its stores.
     pub(super) fn of_stores(&self, families: Vec<String>, specs: &[StoreSpec]) -> (Arc<Account>, Vec<Options>) {
-        // Sized for the memtable that a store gets if all are busy. A fuller one only has more false positives.
+        // Sized for a store's memtable when all stores are busy. A larger memtable only gets more false positives.
         let usual_bytes =
             memtable_limit(self.write_bytes).min(self.write_bytes / (self.databases() * specs.len()).max(1));
         let filter_bytes = usual_bytes / FILTER_PART;
@@ -101,22 +102,22 @@ impl Budget {
         (account, options)
     }
 
-    /// Memtables are flushed before they are full, because RocksDB would not say when it flushes one.
+    /// Memtables are flushed before they are full, because RocksDB does not report its own flushes.
     fn write_buffer_bytes(&self) -> usize {
         2 * memtable_limit(self.write_bytes)
     }
 
-    /// `heads`: filters know what rows begin with, for reads of groups.
+    /// `heads` enables prefix filters, for group reads.
     pub(super) fn family_options(&self, heads: bool) -> Options {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&self.cache);
         blocks.set_block_size(BLOCK_BYTES);
         blocks.set_bloom_filter(10.0, false);
-        // Filters and indexes count against the budget like everything else.
+        // Filters and indexes count against the budget too.
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
         blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // Rows of a commit come in order: a memtable finds the place of each near that of the one before.
+        // A commit's rows are sorted, so each insert can start from the position of the previous one.
         let mut options = options_from(HINTS);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size(self.write_buffer_bytes());
@@ -133,14 +134,14 @@ fn memtable_limit(write_bytes: usize) -> usize {
     MEMTABLE_BYTES.min((write_bytes / 4).max(MIB))
 }
 
-/// For options that the crate has no function for.
+/// Parses options that the `rocksdb` crate has no setter for.
 fn options_from(text: &str) -> Options {
     let options = Options::default().get_options_from_string(text);
     debug_assert!(options.is_ok(), "RocksDB rejects {text}");
     options.unwrap_or_default()
 }
 
-/// The other stores are queues. Their reads step over tombstones, which leveled compaction drops sooner.
+/// The other stores are queues, whose reads skip tombstones. Leveled compaction drops those sooner.
 fn has_lasting_rows(kind: &StoreKind) -> bool {
     matches!(
         kind,

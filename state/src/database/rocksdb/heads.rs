@@ -1,11 +1,11 @@
-//! By what may RocksDB skip tables in which a key has no windows or sessions? By the heads of their rows, which are in the
-//! filters beside whole rows.
+//! The prefix extractor that lets RocksDB skip SST files without windows or sessions of a key. The prefix, or *head*,
+//! of each row is added to the Bloom filters along with the whole key.
 //!
-//! IMPORTANT: rows with the same head must lie side by side, with no others between. Where a filter tells it to skip a table,
-//! RocksDB does not go on to the next one if that begins with another head: rows behind would be lost. What is before the
-//! last so many bytes of a row is no such head, as rows of longer keys lie between those of shorter ones. So a row is read
-//! from its start: its head ends with the first bytes that look like a time. That may be too early, within a key that looks
-//! so itself: then other keys share the head, and the filters skip less.
+//! IMPORTANT: rows with the same head must be contiguous. When a filter skips a file, RocksDB does not continue with
+//! the next file if that starts with another head, so later rows would be missed. Stripping a fixed-length suffix does
+//! not work, because rows of longer keys sort between those of shorter ones. Instead, the head ends with the first
+//! bytes that look like a timestamp. If these are inside the record key, several keys share the head and the filters
+//! skip less.
 use std::ops::Bound;
 
 use rocksdb::SliceTransform;
@@ -13,14 +13,14 @@ use rocksdb::SliceTransform;
 use crate::database::KeyRange;
 use crate::format::PREFIX_BYTES;
 
-/// Filters that were made by another rule have another name: RocksDB does not use them.
+/// Identifies the rule. RocksDB ignores filters that were built under another name.
 const NAME: &str = "millstream.heads.1";
-/// What times from November 2004 to September 2039 begin with, as milliseconds.
+/// The first bytes of millisecond timestamps from November 2004 to September 2039.
 const TIME: [u8; 3] = [0, 0, 1];
-/// What times of the first segment begin with.
+/// The first bytes of timestamps in the first segment.
 const FIRST_TIME: [u8; 3] = [0, 0, 0];
 
-/// Segment, key and the first bytes of the time; `None`: nothing looks like one.
+/// Returns the segment, the key and the first bytes of the timestamp, or `None` if nothing looks like a timestamp.
 pub(super) fn head(row_key: &[u8]) -> Option<&[u8]> {
     let (segment, rest) = row_key.split_first_chunk::<PREFIX_BYTES>()?;
     let time = if *segment == [0; PREFIX_BYTES] {

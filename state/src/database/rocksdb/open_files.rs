@@ -4,7 +4,7 @@
 const RESERVED: usize = 256;
 /// A database's logs, lock, manifest and directories.
 const FIXED: usize = 8;
-/// RocksDB accepts no less, and more are rarely in use.
+/// RocksDB's minimum, and a maximum that is rarely reached.
 const PER_DATABASE: (usize, usize) = (20, 512);
 
 /// Raises the soft limit to the hard one, as the JVM does, and returns it. The usual soft limit suffices for only 100 tasks.
@@ -28,7 +28,7 @@ pub(super) fn raise_limit() -> usize {
     usize::MAX
 }
 
-/// Returns how many files each of so many databases may keep open.
+/// Returns the number of files that each database may keep open.
 pub(super) fn share(limit: usize, databases: usize) -> i32 {
     let share = (limit.saturating_sub(RESERVED) / databases).saturating_sub(FIXED);
     i32::try_from(share.clamp(PER_DATABASE.0, PER_DATABASE.1)).unwrap_or(i32::MAX)

@@ -1,4 +1,4 @@
-//! Reads of windows and sessions beside a sorted map, whatever filters there are.
+//! Compares window and session reads with a sorted map, with and without prefix filters.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use crate::{LoggedHeaders, StoreBackend, StoreKind};
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const SEGMENTS: [i64; 4] = [0, 1, 40_808, 40_809];
-/// When the first segment begins, one that is far too early for its number, and those of 2025.
+/// The start of the first segment, a time far too early for its segment number, and times in 2025.
 const TIMES: [i64; 4] = [0, 100_000, 1_762_905_600_000, 1_762_948_800_000];
 
-/// Windows and sessions: 12 and 16 bytes behind the key.
+/// A window store and a session store, with key suffixes of 12 and 16 bytes.
 fn specs() -> [StoreSpec; 2] {
     let window = StoreKind::Window {
         timestamped: true,
@@ -34,7 +34,7 @@ fn specs() -> [StoreSpec; 2] {
     })
 }
 
-/// Numbers without a pattern.
+/// A deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -49,13 +49,13 @@ impl Dice {
     }
 }
 
-/// Keys that are the starts of others, that look like times, and integers of several lengths.
+/// Keys that are prefixes of others, keys that look like timestamps, and integers of several lengths.
 fn keys() -> Vec<Vec<u8>> {
     let mut keys: Vec<Vec<u8>> = ["", "a", "ab", "\0", "\0\0\u{1}", "a\0\0\0", "a\0\0\u{1}"]
         .map(|key| key.as_bytes().to_vec())
         .to_vec();
     for time in TIMES {
-        // Rows of such keys lie between those of "" and of "a".
+        // Rows of these keys sort between those of "" and "a".
         keys.push((time + 15).to_be_bytes().to_vec());
         keys.push([b"a", &(time + 15).to_be_bytes()[..]].concat());
         keys.push([b"a", &(time + 25).to_be_bytes()[..], b"more"].concat());
@@ -78,7 +78,7 @@ fn row_key(family: usize, group: &[u8], time: i64) -> Vec<u8> {
     [group, &time.to_be_bytes(), &behind].concat()
 }
 
-/// A database, what it should hold, and where it is.
+/// A database with its model and its directory.
 struct Both {
     database: Option<RocksDatabase>,
     models: [Model; 2],
@@ -98,7 +98,7 @@ impl Both {
         both
     }
 
-    /// `heads`: as it is opened now; otherwise as versions before did.
+    /// Without `heads`, opens the database as earlier versions did, without prefix filters.
     fn open(&mut self, heads: bool) {
         self.database = None;
         let mut database = RocksDatabase::open(self.dir.path(), &specs(), &self.budget).unwrap();
@@ -122,7 +122,7 @@ impl Both {
             };
         }
         for family in 0..2 {
-            // Many small tables in a level.
+            // Creates many small SST files per level.
             let small = [("target_file_size_base", "2048"), ("max_compaction_bytes", "4096")];
             let handle = database.family(family).unwrap();
             database.database.set_options_cf(handle, &small).unwrap();
@@ -157,7 +157,7 @@ impl Both {
         database.apply(fill).unwrap();
     }
 
-    /// The same rows as `put`, as a file.
+    /// Like `put`, but ingests the rows as a file.
     fn load(&mut self, dice: &mut Dice, rows: usize) {
         let keys = keys();
         for family in 0..2 {
@@ -207,7 +207,7 @@ impl Both {
         }
     }
 
-    /// Whether every read has the rows of the model.
+    /// Asserts that every read matches the model.
     fn check(&self) {
         for family in 0..2 {
             for (segment, first) in TIMES.into_iter().enumerate() {
@@ -218,7 +218,7 @@ impl Both {
                         let hi = row_key(family, &group, first + to);
                         self.check_range(family, (Bound::Included(&lo), Bound::Included(&hi)));
                     }
-                    // From before the segment to behind it.
+                    // A range that covers the whole segment.
                     let ends = [0, i64::MAX].map(|time| row_key(family, &group, time));
                     self.check_range(family, (Bound::Included(&ends[0]), Bound::Excluded(&ends[1])));
                     self.check_range(family, (Bound::Included(&ends[0]), Bound::Included(&ends[1])));
@@ -263,7 +263,7 @@ fn reads_have_the_rows_of_a_sorted_map_whatever_tables_they_are_in() {
             }
             both.check();
         }
-        // Tables of before, and some that are new.
+        // Mixes files with and without prefix filters.
         both.open(false);
         both.put(&mut dice, 300);
         both.flush(true);
@@ -277,7 +277,7 @@ fn reads_have_the_rows_of_a_sorted_map_whatever_tables_they_are_in() {
     }
 }
 
-/// The table in which the key's rows would begin has none of them, and the next one begins with a row of the longer key.
+/// The SST file where the key's rows would start has none of them, and the next file starts with a row of a longer key.
 #[test]
 fn a_row_behind_those_of_a_longer_key_is_found_in_a_later_table() {
     let (mut both, mut dice) = (Both::new(), Dice(7));
@@ -289,7 +289,7 @@ fn a_row_behind_those_of_a_longer_key_is_found_in_a_later_table() {
         keys.iter().for_each(|key| batch.put(0, key, &[], &dice.value(300)));
         Ok(())
     };
-    // A single table would be moved as it is.
+    // Compaction would move a single file without rewriting it.
     for compact in [false, true] {
         both.database.as_mut().unwrap().apply(fill).unwrap();
         both.flush(compact);
@@ -315,7 +315,6 @@ fn a_wiped_family_has_the_filters_of_a_new_one() {
     both.check();
 }
 
-/// Rows whose heads are alike lie side by side.
 #[test]
 fn no_row_lies_between_those_of_another_head() {
     let mut rows = BTreeSet::new();

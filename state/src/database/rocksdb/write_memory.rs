@@ -8,30 +8,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rocksdb::{DB, FlushOptions};
 
-/// Memtables that wait for their turn to be written.
+/// The property that counts memtables waiting to be flushed.
 const WAITING: &str = "rocksdb.num-immutable-mem-table";
-/// What a row takes in a memtable beside its bytes.
+/// The memtable overhead per row.
 const ROW_OVERHEAD: usize = 32;
 
-/// Of the whole process.
+/// The process-wide memtable budget.
 pub(super) struct WriteMemory {
     limit: usize,
-    /// Of one memtable: larger ones are slower.
+    /// The size limit of one memtable. Larger ones are slower.
     memtable_limit: usize,
     used: AtomicUsize,
-    /// All bytes ever written. It is the clock by which memtables age.
+    /// The total bytes written, which is the clock for the age of memtables.
     written: AtomicU64,
-    /// For filters in front of memtables, which are reserved whole when a memtable is made.
+    /// The budget left for memtable Bloom filters, which are allocated in full when a memtable is created.
     filters_left: AtomicUsize,
     databases: Mutex<Vec<Weak<Account>>>,
 }
 
-/// What one database holds.
+/// The memtable usage of one database.
 pub(super) struct Account {
     memory: Arc<WriteMemory>,
     families: Vec<Family>,
     filter_bytes: usize,
-    /// To flush it on behalf of somebody else. `None`: its families are being changed.
+    /// Lets other threads flush the database. `None` while its families are being changed.
     database: Mutex<Option<Weak<DB>>>,
 }
 
@@ -48,7 +48,7 @@ impl Family {
     }
 }
 
-/// What a batch adds to each family.
+/// The bytes that a batch adds to each family.
 #[derive(Default)]
 pub(super) struct Added(Vec<usize>);
 
@@ -65,7 +65,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl WriteMemory {
-    /// A quarter is for filters, and as much for what is on its way to the disk.
+    /// Reserves a quarter for filters, and another for flushes in progress.
     pub(super) fn new(bytes: usize, memtable_limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit: bytes / 2,
@@ -77,7 +77,7 @@ impl WriteMemory {
         })
     }
 
-    /// Of a database with these families. It gets its filters if there is room for all of them.
+    /// Opens an account for a database. It gets memtable filters only if there is room for all its families.
     pub(super) fn account(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<Account> {
         let take = |left: usize| left.checked_sub(filter_bytes);
         let taken = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
@@ -105,7 +105,7 @@ impl WriteMemory {
             .count()
     }
 
-    /// Brings the memory back below its limit. Who comes while another thread is at it does not wait.
+    /// Flushes memtables until usage is below the limit. Returns immediately if another thread is doing so.
     fn relieve(&self) {
         let Ok(databases) = self.databases.try_lock() else {
             return;
@@ -129,29 +129,29 @@ impl Account {
         self.filter_bytes > 0
     }
 
-    /// What each of the databases has if they share all of it.
+    /// Returns an equal share of the budget for each database.
     pub(super) fn share(&self) -> usize {
         self.memory.limit / lock(&self.memory.databases).len().max(1)
     }
 
-    /// The database is open, and its families are complete.
+    /// Allows other threads to flush the database, once all its families exist.
     pub(super) fn attend(&self, database: &Arc<DB>) {
         *lock(&self.database) = Some(Arc::downgrade(database));
     }
 
-    /// Nobody else touches the database once this returns.
+    /// No other thread accesses the database after this returns.
     pub(super) fn leave_alone(&self) {
         *lock(&self.database) = None;
     }
 
-    /// For the next batch.
+    /// Returns zeroed counters for the next batch.
     pub(super) fn nothing_added(&self) -> Added {
         Added(vec![0; self.families.len()])
     }
 
-    /// A batch was written.
+    /// Accounts for a written batch.
     pub(super) fn add(&self, added: &Added) {
-        // First the sum: whoever flushes a family takes from both what the family holds.
+        // Update the total first, because a concurrent flush subtracts the family's bytes from both.
         let all: usize = added.0.iter().sum();
         let used = self.memory.used.fetch_add(all, Relaxed) + all;
         let now = self.memory.written.fetch_add(all as u64, Relaxed);
@@ -173,7 +173,7 @@ impl Account {
         self.families.iter().max_by_key(|family| family.cost(now))
     }
 
-    /// Writes a memtable to the disk: in the background, unless that is behind already.
+    /// Flushes a memtable in the background, or synchronously if background flushes are lagging.
     fn flush(&self, family: &Family) {
         let guard = lock(&self.database);
         let Some(database) = guard.as_ref().and_then(Weak::upgrade) else {
@@ -187,7 +187,7 @@ impl Account {
         options.set_wait(waiting.is_ok_and(|waiting| waiting.is_some_and(|n| n > 1)));
         let flushed = database.flush_cf_opt(handle, &options);
         self.forget(family);
-        // Its own next write finds out as well, and whoever owns it deals with it.
+        // The owner's next write fails too, and the error is handled there.
         if let Err(error) = flushed {
             tracing::debug!(%error, "a memtable could not be written to the disk");
         }

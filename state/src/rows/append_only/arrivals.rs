@@ -1,6 +1,6 @@
-//! Rows in memory in the order in which they came, and where those of a key are.
+//! In-memory rows in arrival order, with an index by key.
 //!
-//! A row costs no allocation of its own, and all of them leave together.
+//! Rows share one buffer and are evicted together.
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
@@ -9,29 +9,29 @@ use super::at::At;
 use super::log::{Row, each_row};
 use crate::format::keys::{hash_of, is_same};
 
-/// Where no row is.
+/// The position of no row.
 const NONE: u32 = u32::MAX;
 
-/// Ends and values of rows.
+/// Suffixes and values of rows.
 pub(super) type Found<'r> = SmallVec<[(At, &'r [u8]); 8]>;
 
 #[derive(Default)]
 pub(super) struct Arrivals {
-    /// The rows as the log has them.
+    /// The rows in log format.
     bytes: Vec<u8>,
     places: Vec<Place>,
-    /// The last place of each key.
+    /// The position of each key's last row.
     last: HashTable<u32>,
 }
 
 struct Place {
-    /// Of the key.
+    /// The hash of the key.
     hash: u64,
-    /// The highest time among this row and those of its key before it.
+    /// The highest time of this row and the earlier rows of its key.
     highest: u64,
-    /// Where the row begins.
+    /// The offset of the row in the buffer.
     at: u32,
-    /// The place of the key's row before it, or [`NONE`].
+    /// The position of the key's previous row, or [`NONE`].
     before: u32,
 }
 
@@ -40,7 +40,7 @@ fn row<'r>(bytes: &'r [u8], place: &Place) -> Option<Row<'r>> {
 }
 
 impl Arrivals {
-    /// With room for as many as there are in another one.
+    /// Creates an empty instance with room for the rows of `other`.
     pub(super) fn like(other: &Self) -> Self {
         Self {
             bytes: Vec::with_capacity(other.bytes.len()),
@@ -49,14 +49,14 @@ impl Arrivals {
         }
     }
 
-    /// Rows of the log; `None`: they are malformed.
+    /// Adds the rows of a log piece. Returns `None` if they are malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
         each_row(piece, &mut |row| self.push(&row))
     }
 
     pub(super) fn push(&mut self, row: &Row<'_>) {
         let hash = hash_of(row.key);
-        // Both fit: a run is much shorter.
+        // Both fit, because a run is far smaller.
         let number = |number: usize| u32::try_from(number).unwrap_or(NONE);
         let (at, position) = (number(self.bytes.len()), number(self.places.len()));
         row.write(&mut self.bytes);
@@ -80,7 +80,7 @@ impl Arrivals {
         });
     }
 
-    /// Adds the rows of a key between two ends, both included, to `found`: the last one that came first.
+    /// Appends a key's rows within an inclusive suffix range to `found`, last arrival first.
     pub(super) fn find<'r>(&'r self, (key, hash): (&[u8], u64), (lo, hi): (At, At), found: &mut Found<'r>) {
         let at_place = |position: u32| self.places.get(position as usize);
         let is_it = |position: &u32| at_place(*position).is_some_and(|place| is_of(&self.bytes, place, (key, hash)));
@@ -94,23 +94,23 @@ impl Arrivals {
         }
     }
 
-    /// All rows as they came.
+    /// Iterates in arrival order.
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
         self.places.iter().filter_map(|place| row(&self.bytes, place))
     }
 
-    /// Hashes of the keys, and ends.
+    /// Iterates over key hashes and suffixes.
     pub(super) fn hashes(&self) -> impl Iterator<Item = (u64, At)> {
         let hashes = self.places.iter().map(|place| place.hash);
         hashes.zip(self.rows().map(|row| row.at))
     }
 
-    /// As the log has them.
+    /// Returns the rows in log format.
     pub(super) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Memory that they take.
+    /// Returns the memory usage in bytes.
     pub(super) fn memory(&self) -> usize {
         self.bytes.capacity() + self.places.capacity() * size_of::<Place>() + self.last.allocation_size()
     }

@@ -1,10 +1,10 @@
-//! The end of a row key: time and number, as they are ordered there.
+//! The suffix of an append-only row key: time and sequence number.
 use crate::format::keys::Suffix;
 
-/// Bytes of a row key behind its group: time and number.
+/// The length of a row key after its group.
 pub(super) const SUFFIX_BYTES: usize = 12;
 
-/// The end of a row key, as it is ordered there.
+/// A row key suffix that sorts like its bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct At {
     time: u64,
@@ -16,7 +16,7 @@ impl At {
         Self { time, number }
     }
 
-    /// Behind all of a time.
+    /// The highest suffix with this time.
     pub(super) fn last_of(time: u64) -> Self {
         Self::new(time, u32::MAX)
     }
@@ -25,7 +25,7 @@ impl At {
         self.time
     }
 
-    /// The time in milliseconds. Those before the epoch are filed with the first one behind it.
+    /// Returns the time in milliseconds, clamped to the epoch.
     pub(super) fn millis(self) -> i64 {
         self.time.cast_signed().max(0)
     }
@@ -34,7 +34,6 @@ impl At {
         self.number
     }
 
-    /// Of the end of a row key.
     pub(super) fn of_suffix(suffix: &[u8; SUFFIX_BYTES]) -> Self {
         let (time, number) = suffix.split_at(8);
         Self {
@@ -43,7 +42,7 @@ impl At {
         }
     }
 
-    /// Of the end of a row key, or of a bound.
+    /// Parses a row key suffix or a range bound.
     pub(super) fn of(suffix: &[u8]) -> Self {
         Suffix::of(suffix).into()
     }

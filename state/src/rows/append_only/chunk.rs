@@ -1,11 +1,10 @@
-//! Rows of a key that get places of their own together lie in one row of the database, a chunk: most of what a row costs there is
-//! the same however long it is.
+//! Packs rows of one key into a single database row, a *chunk*, because most of the cost of a database row is
+//! independent of its size.
 //!
-//! A chunk has rows of one group, in order, whose times are not far apart. Its key is what that of its last row would be, but for
-//! the highest bit of the number, which no row has: so a chunk is never taken for a row, and lies behind all rows that
-//! it has, but not far behind. Its value is the time of its first row (8 bytes) and then, for each row, how much later it is (4), its
-//! number (4), the length of its value (4) and the value; all numbers with their highest byte first. A chunk of one row is
-//! that row.
+//! A chunk holds sorted rows of one group that are close in time. Its key is that of its last row with the top bit of
+//! the sequence number set, which no row uses. So a chunk is never mistaken for a row, and sorts shortly after all its
+//! rows. Its value is the time of the first row (8 bytes) followed, for each row, by the time delta (4), sequence
+//! number (4), value length (4) and value. Numbers are big-endian. A single row is stored unchanged.
 use super::at::{At, SUFFIX_BYTES};
 use super::log::Row;
 use super::parts;
@@ -16,15 +15,16 @@ use crate::rows::segments::Segments;
 
 const MAX_ROWS: usize = 64;
 const MAX_BYTES: usize = 4_096;
-/// Of the length of a segment: how far apart times in a chunk may be, and how far behind a row its chunk.
+/// Divides the segment length to give the maximum time span of a chunk, which also bounds the distance from a row to
+/// its chunk.
 const SPANS_PER_SEGMENT: u64 = 64;
-/// Of the number at the end of a key.
+/// The bit of the sequence number that marks a chunk.
 const CHUNK_BIT: u32 = 1 << 31;
 const HEAD_BYTES: usize = 8;
-/// What a row has before its value.
+/// The length of a row's header.
 const ROW_HEAD_BYTES: usize = 12;
 
-/// How the rows of a store are put in chunks.
+/// The chunking parameters of a store.
 #[derive(Clone, Copy)]
 pub(super) struct Chunks {
     segments: Segments,
@@ -33,31 +33,30 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// `None`: such a store has none.
+    /// Returns `None` if the store does not use chunks.
     pub(super) fn of(spec: &StoreSpec) -> Option<Self> {
         let segments = Segments::of(&spec.kind).filter(|_| is_append_only(&spec.kind))?;
         let length = segments.last_time(0).cast_unsigned().saturating_add(1);
         Some(Self {
             segments,
             span_ms: (length / SPANS_PER_SEGMENT).min(u32::MAX.into()),
-            // Without a changelog numbers come again after a restart, and a row may replace another: it would not replace
-            // one in a chunk.
+            // Without a changelog, sequence numbers repeat after a restart. A row may then replace another, which does
+            // not work inside a chunk.
             max_rows: if spec.logging { MAX_ROWS } else { 1 },
         })
     }
 
-    /// Those of the store.
     pub(super) fn segments(self) -> Segments {
         self.segments
     }
 
-    /// How far apart the times of a chunk may be.
+    /// Returns the maximum time span of a chunk.
     pub(super) fn span_ms(self) -> u64 {
         self.span_ms
     }
 
-    /// Lends rows of one group, which are in order, to `put` in chunks. `key` is the group; keys are made in it, chunks in
-    /// `chunk`.
+    /// Packs sorted rows of one group into chunks and passes them to `put`. `key` holds the group and is the buffer for
+    /// keys; `chunk` is the buffer for values.
     pub(super) fn pack<'r>(
         self,
         chunk: &mut Chunk,
@@ -89,22 +88,22 @@ impl Chunks {
         chunk.rows < self.max_rows
             && chunk.bytes.len() + ROW_HEAD_BYTES + row.value.len() <= MAX_BYTES
             && time.saturating_sub(chunk.first_time) <= self.span_ms
-            // Times before the epoch are behind all others, and not in the order of the segments.
+            // Times before the epoch sort last, out of segment order.
             && time <= i64::MAX.cast_unsigned()
     }
 
-    /// Behind which end of a key there is no chunk with rows up to that end.
+    /// Returns the highest suffix of a chunk that can hold rows up to `end`.
     pub(super) fn reach_in_group(self, end: At) -> At {
         At::last_of(end.time().saturating_add(self.span_ms))
     }
 
-    /// Behind which key there is no chunk with rows up to that key.
+    /// Returns the highest key of a chunk that can hold rows up to `key`.
     pub(super) fn reach(self, key: &[u8]) -> Vec<u8> {
         let mut reach = key.to_vec();
         let Some((segment, _)) = parts(key) else { return reach };
         let times =
             self.segments.first_time(segment).cast_unsigned()..=self.segments.last_time(segment).cast_unsigned();
-        // Wherever the record's key ends in it: what is behind that must be a time.
+        // The record key can end anywhere that a time can follow.
         for at in PREFIX_BYTES..key.len() {
             let (group, end) = key.split_at(at);
             let time = Suffix::of(end).time();
@@ -117,7 +116,7 @@ impl Chunks {
     }
 }
 
-/// The rows that `key` and `value` stand for, with their keys; `None`: they are malformed.
+/// Passes each row of a chunk or plain row to `f`. Returns `None` if it is malformed.
 pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(At, &'v [u8])) -> Option<()> {
     let end = At::of(key.last_chunk::<SUFFIX_BYTES>()?);
     if !is_chunk(end) {
@@ -143,12 +142,12 @@ fn take_number(bytes: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::from_be_bytes(*number), rest))
 }
 
-/// Whether such an end of a key is that of a chunk; no row has it.
+/// Returns whether the suffix belongs to a chunk.
 pub(super) fn is_chunk(end: At) -> bool {
     end.number() & CHUNK_BIT != 0
 }
 
-/// One that is being made.
+/// A chunk under construction.
 #[derive(Default)]
 pub(super) struct Chunk {
     rows: usize,
@@ -165,7 +164,7 @@ impl Chunk {
             self.bytes.extend_from_slice(&time.to_be_bytes());
             self.first_time = time;
         }
-        // Both fit: a span is shorter, and so is what a message of the changelog can have.
+        // Both fit, because spans and changelog records are smaller.
         let later = u32::try_from(time.saturating_sub(self.first_time)).unwrap_or(u32::MAX);
         let length = u32::try_from(row.value.len()).unwrap_or(u32::MAX);
         for number in [later, row.at.number(), length] {

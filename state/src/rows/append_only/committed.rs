@@ -1,4 +1,4 @@
-//! Reads what the database has: rows, chunks of them (`chunk.rs`), and the log of those that came last (`log.rs`).
+//! Reads committed data: rows, chunks (`chunk.rs`) and the log of recent rows (`log.rs`).
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::format::small_bytes::Value;
 use crate::rows::merge::Base;
 use crate::{Result, StateError, StoreSpec};
 
-/// Keys with more rows or chunks than that behind some time, in a segment of the database, are scanned each time.
+/// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
 const MAX_OF_GROUP: usize = 1_024;
 /// That a page is read for, at the most.
 const ROWS_FOR_EACH: usize = 8;
-/// Pieces of the log that are read at once.
+/// The number of log pieces per read.
 const PIECES: usize = 16;
 
-/// Takes the number of a run and a piece of it; `None`: it is malformed.
+/// Receives a run number and one of its pieces. Returns `None` if the piece is malformed.
 type TakePiece<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Option<()>;
 
 pub(super) struct Committed {
@@ -44,7 +44,8 @@ impl Committed {
         self.chunks
     }
 
-    /// The rows of a group between two ends, in order, and perhaps some behind them. `None`: there are too many.
+    /// Returns a group's rows in a suffix range in order, possibly with some later ones, or `None` if there are too
+    /// many.
     pub(super) fn group(
         &self,
         database: &dyn Database,
@@ -63,7 +64,7 @@ impl Committed {
                 rows.push((at, value.into()));
             }
         };
-        // Rows of longer keys may lie between.
+        // Rows of longer keys may be interleaved.
         for (key, value) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
             chunk::unpack(key, value, add).ok_or_else(|| self.malformed())?;
         }
@@ -71,7 +72,7 @@ impl Committed {
         Ok(Some(rows))
     }
 
-    /// Rows from one end of a range on, in order or in reverse.
+    /// Returns the first rows of a range, in order or in reverse.
     pub(super) fn page(
         &self,
         database: &dyn Database,
@@ -106,7 +107,7 @@ impl Committed {
         Ok(Base { rows, passed })
     }
 
-    /// The chunks behind the end of a range that may have rows of it.
+    /// Reads the chunks after the end of a range that may hold rows inside it.
     fn chunks_behind(&self, database: &dyn Database, end: Bound<&[u8]>) -> Result<Vec<RawRow>> {
         let (behind, end) = match end {
             Bound::Unbounded => return Ok(Vec::new()),
@@ -121,7 +122,7 @@ impl Committed {
         database.page(self.family, range, false, usize::MAX)
     }
 
-    /// Lends the pieces of some runs, in order.
+    /// Visits the pieces of a range of runs, in order.
     pub(super) fn pieces(&self, database: &dyn Database, (first, last): (u64, u64), f: TakePiece<'_>) -> Result<()> {
         let (mut lo, hi) = (Bound::Included(log::key(first, 0)), log::key(last, u32::MAX));
         loop {
@@ -138,7 +139,7 @@ impl Committed {
         }
     }
 
-    /// All rows that a row of the database stands for.
+    /// Appends the rows that a database row contains.
     pub(super) fn unpack_into(&self, (key, value): RawRow, rows: &mut Vec<RawRow>) -> Result<()> {
         if log::numbers(&key).is_some() {
             let segments = self.chunks.segments();

@@ -1,4 +1,4 @@
-//! What does a commit write, and what becomes of the runs?
+//! Commits an append-only store and decides which runs stay in memory.
 use super::arrivals::Arrivals;
 use super::chunk::Chunk;
 use super::log::Row;
@@ -6,11 +6,11 @@ use super::run::Next;
 use super::{Appended, parts};
 use crate::database::BatchWriter;
 
-/// Runs that may wait in the log when they have left memory.
+/// The maximum number of evicted runs that stay in the log.
 pub(super) const MAX_WAITING: usize = 16;
 
 impl Appended {
-    /// Writes what a commit has to make final; it stays dirty until `committed`. Rows below `expired` have gone.
+    /// Writes the uncommitted rows, which stay dirty until `committed`. Rows below `expired` are dropped.
     pub(crate) fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
         let segments = self.segments();
         let alive_from = expired
@@ -28,7 +28,7 @@ impl Appended {
         self.file(batch);
     }
 
-    /// What becomes of each run: the newest ones stay in memory as long as there is room.
+    /// Decides what happens to each run. The newest stay in memory while there is room.
     fn decide(&mut self) {
         let mut room = self.clean_budget_bytes.saturating_sub(self.left.memory());
         let waiting = self.runs.iter().filter(|run| run.rows.is_none());
@@ -42,7 +42,7 @@ impl Appended {
                 room = rest;
                 Next::Stay
             } else {
-                // Older ones go, too.
+                // Evict all older runs too.
                 room = 0;
                 let waits = may_wait > 0 && !run.is_wanted && !run.is_copy;
                 may_wait -= usize::from(waits);
@@ -51,7 +51,7 @@ impl Appended {
         }
     }
 
-    /// Gives rows their places in the database.
+    /// Writes rows to the database under their own keys.
     fn file(&self, batch: &mut dyn BatchWriter) {
         let (family, chunks) = (self.committed.family(), self.committed.chunks());
         let segments = chunks.segments();
@@ -70,7 +70,7 @@ impl Appended {
         }
     }
 
-    /// The database has taken what was written.
+    /// Called after the database has applied the batch.
     pub(crate) fn committed(&mut self) {
         for run in &mut self.runs {
             match run.next {

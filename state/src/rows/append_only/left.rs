@@ -1,15 +1,15 @@
-//! Of which keys have rows left memory, and of which times? A Bloom filter for each span of time: most records meet few others, or none, and
-//! for most keys it says so without a look into the database.
+//! Tracks the keys of evicted rows with one Bloom filter per time span. Most records match few others or none, so most
+//! lookups need no database read.
 use super::at::At;
 
-/// Bits of a filter for each key: about one in a hundred is looked up in vain.
+/// Gives a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 16;
 const FIRST_WORDS: usize = 8;
 
-/// All bits of a key are in one word, so that asking for it is one miss of the cache for each part.
+/// A blocked Bloom filter: all bits of a key are in one word, so a lookup costs one cache miss per part.
 struct Part {
     words: Vec<u64>,
-    /// How many more keys it takes.
+    /// The remaining capacity in keys.
     room: usize,
 }
 
@@ -22,7 +22,7 @@ impl Part {
     }
 
     fn word(&self, hash: u64) -> usize {
-        // A product of two numbers of 32 bits, whose upper half is below the number of words.
+        // The upper half of a product of two 32-bit numbers, which is below the word count.
         usize::try_from(((hash >> 32) * self.words.len() as u64) >> 32).unwrap_or(0)
     }
 
@@ -44,9 +44,9 @@ fn bits(hash: u64) -> u64 {
     (0..4).fold(0, |bits, n| bits | 1 << ((hash >> (6 * n)) & 63))
 }
 
-/// The keys of a span, by their hashes. It grows.
+/// A growable filter over the key hashes of one span.
 struct Filter {
-    /// Each twice as big as the one before it.
+    /// Each part is twice the size of the previous one.
     parts: Vec<Part>,
 }
 
@@ -86,9 +86,9 @@ impl Filter {
 
 /// Rows that are not in memory, by key and time.
 pub(super) struct Left {
-    /// Of any key rows up to this time may have left.
+    /// Up to this time, any key may have evicted rows.
     any_to: i64,
-    /// How far the database has rows with places of their own. Others are in the log only.
+    /// The latest time of rows stored under their own keys. Later rows are only in the log.
     filed_to: i64,
     span_ms: u64,
     /// In order.
@@ -96,7 +96,7 @@ pub(super) struct Left {
 }
 
 impl Left {
-    /// Of an empty database. Keys are told apart in spans of so many milliseconds.
+    /// Creates the filters for an empty database, with spans of `span_ms`.
     pub(super) fn new(span_ms: u64) -> Self {
         Self {
             any_to: -1,
@@ -106,18 +106,18 @@ impl Left {
         }
     }
 
-    /// The database may have any rows up to a time.
+    /// Records that the database may have rows of any key up to this time.
     pub(super) fn file_any(&mut self, to: i64) {
         self.any_to = self.any_to.max(to);
         self.file(to);
     }
 
-    /// Rows up to a time have places of their own in the database.
+    /// Records that rows up to this time are stored under their own keys.
     pub(super) fn file(&mut self, to: i64) {
         self.filed_to = self.filed_to.max(to);
     }
 
-    /// False: there is certainly no such row outside of memory.
+    /// Returns `false` if no evicted row can match.
     pub(super) fn may_have(&self, hash: u64, (lo, hi): (At, At)) -> bool {
         if lo.millis() <= self.any_to {
             return true;
@@ -131,14 +131,14 @@ impl Left {
         spans.any(|(_, filter)| filter.may_have(hash))
     }
 
-    /// Whether rows from an end on may have places of their own in the database.
+    /// Returns whether rows from `lo` onwards may be stored under their own keys.
     pub(super) fn may_be_filed(&self, lo: At) -> bool {
         lo.millis() <= self.filed_to
     }
 
     pub(super) fn add(&mut self, hash: u64, at: At) {
         let span = at.time() / self.span_ms;
-        // Most rows come in the order of time.
+        // Most rows arrive in time order.
         let place = match self.spans.last() {
             Some((last, _)) if *last == span => Ok(self.spans.len() - 1),
             Some((last, _)) if *last < span => Err(self.spans.len()),
@@ -160,14 +160,14 @@ impl Left {
         self.spans.insert(at, (span, Filter::new(words)));
     }
 
-    /// Nobody asks for earlier rows.
+    /// Drops the filters for earlier times, which are no longer queried.
     pub(super) fn forget_before(&mut self, time: i64) {
         let span = time.max(0).cast_unsigned() / self.span_ms;
         let gone = self.spans.partition_point(|(other, _)| *other < span);
         self.spans.drain(..gone);
     }
 
-    /// Takes no more than so many bytes: of the earliest times it is no longer known which keys they had.
+    /// Drops the oldest filters until the rest fit into `bytes`.
     pub(super) fn shrink(&mut self, bytes: usize) {
         let mut left = self.memory();
         let mut gone = 0;
@@ -183,7 +183,7 @@ impl Left {
         self.spans.drain(..gone);
     }
 
-    /// Memory that it takes.
+    /// Returns the memory usage in bytes.
     pub(super) fn memory(&self) -> usize {
         self.spans.iter().map(|(_, filter)| filter.memory()).sum()
     }

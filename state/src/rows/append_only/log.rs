@@ -1,14 +1,14 @@
-//! What a commit writes of such a store: its rows as they came, one behind the other, in one piece for each run.
+//! The log of an append-only store. Each commit writes one *piece* per run, with the new rows in arrival order.
 //!
-//! Most rows of a join have expired before anybody looks for them in the database. A piece costs the database about as much as one row does,
-//! however many it has, and goes as a whole. Rows get places of their own (`chunk.rs`) only when there are too many to wait for that, or when
-//! somebody looks for one.
+//! Most join rows expire without being read from the database. A piece costs about as much as a single row and is
+//! deleted as a whole. Rows are stored under their own keys (`chunk.rs`) only when too many accumulate or one of them
+//! is read.
 //!
-//! The key of a piece is [`LOG`], the number of its run (8 bytes) and its own number in the run (4). Its value has for each row the length of the
-//! key (4), the length of the value (4), time (8) and number (4), the key and the value. All numbers have their highest byte first.
+//! The key of a piece is [`LOG`], the run number (8 bytes) and the piece number (4). Its value holds, for each row, the
+//! key length (4), value length (4), time (8), sequence number (4), key and value. Numbers are big-endian.
 use super::at::{At, SUFFIX_BYTES};
 
-/// No row begins so: those begin with the number of a segment, which is not negative.
+/// Cannot collide with a row key, which starts with a non-negative segment number.
 pub(super) const LOG: [u8; 8] = [u8::MAX; 8];
 
 const LENGTHS_BYTES: usize = 8;
@@ -24,13 +24,13 @@ pub(super) fn key(run: u64, piece: u32) -> [u8; 20] {
     key
 }
 
-/// The numbers of run and piece; `None`: this is the key of something else.
+/// Returns the run and piece numbers, or `None` if this is not the key of a piece.
 pub(super) fn numbers(key: &[u8]) -> Option<(u64, u32)> {
     let (run, piece) = key.strip_prefix(&LOG)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*run), u32::from_be_bytes(piece.try_into().ok()?)))
 }
 
-/// A row as it came.
+/// A row in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row<'r> {
     pub(super) key: &'r [u8],
@@ -40,7 +40,7 @@ pub(super) struct Row<'r> {
 
 impl<'r> Row<'r> {
     pub(super) fn write(&self, piece: &mut Vec<u8>) {
-        // Both fit: a message of the changelog is shorter.
+        // Both fit, because changelog records are smaller.
         let length = |part: &[u8]| u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes();
         let mut head = [0; LENGTHS_BYTES + SUFFIX_BYTES];
         let (lengths, end) = head.split_at_mut(LENGTHS_BYTES);
@@ -54,7 +54,7 @@ impl<'r> Row<'r> {
         piece.extend_from_slice(self.value);
     }
 
-    /// The row that a piece, or the rest of one, begins with; `None`: it is malformed.
+    /// Parses the first row of `piece`. Returns `None` if it is malformed.
     pub(super) fn read(piece: &'r [u8]) -> Option<Self> {
         let (of_key, rest) = piece.split_first_chunk()?;
         let (of_value, rest) = rest.split_first_chunk()?;
@@ -65,20 +65,20 @@ impl<'r> Row<'r> {
         Some(Self { key, at, value })
     }
 
-    /// Only the key of that row.
+    /// Parses only the key of the first row.
     pub(super) fn key(piece: &'r [u8]) -> Option<&'r [u8]> {
         let (length, rest) = piece.split_first_chunk()?;
         let rest = rest.get(LENGTHS_BYTES / 2 + SUFFIX_BYTES..)?;
         rest.get(..u32::from_be_bytes(*length) as usize)
     }
 
-    /// What it takes in a piece.
+    /// Returns the encoded size.
     pub(super) fn bytes(&self) -> usize {
         LENGTHS_BYTES + SUFFIX_BYTES + self.key.len() + self.value.len()
     }
 }
 
-/// Lends the rows of a piece; `None`: it is malformed.
+/// Passes each row of a piece to `f`. Returns `None` if it is malformed.
 pub(super) fn each_row<'p>(mut piece: &'p [u8], f: &mut dyn FnMut(Row<'p>)) -> Option<()> {
     while !piece.is_empty() {
         let row = Row::read(piece)?;

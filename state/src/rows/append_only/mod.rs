@@ -1,12 +1,12 @@
-//! Rows of stores in which no row replaces another: the records that wait for those of another stream.
+//! Rows of append-only stores, which buffer the records of stream-stream joins.
 //!
-//! Nobody looks for one such row: it is read with the others of its key, and most have expired soon. So rows lie in memory as they came, in runs
-//! (`run.rs`, `arrivals.rs`) that leave as a whole, and a commit writes to the database what has come since the last one, in one piece (`log.rs`,
+//! Such rows are read by key rather than individually, and most expire soon. They are kept in arrival order, in runs
+//! (`run.rs`, `arrivals.rs`) that are evicted as a whole. A commit writes the new rows as one piece (`log.rs`,
 //! `committing.rs`).
 //!
-//! Where there are more rows than memory, the oldest runs leave it. Some of them wait in the log, whence they are fetched if somebody looks for
-//! one of their rows. The rows of all others are put in order in the database (`chunk.rs`, `committed.rs`). Of what has left it is known which keys
-//! it has, and of which times (`left.rs`).
+//! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
+//! The others are written to the database in key order (`chunk.rs`, `committed.rs`). Filters track the keys and times
+//! of evicted rows (`left.rs`).
 mod arrivals;
 mod at;
 mod chunk;
@@ -33,38 +33,38 @@ use crate::format::small_bytes::{Key, Value};
 use crate::rows::segments::Segments;
 use crate::{Result, StoreSpec};
 
-/// Runs for which there is room in memory.
+/// The number of runs that fit into memory.
 const RUNS: usize = 8;
-/// A run takes new rows until it has so many bytes.
+/// Bounds for the size at which a run is closed.
 const RUN_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=16 << 20;
-/// Rows of the database that are read at once to be remembered.
+/// The page size for loading database rows into memory.
 const PAGE_ROWS: usize = 1_024;
 
-/// The rows of a store that only ever adds some.
+/// The rows of an append-only store.
 pub(crate) struct Appended {
     committed: Committed,
-    /// From the oldest to the newest.
+    /// Oldest first.
     runs: Vec<Run>,
     left: Left,
-    /// Whether the runs of the log are known.
+    /// Whether the runs in the log have been loaded.
     is_open: bool,
     /// The highest time of all rows.
     observed: i64,
-    /// Rows from here on can be read, as of the commit that is being written.
+    /// The earliest readable time, as of the commit in progress.
     readable_from: i64,
-    /// Rows in memory by key, from the first scan since the last commit on.
+    /// In-memory rows by key. Built by the first scan after a commit.
     ordered: Option<BTreeMap<Key, Value>>,
     dirty_bytes: usize,
     clean_budget_bytes: usize,
 }
 
-/// Segment and key of a group.
+/// Splits a group into segment and key.
 fn parts(group: &[u8]) -> Option<(i64, &[u8])> {
     let (segment, key) = group.split_first_chunk::<PREFIX_BYTES>()?;
     Some((i64::from_be_bytes(*segment), key))
 }
 
-/// Segment, key of the record and end of a row key.
+/// Splits a row key into segment, record key and suffix.
 fn row_parts(row_key: &[u8]) -> Option<(i64, &[u8], At)> {
     let (group, end) = split(row_key, SUFFIX_BYTES)?;
     let (segment, key) = parts(group)?;
@@ -76,7 +76,7 @@ fn row_key(group: &[u8], at: At) -> Vec<u8> {
 }
 
 impl Appended {
-    /// `None`: such a store is another one.
+    /// Returns `None` if the store is not append-only.
     pub(crate) fn new(spec: &StoreSpec, family: usize, clean_budget_bytes: usize) -> Option<Self> {
         let committed = Committed::of(spec, family)?;
         Some(Self {
@@ -101,7 +101,7 @@ impl Appended {
         self.is_open
     }
 
-    /// Takes over what the database has. Before the first row is read or written.
+    /// Loads the state of the database. Must precede the first read or write.
     pub(crate) fn open(&mut self, database: &dyn Database) -> Result<()> {
         if self.is_open {
             return Ok(());
@@ -109,7 +109,7 @@ impl Appended {
         self.open_at(database, database.mark(self.committed.family()).observed)
     }
 
-    /// The same with another time than the database has. Uncommitted rows are dropped.
+    /// Like `open`, overriding the observed time. Uncommitted rows are dropped.
     pub(crate) fn open_at(&mut self, database: &dyn Database, observed: i64) -> Result<()> {
         self.forget();
         self.observed = observed;
@@ -128,7 +128,7 @@ impl Appended {
         Ok(())
     }
 
-    /// Rows with places of their own in the database come into memory if they are few.
+    /// Caches the rows that are stored under their own keys, if there are few.
     fn remember(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
@@ -157,7 +157,7 @@ impl Appended {
                 None => break,
             }
         }
-        // Without rows it leaves with the next commit.
+        // If it is empty, the next commit drops it.
         self.runs.push(copy);
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Appended {
             value,
         };
         self.observed = self.observed.max(at.millis());
-        // The row, and its copy on the way to the database.
+        // Counts the row and its copy in the write batch.
         self.dirty_bytes += 2 * row.bytes();
         if let Some(run) = self.open_run() {
             run.push(&row);
@@ -195,7 +195,7 @@ impl Appended {
         self.runs.last_mut()
     }
 
-    /// Nothing was written since the last commit, and nothing is known about it.
+    /// Discards uncommitted writes and cached rows.
     pub(crate) fn forget(&mut self) {
         self.runs.clear();
         self.left = Left::new(self.committed.chunks().span_ms());
@@ -204,7 +204,7 @@ impl Appended {
         self.dirty_bytes = 0;
     }
 
-    /// How many committed rows the database does not count.
+    /// Returns the number of committed rows that the database does not count.
     pub(crate) fn uncounted(&self) -> u64 {
         self.runs.iter().map(Run::uncounted).sum()
     }
@@ -213,18 +213,18 @@ impl Appended {
         self.runs.iter().any(Run::is_dirty)
     }
 
-    /// How many bytes of committed rows may stay.
+    /// Sets the memory budget for committed rows.
     pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
         self.clean_budget_bytes = bytes;
     }
 
-    /// What the rows take that were written since the last commit, and what committing them will.
+    /// Returns the memory used by uncommitted rows, including the cost of committing them.
     pub(crate) fn dirty_bytes(&self) -> usize {
         self.dirty_bytes
     }
 }
 
-/// The oldest runs leave memory, which the log has, until the others fit.
+/// Evicts the oldest logged runs until the rest fit into the budget.
 fn leave_beyond(budget: usize, runs: &mut [Run], left: &mut Left) {
     let mut held: usize = runs.iter().map(Run::memory).sum();
     for run in runs {
@@ -236,15 +236,15 @@ fn leave_beyond(budget: usize, runs: &mut [Run], left: &mut Left) {
     }
 }
 
-/// Whether a key of the changelog is one that a row of such a store can have.
+/// Returns whether a changelog key is valid for an append-only store.
 pub(crate) fn is_row(key: &[u8]) -> bool {
     split(key, SUFFIX_BYTES).is_some_and(|(_, end)| !chunk::is_chunk(end.into()))
 }
 
-/// All rows that rows of the database stand for, in the order of their keys.
+/// Expands chunks and log pieces into rows, in key order.
 ///
 /// # Errors
-/// When one is malformed.
+/// Fails if one is malformed.
 pub(crate) fn unpacked(spec: &StoreSpec, rows: Vec<RawRow>) -> Result<Vec<RawRow>> {
     let Some(committed) = Committed::of(spec, 0) else {
         return Ok(rows);

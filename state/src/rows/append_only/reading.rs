@@ -1,4 +1,4 @@
-//! Reads the rows of a key, or of a range: those in memory, and those that have left it if there may be any.
+//! Key and range reads over in-memory rows and, where necessary, evicted ones.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -14,7 +14,7 @@ use crate::rows::merge::{Sources, in_direction, page};
 use crate::rows::table::{Found, LendRow, Times};
 
 impl Appended {
-    /// Fetches the runs that only the log has, as far as they have rows between two ends.
+    /// Fetches from the log the evicted runs that overlap a suffix range.
     fn fetch(&mut self, database: &dyn Database, (lo, hi): (At, At)) -> Result<()> {
         for run in &mut self.runs {
             if run.rows.is_some() || !run.overlaps(lo.millis(), hi.millis()) {
@@ -29,7 +29,7 @@ impl Appended {
         Ok(())
     }
 
-    /// Copies the value into `out` (cleared first); false: there is no such row.
+    /// Replaces `out` with the row's value. Returns whether the row exists.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.open(database)?;
         out.clear();
@@ -63,7 +63,7 @@ impl Appended {
         Ok(row.is_some())
     }
 
-    /// The rows of a key in a segment at these times. `None`: the database has so many of them that they have to be scanned.
+    /// Returns a key's rows in a segment and time range, or `None` if there are so many that the caller must scan.
     pub(crate) fn of_group(
         &mut self,
         database: &dyn Database,
@@ -81,8 +81,8 @@ impl Appended {
         Ok(all.then_some(found))
     }
 
-    /// Lends the times and the values of the same rows to `f`, as long as it returns true. False: they have to be
-    /// scanned.
+    /// Passes the times and values of the same rows to `f` while it returns `true`. Returns `false` if the caller must
+    /// scan.
     pub(crate) fn lend_group(
         &mut self,
         database: &dyn Database,
@@ -150,7 +150,7 @@ impl Appended {
         Ok(true)
     }
 
-    /// About `max_rows` rows of a range, in order or in reverse; empty only at the end of the range.
+    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
     pub(crate) fn page(
         &mut self,
         database: &dyn Database,
@@ -177,7 +177,7 @@ impl Appended {
         found
     }
 
-    /// Rows in memory in the order of their keys.
+    /// Sorts the in-memory rows by key.
     fn by_key(&self) -> BTreeMap<Key, Value> {
         let segments = self.segments();
         let rows = self.runs.iter().filter_map(|run| run.rows.as_ref());
@@ -189,8 +189,8 @@ impl Appended {
     }
 }
 
-/// Puts rows that are in the order of their arrival in the order of their ends. Of two with the same end the one that came later counts: a number comes
-/// again after a restart where there is no changelog.
+/// Sorts rows from arrival order into suffix order. The later of two equal suffixes wins: without a changelog, sequence
+/// numbers repeat after a restart.
 fn in_order(found: &mut FoundRows<'_>) {
     if found.len() < 2 || found.is_sorted_by(|(a, _), (b, _)| a < b) {
         return;

@@ -1,36 +1,35 @@
-//! A run: rows that came one after another, from the first one's arrival until they leave the store together.
+//! A run: consecutively written rows that are evicted and expired together.
 use super::arrivals::Arrivals;
 use super::left::Left;
 use super::log::{self, Row};
 
-/// What the next commit does with a run.
+/// The action that the next commit takes on a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Next {
     /// It stays where it is.
     #[default]
     Stay,
-    /// Only the log has it from then on.
+    /// It is evicted and remains only in the log.
     LeaveMemory,
-    /// Its rows get places of their own in the database.
+    /// Its rows are written to the database under their own keys.
     File,
-    /// Nobody can read its rows any more.
+    /// All its rows have expired.
     Expire,
 }
 
 pub(super) struct Run {
     pub(super) number: u64,
-    /// `None`: only the log has them.
+    /// `None` if the rows are only in the log.
     pub(super) rows: Option<Arrivals>,
-    /// Its rows have places of their own in the database already: they are here to be found faster.
+    /// Whether the run only caches rows that are already stored under their own keys.
     pub(super) is_copy: bool,
-    /// Somebody has looked for one of its rows when they had left memory.
+    /// Whether one of its rows was read after eviction.
     pub(super) is_wanted: bool,
     pub(super) next: Next,
-    /// How many rows it has.
     count: u64,
     /// The earliest and the latest time of its rows, in milliseconds.
     times: Option<(i64, i64)>,
-    /// How many pieces the log has of it, and how many bytes these are.
+    /// The number and total size of its pieces in the log.
     pieces: u32,
     logged: usize,
 }
@@ -63,7 +62,7 @@ impl Run {
         }
     }
 
-    /// Takes a piece that the log has of it; `None`: it is malformed.
+    /// Adds a piece read from the log. Returns `None` if it is malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
         log::each_row(piece, &mut |row| self.push(&row))?;
         self.pieces += 1;
@@ -71,7 +70,7 @@ impl Run {
         Some(())
     }
 
-    /// Whether it has rows at some of these times.
+    /// Returns whether its times overlap this range.
     pub(super) fn overlaps(&self, from: i64, to: i64) -> bool {
         self.times.is_some_and(|(first, last)| first <= to && from <= last)
     }
@@ -81,7 +80,7 @@ impl Run {
         self.times.is_none_or(|(_, last)| last < time)
     }
 
-    /// The rows that the log does not have yet.
+    /// Returns the rows that are not in the log yet.
     fn unlogged(&self) -> &[u8] {
         let rows = self.rows.as_ref().filter(|_| !self.is_copy);
         rows.and_then(|rows| rows.as_bytes().get(self.logged..))
@@ -92,26 +91,25 @@ impl Run {
         !self.unlogged().is_empty()
     }
 
-    /// Lends what is to be added to the log, if there is anything.
+    /// Passes the unlogged rows, if any, to `put` as one piece.
     pub(super) fn log(&self, put: &mut dyn FnMut(&[u8], &[u8])) {
         if self.is_dirty() {
             put(&log::key(self.number, self.pieces), self.unlogged());
         }
     }
 
-    /// The log has all of it.
     pub(super) fn mark_logged(&mut self) {
         let added = self.unlogged().len();
         self.pieces += u32::from(added > 0);
         self.logged += added;
     }
 
-    /// Lends the keys of what the log has of it.
+    /// Passes the key of each logged piece to `f`.
     pub(super) fn each_piece(&self, f: &mut dyn FnMut(&[u8])) {
         (0..self.pieces).for_each(|piece| f(&log::key(self.number, piece)));
     }
 
-    /// Its rows leave memory.
+    /// Evicts the rows from memory.
     pub(super) fn leave(&mut self, left: &mut Left) {
         if let Some(rows) = self.rows.take() {
             rows.hashes().for_each(|(hash, at)| left.add(hash, at));
@@ -121,13 +119,13 @@ impl Run {
         }
     }
 
-    /// How many more rows there are than pieces in the log, which the database counts as one row each.
+    /// Returns the row count minus the number of pieces, each of which the database counts as one row.
     pub(super) fn uncounted(&self) -> u64 {
         let logged = if self.is_copy { 0 } else { self.count };
         logged.saturating_sub(self.pieces.into())
     }
 
-    /// Memory that its rows take.
+    /// Returns the memory usage in bytes.
     pub(super) fn memory(&self) -> usize {
         self.rows.as_ref().map_or(0, Arrivals::memory)
     }

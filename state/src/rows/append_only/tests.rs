@@ -1,4 +1,4 @@
-//! The same changes to rows in memory and to a map that has all of them.
+//! Compares an append-only store with a sorted map.
 use std::collections::BTreeMap;
 
 use super::committing::MAX_WAITING;
@@ -9,7 +9,7 @@ use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
 use crate::{StoreBackend, StoreKind, StoreSpec};
 
-/// Rows that are committed now and then, beside all there should be.
+/// A store and its model.
 struct Both {
     rows: Appended,
     database: Counting,
@@ -119,10 +119,10 @@ impl Both {
         }
     }
 
-    /// Of rows between two keys; `None`: of all.
+    /// Checks a scan between two keys, or a full scan for `None`.
     fn check_scan(&mut self, reverse: bool, between: Option<[Vec<u8>; 2]>) {
         let [mut lo, mut hi] = between.map_or([Bound::Unbounded, Bound::Unbounded], |keys| keys.map(Bound::Included));
-        // What has expired may be seen until it has gone.
+        // Expired rows may be visible until they are deleted.
         let readable_from = self.readable_from();
         let expected = self.model.range((lo.clone(), hi.clone()));
         let expected = expected.filter(|(row, _)| time_of(row) >= readable_from);
@@ -147,13 +147,13 @@ impl Both {
         assert!(found == expected);
     }
 
-    /// The instance starts anew.
+    /// Simulates a restart.
     fn open(&mut self) {
         self.discard();
         self.rows = Appended::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();
     }
 
-    /// How many pages of the database are read while somebody looks for rows of a key, and how many rows there are.
+    /// Reads a key, and returns the number of database pages read and of rows found.
     fn look(&mut self, key: &str, from: i64, to: i64) -> (usize, usize) {
         let before = self.database.pages.get();
         let times = (Suffix::from_time(from), Suffix::to_time(to));
@@ -174,7 +174,7 @@ impl Both {
         }
     }
 
-    /// A row that is there, or not far from one.
+    /// Returns the key of an existing row, or one close to it.
     fn some_row(&self, dice: &mut Dice) -> Vec<u8> {
         let rows = self.model.len().max(1) as u64;
         let row = self.model.keys().nth(usize::try_from(dice.below(rows)).unwrap());
@@ -198,7 +198,7 @@ fn end(time: i64, number: u32) -> Vec<u8> {
     [&time.to_be_bytes()[..], &number.to_be_bytes()].concat()
 }
 
-/// Numbers in an order without order.
+/// A deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -211,8 +211,7 @@ impl Dice {
     }
 }
 
-/// Keys between whose rows others lie, one that looks like the times of others, and one that is too long to lie inside of what
-/// holds it.
+/// Keys whose rows interleave, one that looks like a timestamp, and one too long to be stored inline.
 const KEYS: [&str; 8] = [
     "a",
     "ab",
@@ -249,7 +248,7 @@ fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {
                 both.check_scan(dice.below(2) == 0, Some(rows));
             }
             3..=8 => both.check_key(key, time, time + 30, dice.below(2) == 0),
-            // Numbers of a changelog do not come again.
+            // Sequence numbers repeat only without a changelog.
             9 if !spec.logging => both.put(key, time, 7, "number seven, which comes again"),
             _ => both.put(key, time, 10 + step, &step.to_string().repeat(dice.below(12) as usize)),
         }
@@ -270,7 +269,7 @@ fn reads_have_the_rows_of_a_sorted_map_whatever_was_committed_dropped_and_forgot
         (6, 40_000, 100_000),
     ] {
         let both = check(&spec(interval_ms, true), seed, budget);
-        // Where segments are short, the database also has rows that have expired.
+        // With short segments, the database also holds expired rows.
         assert!(interval_ms < 100_000 || both.written().len() < both.model.len() * 9 / 10);
     }
     for (seed, budget) in [(7, 0), (8, 2_000)] {
@@ -282,7 +281,7 @@ fn reads_have_the_rows_of_a_sorted_map_whatever_was_committed_dropped_and_forgot
     }
 }
 
-/// Rows of 100 bytes, one in a millisecond, and a commit after every 50.
+/// Writes one 100-byte row per millisecond, and commits every 50 rows.
 fn fill(both: &mut Both, from: i64, to: i64) {
     for time in from..to {
         both.put(&format!("key {}", time % 500), time, time as u32, &"v".repeat(100));
@@ -294,13 +293,13 @@ fn fill(both: &mut Both, from: i64, to: i64) {
 
 #[test]
 fn rows_that_expire_soon_never_get_places_in_the_database() {
-    // Room for more rows than can be read at a time.
+    // The budget exceeds the rows that are readable at any time.
     let mut both = Both::new(&spec(100, true), 1 << 20);
     fill(&mut both, 0, 5_000);
     let written = both.written();
     assert!(written.iter().all(|(key, _)| log::numbers(key).is_some()));
     let bytes: usize = written.iter().map(|(_, piece)| piece.len()).sum();
-    // Those of 300 ms, and what goes with them.
+    // 300 ms of rows, plus overhead.
     assert!((300 * 100..2_000 * 200).contains(&bytes), "{bytes}");
     assert_eq!(both.look("key 499", 4_900, 4_999), (0, 1));
     assert_eq!(both.look("key 400", 4_901, 4_999), (0, 0));

@@ -1,9 +1,8 @@
-//! Which windows or sessions, of whatever key, have a time in a range? Rows lie by their keys, so whoever emits windows when
-//! they close would read whole segments each time for the few that have closed since.
+//! A time index over the windows or sessions of all keys. Rows are sorted by key, so without it emit-on-close would
+//! scan whole segments for the few windows that have just closed.
 //!
-//! The index knows the rows of a segment from the first read of that segment on: that read scans it, every write keeps it up
-//! to date. It looks ahead only: what is before the last range that was asked for is forgotten, so that it holds the
-//! windows that are still open.
+//! The first read of a segment scans and indexes it, and writes keep the index current. Entries before the last
+//! requested range are dropped, so the index holds only open windows.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -16,26 +15,26 @@ use crate::format::small_bytes::Key;
 
 const SEGMENT_BYTES: usize = 8;
 const TIME_BYTES: usize = 8;
-/// What a row takes in a tree.
+/// The memory used by one index entry.
 const ROW_BYTES: usize = size_of::<Key>() * 3 / 2;
-/// Rows that are read at once.
+/// The number of rows per database read.
 const PAGE_ROWS: usize = 1_024;
 
 #[derive(Default)]
 struct Segment {
-    /// All rows from this time on are known.
+    /// The index is complete from this time onwards.
     from: i64,
-    /// Time, key, and what is behind the time in the row's key.
+    /// Entries of time, key and the rest of the row key's suffix.
     rows: BTreeSet<Key>,
 }
 
-/// Rows by their times, of the segments that were asked for.
+/// The time index of the segments that have been read.
 #[derive(Default)]
 pub(super) struct ByTime {
     segments: BTreeMap<i64, Segment>,
 }
 
-/// Segment and entry of a row.
+/// Returns the segment and index entry of a row.
 fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<[u8; 64]>)> {
     let (segment, rest) = key.split_first_chunk::<SEGMENT_BYTES>()?;
     let (record_key, suffix) = rest.split_at_checked(rest.len().checked_sub(suffix_bytes)?)?;
@@ -47,7 +46,7 @@ fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<[u8; 64]>)> {
 }
 
 impl ByTime {
-    /// A row has come into being or has gone.
+    /// Records that a row was inserted or deleted.
     pub(super) fn changed(&mut self, key: &[u8], suffix_bytes: usize, present: bool) {
         if self.segments.is_empty() {
             return;
@@ -78,7 +77,7 @@ impl ByTime {
 }
 
 impl Table {
-    /// Adds the rows of a segment whose time is in a range, in order of time. Nobody is going to ask for earlier ones.
+    /// Appends a segment's rows in a time range, in time order. Earlier rows are not requested again.
     pub(crate) fn rows_by_time(
         &mut self,
         database: &dyn Database,
@@ -126,7 +125,7 @@ impl Table {
         Ok(())
     }
 
-    /// Reads the keys of a segment unless they are known.
+    /// Indexes a segment unless it is already indexed.
     fn know_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
         if self
             .by_time

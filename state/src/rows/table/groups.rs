@@ -1,9 +1,9 @@
-//! Of which keys are all windows or sessions in memory? A read of them then needs no scan of the database.
+//! Tracks the keys whose windows or sessions are all in memory, so that reading them needs no database scan.
 //!
-//! A row key ends with the times of its window or session; what is before them (segment and key) is the group. A group is
-//! learned by the first read and kept up to date by every write. It is known from some time on: what is older may have left
-//! memory. All its rows are in the overlay, so a row that leaves takes the times up to its own with it. From the first read of
-//! any group on, groups that were not read yet list their dirty rows, so that learning one needs no order of all dirty rows.
+//! A row key consists of a *group* (segment and record key) and the times of its window or session. A group is loaded
+//! by its first read and updated by every write. It is complete only from some time onwards: its rows are in the
+//! overlay, so evicting one moves that bound past it. Once any group has been read, unread groups also list their dirty
+//! rows, so that loading one does not require sorting all dirty rows.
 use std::ops::Bound;
 
 use smallvec::{SmallVec, smallvec};
@@ -19,23 +19,23 @@ use crate::rows::keyed::Keyed;
 /// Times of one group, both ends inclusive.
 pub(crate) type Times = (Suffix, Suffix);
 
-/// Takes both times of a row, value and timestamp; false: no more of them.
+/// Receives a row's two times, value and timestamp. Returns `false` to stop.
 pub(crate) type LendRow<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
-/// Groups with more rows than that in the database are scanned each time.
+/// A group with more database rows than this is scanned on every read.
 const MAX_ROWS: usize = 1_024;
-/// What a group takes beside its rows.
+/// The memory used by a group, excluding its rows.
 const GROUP_BYTES: usize = size_of::<(Key, Group)>() + 12;
 
 /// A row of a group.
 #[derive(Clone, Copy)]
 struct Member {
     suffix: Suffix,
-    /// Where it was in the overlay when it was looked for last.
+    /// Its overlay position at the last lookup.
     position: u32,
 }
 
-/// Where no row is.
+/// The position of no row.
 const NOWHERE: u32 = u32::MAX;
 
 impl Member {
@@ -49,18 +49,18 @@ impl Member {
     }
 }
 
-/// What is known of a row before it is looked for.
+/// Hints for a row lookup.
 pub(super) struct Seen {
-    /// Where it was.
+    /// The last known position.
     pub(super) position: u32,
-    /// The database has no such row, if it is not in the overlay either.
+    /// Whether a row that is absent from the overlay is absent from the database too.
     pub(super) is_lacking: bool,
 }
 
 struct Group {
-    /// All rows from here on are known.
+    /// The group is complete from this suffix onwards.
     from: Suffix,
-    /// In order; those before `from` are dirty rows and leftovers. Few in most groups.
+    /// Sorted, and usually few. Entries before `from` are dirty or stale rows.
     rows: SmallVec<[Member; 2]>,
     /// Read since the last sweep.
     used: bool,
@@ -69,14 +69,13 @@ struct Group {
 /// The groups of a table.
 #[derive(Default)]
 pub(super) struct Groups {
-    /// Bytes of a row key behind its group; 0: there are no groups.
+    /// The suffix length of row keys, or 0 if the store has no windows or sessions.
     suffix_bytes: usize,
     known: Keyed<Group>,
     rows: usize,
-    /// Whether each row that the database does not have is in its group. Where nobody reads groups it would cost for
-    /// nothing.
+    /// Whether every row missing from the database is listed in its group. Off until a group is read, to save the cost.
     complete: bool,
-    /// The database has no rows of groups from here on; `None`: it may have any.
+    /// The database has no groups from this prefix onwards. `None` if it may have any.
     new_from: Option<[u8; 8]>,
 }
 
@@ -88,7 +87,7 @@ impl Groups {
         }
     }
 
-    /// The database has no rows of groups that begin with `prefix`, or behind it.
+    /// Records that the database has no groups from `prefix` onwards.
     pub(super) fn set_new_from(&mut self, prefix: Option<[u8; 8]>) {
         self.new_from = prefix;
     }
@@ -97,12 +96,12 @@ impl Groups {
         self.new_from.is_some_and(|from| *group >= from[..])
     }
 
-    /// Bytes of a row key behind its group; 0: rows are neither windows nor sessions.
+    /// The suffix length of row keys, or 0 if the store has no windows or sessions.
     pub(super) fn suffix_bytes(&self) -> usize {
         self.suffix_bytes
     }
 
-    /// What is known of a row.
+    /// Returns the lookup hints for a row.
     pub(super) fn seen(&self, key: &[u8]) -> Seen {
         let known = || {
             let (group, suffix) = split(key, self.suffix_bytes)?;
@@ -122,7 +121,7 @@ impl Groups {
         }
     }
 
-    /// A row has come into being at this position of the overlay, or has gone.
+    /// Records that a row was inserted at this overlay position, or deleted.
     pub(super) fn changed(&mut self, key: &[u8], position: Option<usize>) {
         if !self.complete {
             return;
@@ -158,7 +157,7 @@ impl Groups {
         }
     }
 
-    /// A row leaves memory.
+    /// Records that a row was evicted.
     pub(super) fn left(&mut self, key: &[u8]) {
         if self.known.is_empty() {
             return;
@@ -171,8 +170,8 @@ impl Groups {
         }
     }
 
-    /// Rows have left, and the database has all: groups that were not read since the last time go too, and those below
-    /// `expired`.
+    /// After an eviction, when all rows are committed, drops the groups below `expired` and those not read since the
+    /// last sweep.
     pub(super) fn sweep(&mut self, expired: &[u8]) {
         let mut rows = 0;
         self.known.retain(|key, group| {
@@ -197,7 +196,7 @@ impl Groups {
         self.known.len() * GROUP_BYTES + self.rows * size_of::<Member>()
     }
 
-    /// Rows of these times, if the group is known.
+    /// Returns the rows in a time range, if the group is loaded.
     fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<[Member; 4]>> {
         let group = self.known.get_mut(group).filter(|group| group.from <= *lo)?;
         group.used = true;
@@ -213,8 +212,8 @@ impl Groups {
 }
 
 impl Table {
-    /// The rows of a group (what row keys begin with) at these times; nothing may be put behind `end`. `None`: there are
-    /// too many to be kept in memory, they have to be scanned.
+    /// Returns the rows of a group (a row key prefix) in a time range. Nothing may be put after `end`. Returns `None`
+    /// if there are too many to cache, and the caller must scan.
     pub(crate) fn of_group(
         &mut self,
         database: &dyn Database,
@@ -234,8 +233,8 @@ impl Table {
         Ok(all.then_some(found))
     }
 
-    /// Lends the times, the values and the timestamps of the same rows to `f`, as long as it returns true. False: they have to
-    /// be scanned, and `f` may have heard of some of them.
+    /// Passes the times, values and timestamps of the same rows to `f` while it returns `true`. Returns `false` if the
+    /// caller must scan; `f` may already have received some rows.
     pub(crate) fn lend_group(
         &mut self,
         database: &dyn Database,
@@ -262,7 +261,7 @@ impl Table {
         reverse: bool,
         f: &mut dyn FnMut(&[u8], Suffix, &Slot) -> bool,
     ) -> Result<bool> {
-        // What lingers is not in the overlay.
+        // Lingering rows are not in the overlay.
         if self.groups.suffix_bytes == 0 || !self.lingering.is_empty() {
             return Ok(false);
         }
@@ -297,7 +296,7 @@ impl Table {
         Ok(true)
     }
 
-    /// Rows have moved since they were looked for.
+    /// Refreshes the positions of rows that have moved since their last lookup.
     fn find_members(&mut self, group: &[u8]) {
         let suffix_bytes = self.groups.suffix_bytes;
         let Some(known) = self.groups.known.get_mut(group) else {
@@ -310,7 +309,7 @@ impl Table {
         }
     }
 
-    /// Reads a group into the overlay. False: it has too many rows.
+    /// Loads a group into the overlay. Returns `false` if it has too many rows.
     fn learn(&mut self, database: &dyn Database, group: &[u8], (from, end): Times) -> Result<bool> {
         let suffix_bytes = self.groups.suffix_bytes;
         let row_key = |suffix| row_key(group, suffix_bytes, suffix);
@@ -331,11 +330,11 @@ impl Table {
         let known = self.groups.known.get_mut(group);
         let mut rows = known.map(|known| std::mem::take(&mut known.rows)).unwrap_or_default();
         self.groups.rows = self.groups.rows.saturating_sub(rows.len());
-        // What has left memory comes from the database.
+        // Evicted rows are read from the database.
         rows.retain(|row| {
             row.suffix < from || self.slot(&row_key(row.suffix)).is_some_and(|slot| slot.value.is_some())
         });
-        // Rows of longer keys may lie between.
+        // Rows of longer keys may be interleaved.
         for (key, row) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
             let Some((_, suffix)) = split(key, suffix_bytes) else {
                 continue;
@@ -358,7 +357,7 @@ impl Table {
         Ok(true)
     }
 
-    /// From the first read of a group on, groups list the rows that the database does not have.
+    /// Starts to list the uncommitted rows in their groups, on the first read of any group.
     fn list_dirty_rows(&mut self) {
         if self.groups.complete {
             return;

@@ -1,9 +1,7 @@
-//! Which rows that have left their store are still seen? Those that the record cache holds, as in Kafka Streams: its cache
-//! knows nothing of retention, nor of what an LRU store forgets, so a row that was used through it is found until the
-//! cache has no room for it.
+//! Rows that were removed from their store but are still visible through the record cache. As in Kafka Streams, the
+//! cache ignores retention and LRU eviction, so a cached row is found until the cache itself evicts it.
 //!
-//! The overlay holds such rows while they live; here they are when their segment has expired, or they were least recently
-//! used.
+//! Such rows move here from the overlay when their segment expires or an LRU store evicts them.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -11,18 +9,17 @@ use crate::database::{KeyRange, RawRow, add_newer};
 
 use super::overlay::row_bytes;
 
-/// Rows that have gone, as the database would have them.
+/// Removed rows, in database format.
 #[derive(Default)]
 pub(super) struct Lingering {
     rows: BTreeMap<Box<[u8]>, Box<[u8]>>,
     bytes: usize,
-    /// No row has a higher segment: those that are alive, which almost every look-up is for, are not looked up.
+    /// The highest segment of any row. Skips the lookup for live segments, which almost all reads are for.
     last_segment: [u8; 8],
 }
 
 impl Lingering {
-    /// Keeps a row; those with the lowest keys, the oldest where keys begin with a segment, leave if there are more than
-    /// `budget_bytes`.
+    /// Adds a row. Above `budget_bytes`, evicts the lowest keys, which in segmented stores are the oldest.
     pub(super) fn add(&mut self, key: &[u8], row: Box<[u8]>, budget_bytes: usize) {
         if let Some(segment) = key.first_chunk::<8>() {
             self.last_segment = self.last_segment.max(*segment);
@@ -64,8 +61,8 @@ impl Lingering {
         self.rows.is_empty()
     }
 
-    /// Adds what is here to a page of the database; the range is sound. Until a commit the database still has rows of
-    /// segments that have gone.
+    /// Merges these rows into a database page of a valid range. The database keeps expired segments until the next
+    /// commit.
     pub(super) fn join(&self, page: &mut Vec<RawRow>, range: KeyRange<'_>, reverse: bool, max_rows: usize) {
         if self.is_empty() {
             return;

@@ -1,8 +1,8 @@
-//! One store's rows: the overlay of what was written since the last commit, over what the database holds.
+//! The rows of one store: an overlay of uncommitted writes on top of the database.
 //!
-//! After a commit the rows stay in the overlay as clean ones, within a budget, so that a hot key costs a hash look-up
-//! and not a database read. A clean row is what the database has, so scans merge the database with the dirty rows
-//! only; these are put in order by the first scan after a commit.
+//! Committed rows stay in the overlay as clean rows, within a budget, so that a hot key costs a hash lookup instead of
+//! a database read. Clean rows equal the database's, so scans merge only the dirty rows, which the first scan after a
+//! commit sorts.
 mod by_time;
 mod groups;
 mod lingering;
@@ -57,14 +57,14 @@ pub(crate) struct Table {
     overlay: Overlay,
     /// Positions of the dirty rows.
     dirty: Vec<usize>,
-    /// From the first scan since the last commit on.
+    /// Built by the first scan after a commit.
     ordered: Option<Ordered>,
     waiting: WaitingList,
     lingering: Lingering,
     groups: Groups,
     by_time: ByTime,
     prefetched: Prefetched,
-    /// False: a cached update needs the previous value only if it is a deletion.
+    /// If `false`, a cached update needs the previous value only for a deletion.
     pub(crate) keeps_old_values: bool,
     dirty_bytes: usize,
     bytes: usize,
@@ -72,7 +72,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// `suffix_bytes`: what row keys have behind the key of a record, of which ranges are read; 0: nothing.
+    /// `suffix_bytes` is the length of a row key after the record key in stores that are read by time range, otherwise
+    /// 0.
     pub(crate) fn new(family: usize, timestamped: bool, suffix_bytes: usize, clean_budget_bytes: usize) -> Self {
         Self {
             family,
@@ -92,12 +93,12 @@ impl Table {
         }
     }
 
-    /// That a key has no row is worth knowing, but not that a session or window has gone.
+    /// Caching the absence of a key pays off, but caching that of a window or session does not.
     fn forgets_what_has_gone(&self) -> bool {
         self.groups.suffix_bytes() > 0
     }
 
-    /// The keys of the next rows have these hashes: whatever memory they need is asked for at once.
+    /// Prefetches the memory of the rows with these key hashes.
     pub(crate) fn expect(&mut self, hashes: impl Iterator<Item = u64>) {
         let waiting = &self.waiting;
         let rows = self.overlay.expect(hashes);
@@ -105,7 +106,7 @@ impl Table {
         std::hint::black_box(turns.fold(0, u64::wrapping_add));
     }
 
-    /// Copies the value into `out` (cleared first) and gives the timestamp, -1 in plain stores.
+    /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
         match self.held(key, out) {
             Ok(found) => Ok(found),
@@ -113,13 +114,14 @@ impl Table {
         }
     }
 
-    /// [`get`](Self::get) where memory knows the row, or that there is none; else the hash for [`fetch`](Self::fetch).
+    /// Like [`get`](Self::get) if the row or its absence is cached. Otherwise returns the hash for
+    /// [`fetch`](Self::fetch).
     pub(crate) fn held(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
         let position = self.overlay.look_up(key)?;
         Ok(self.copy(position, out).or_else(|| self.copy_lingering(key, out)))
     }
 
-    /// [`get`](Self::get) of a row that is not in memory.
+    /// Like [`get`](Self::get), for a row that is not in memory.
     pub(crate) fn fetch(
         &mut self,
         database: &dyn Database,
@@ -136,14 +138,15 @@ impl Table {
         Ok(found)
     }
 
-    /// [`held`](Self::held) for the time by which a row is indexed.
+    /// Like [`held`](Self::held), for the time by which a row is indexed.
     #[inline]
     pub(crate) fn held_time(&self, key: &[u8]) -> std::result::Result<Option<u64>, u64> {
         let row = self.overlay.slot(self.overlay.look_up(key)?);
         Ok(row.and_then(|(_, slot)| Some(row_time(self.timestamped, slot.value()?, slot.timestamp))))
     }
 
-    /// The same for a row that is not in memory. A write usually follows, so dirty rows do not count against the budget.
+    /// Reads the indexed time of a row that is not in memory. A write usually follows, so dirty rows do not count
+    /// against the budget.
     pub(crate) fn fetch_time(&mut self, database: &dyn Database, (key, hash): (&[u8], u64)) -> Result<Option<u64>> {
         let mut value = Vec::new();
         let found = self.read(database, key, &mut value)?;
@@ -175,7 +178,7 @@ impl Table {
         Some(self.split_timestamp(out))
     }
 
-    /// `unstored`: the database is known to have no such row.
+    /// `unstored` means that the database is known to have no such row.
     fn insert_clean(&mut self, (key, hash): (&[u8], u64), found: Option<(&[u8], i64)>, unstored: bool) -> usize {
         let value = found.map(|(value, _)| value);
         self.bytes += row_bytes(key, value);
@@ -192,7 +195,7 @@ impl Table {
         Ok(found.then(|| self.split_timestamp(out)))
     }
 
-    /// Takes the timestamp off a row as the database has it.
+    /// Splits the timestamp from a row in database format.
     fn split_timestamp(&self, row: &mut Vec<u8>) -> i64 {
         if !self.timestamped {
             return -1;
@@ -206,7 +209,7 @@ impl Table {
         let seen = self.groups.seen(key);
         let position = match self.overlay.look_near(seen.position, key) {
             Ok(position) => position,
-            // What the row was does not matter: it is written at once.
+            // The previous value does not matter, because it is overwritten immediately.
             Err(hash) => self.insert_clean((key, hash), None, seen.is_lacking),
         };
         self.write_row(position, value, timestamp);
@@ -215,7 +218,7 @@ impl Table {
         }
     }
 
-    /// As `put`, for a row that nobody is going to ask for soon: it leaves memory with the commit.
+    /// Like `put`, for a row that will not be read soon. The next commit evicts it.
     pub(crate) fn put_away(&mut self, key: &[u8], value: &[u8]) {
         self.put(key, Some(value), -1);
         let position = self.overlay.position(key);
@@ -226,8 +229,8 @@ impl Table {
         }
     }
 
-    /// A row was deleted. If the database never had it, there is nothing to delete: a session that grows with each record
-    /// would leave all its former ends behind.
+    /// Cancels the write of a deleted row that never reached the database. Otherwise a growing session would leave a
+    /// tombstone for each previous end.
     fn undo(&mut self, position: usize) {
         let forgets = self.forgets_what_has_gone();
         let Some((key, slot)) = self.overlay.slot_mut(position) else {
@@ -247,8 +250,9 @@ impl Table {
         }
     }
 
-    /// What [`put_waiting`](Self::put_waiting) comes to where an update waits already and the new value is as long, as that of a
-    /// counter: nothing else changes. False: it is to be called. With `only_later`, the row must have a timestamp, and no higher one.
+    /// The fast path of [`put_waiting`](Self::put_waiting) for a row that already has a cached update of the same
+    /// length, such as a counter. Returns `false` if it does not apply. With `only_later`, the row must have a
+    /// timestamp that is not higher than the new one.
     pub(crate) fn renew(
         &mut self,
         key: &[u8],
@@ -277,7 +281,7 @@ impl Table {
         false
     }
 
-    /// As `put`, and the update waits in the record cache with the value the row had before.
+    /// Like `put`, and adds the update to the record cache with the row's previous value.
     pub(crate) fn put_waiting(
         &mut self,
         database: &dyn Database,
@@ -363,12 +367,12 @@ impl Table {
         self.write_row(update.row, Some(value), timestamp);
     }
 
-    /// Positions of the updates that wait, in the order of the last update of each row.
+    /// Returns the positions of the cached updates, least recently updated first.
     pub(crate) fn waiting_order(&self) -> Vec<u32> {
         self.waiting.order()
     }
 
-    /// This update waits no longer.
+    /// Removes an update from the record cache.
     pub(crate) fn take_waiting(&mut self, position: u32) -> Option<Waiting> {
         let update = self.waiting.take(position)?;
         if let Some((_, slot)) = self.overlay.slot_mut(update.row) {
@@ -382,19 +386,20 @@ impl Table {
         self.overlay.slot(position).map(|(_, slot)| slot)
     }
 
-    /// Whether Kafka Streams' record cache would hold the row: it does from its first use through the cache on.
+    /// Returns whether Kafka Streams' record cache would hold the row, which it does after the first access through the
+    /// cache.
     pub(crate) fn is_cached(&self, key: &[u8]) -> bool {
         self.slot(key).is_some_and(|slot| slot.cached) || self.lingering.get(key).is_some()
     }
 
-    /// A row has left the record cache too late for its store: only the cache still has it.
+    /// Handles a row that had expired when the record cache flushed it. It stays visible only through the cache.
     pub(crate) fn expire(&mut self, key: &[u8], budget_bytes: usize) {
         let row = self.slot(key).and_then(|slot| slot.row(self.timestamped));
         if let Some(row) = row {
             self.lingering.add(key, row, budget_bytes);
         }
         self.put(key, None, -1);
-        // There is nothing to write, and nothing that hides what lingers.
+        // Nothing needs writing, and no deletion may hide the lingering row.
         let Some((key, slot)) = self.overlay.position(key).and_then(|at| self.overlay.slot_mut(at)) else {
             return;
         };
@@ -409,13 +414,13 @@ impl Table {
         }
     }
 
-    /// Segments that have gone and of which the record cache still has rows.
+    /// Returns the expired segments that still have rows in the record cache.
     pub(crate) fn lingering_segments(&self) -> Vec<i64> {
         self.lingering.prefixes().into_iter().map(i64::from_be_bytes).collect()
     }
 
-    /// The store forgets the row, the record cache does not: an update that waits stays, and has no value before it; what
-    /// the cache holds is still found.
+    /// Deletes a row from the store but not from the record cache. A cached update stays and loses its old value, and a
+    /// cached row remains visible.
     pub(crate) fn delete_beneath_cache(&mut self, key: &[u8], budget_bytes: usize) {
         let slot = self.slot(key);
         if let Some(waits_at) = slot.and_then(Slot::waits_at) {
@@ -429,7 +434,7 @@ impl Table {
         self.put(key, None, -1);
     }
 
-    /// A row was read through the record cache, which holds it from now on. False: it did before.
+    /// Marks a row as read through the record cache. Returns `false` if it was already cached.
     pub(crate) fn enter_cache(&mut self, key: &[u8]) -> bool {
         if self.is_cached(key) {
             return false;
@@ -452,14 +457,14 @@ impl Table {
         self.waiting.bytes()
     }
 
-    /// Copies key and value of an update's row as it is now; its timestamp.
+    /// Copies the current key and value of an update's row and returns its timestamp.
     pub(crate) fn row_of(&mut self, update: &Waiting, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<i64> {
         key.clear();
         key.extend_from_slice(self.overlay.key(update.row));
         self.copy(update.row, value)
     }
 
-    /// At most about `max_rows` rows of a range, in order or in reverse; empty only at the end of the range.
+    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
     pub(crate) fn page(
         &mut self,
         database: &dyn Database,
@@ -494,7 +499,7 @@ impl Table {
         page(range, reverse, max_rows, &sources)
     }
 
-    /// A row that is deleted, but not in the record cache.
+    /// Returns a row that is deleted from the store but still in the record cache.
     fn found_lingering(&self, position: usize) -> Option<Found> {
         let key = self.overlay.key(position);
         Some(self.decode(key, self.lingering.get(key)?))
@@ -509,7 +514,7 @@ impl Table {
         }
     }
 
-    /// Value and timestamp of a row as the database has it.
+    /// Splits a row in database format into value and timestamp.
     fn parts<'r>(&self, row: &'r [u8]) -> (&'r [u8], i64) {
         match row.split_first_chunk::<8>() {
             Some((time, value)) if self.timestamped => (value, i64::from_be_bytes(*time)),
@@ -543,7 +548,7 @@ impl Table {
         }
     }
 
-    /// The database has taken the dirty rows; those below `expired` have gone.
+    /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
     pub(crate) fn committed(&mut self, expired: Option<&[u8]>) {
         let forgets = self.forgets_what_has_gone();
         for position in self.dirty.drain(..) {
@@ -569,13 +574,13 @@ impl Table {
         if self.by_time.bytes() > self.clean_budget_bytes {
             self.by_time.clear();
         }
-        // Updates that wait know the positions of their rows, which must not move.
+        // Cached updates refer to their rows by position, so the rows must not move.
         if self.waiting.is_empty() && (expired.is_some() || too_many) {
             self.sweep(expired.unwrap_or_default());
         }
     }
 
-    /// Second chance, when there are too many: rows that were not used since the last sweep go first, then the oldest.
+    /// Second-chance eviction: rows unused since the last sweep go first, then the oldest.
     fn sweep(&mut self, expired: &[u8]) {
         let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
         // A quarter is left free, so that the next commit need not sweep again.
@@ -608,7 +613,7 @@ impl Table {
         self.bytes = bytes;
     }
 
-    /// Nothing was written since the last commit, and nothing is known about it.
+    /// Discards uncommitted writes and cached rows.
     pub(crate) fn forget(&mut self) {
         self.overlay.clear();
         self.prefetched.clear();
@@ -622,7 +627,7 @@ impl Table {
         self.bytes = 0;
     }
 
-    /// The database has no rows whose keys begin with `prefix`, or with what is behind it; `None`: it may have any.
+    /// Records that the database has no keys from `prefix` onwards. `None` means that it may have any.
     pub(crate) fn set_new_from(&mut self, prefix: Option<[u8; 8]>) {
         self.groups.set_new_from(prefix);
     }
@@ -631,12 +636,12 @@ impl Table {
         !self.dirty.is_empty()
     }
 
-    /// How many bytes of committed rows may stay.
+    /// Sets the memory budget for committed rows.
     pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
         self.clean_budget_bytes = bytes;
     }
 
-    /// What the rows take that were written since the last commit, and what committing them will.
+    /// Returns the memory used by uncommitted rows, including the cost of committing them.
     pub(crate) fn dirty_bytes(&self) -> usize {
         self.dirty_bytes
     }

@@ -1,9 +1,8 @@
-//! Rows in memory: where is the row of this key? One look-up answers it for a read and the write behind it.
+//! The hash table of in-memory rows. One lookup serves both a read and the write that follows it.
 //!
-//! Rows are found by position: a hash table of positions, rows side by side, short keys and values inside them. Whoever
-//! asks for the key that was asked for last is answered by a comparison. Positions hold until `retain` or `clear`; the
-//! place of a row that is taken out goes to the next one that comes, so that sessions, which move with each record, stay
-//! where the processor's cache has them.
+//! The table holds positions in a vector of rows, which store short keys and values inline. Repeating the last lookup
+//! costs only a key comparison. Positions are valid until `retain` or `clear`. The slot of a removed row is reused by
+//! the next insert, so that sessions, whose key changes with each record, stay in the CPU cache.
 use std::cell::Cell;
 
 use hashbrown::HashTable;
@@ -12,38 +11,37 @@ use super::Found;
 use crate::format::keys::{hash_of, is_same, sort_by_keys};
 use crate::format::small_bytes::{Key, Value};
 
-/// What a row costs beside bytes that do not fit into it: the slot, and its share of the hash map and of the lists.
+/// The fixed memory cost of a row: its slot and its share of the hash table and the lists.
 const ROW_BYTES: usize = size_of::<Row>() + 24;
 
 const NOT_WAITING: u32 = u32::MAX;
 
-/// Whether a row is to be written by the next commit.
+/// Whether the next commit must write a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// No: it is what the database has.
+    /// The row equals the database's.
     None,
-    /// Not any more, but its position is still in the list of dirty rows.
+    /// The write was cancelled, but its position is still in the list of dirty rows.
     Undone,
-    /// Yes.
+    /// The row must be written.
     Dirty,
-    /// Yes, and then it need not be in memory any more.
+    /// The row must be written and can then be evicted.
     Leaving,
 }
 
-/// A row.
 #[derive(Debug)]
 pub(super) struct Slot {
-    /// None: deleted, or known not to exist.
+    /// `None` if the row is deleted or known not to exist.
     pub(super) value: Option<Value>,
     pub(super) timestamp: i64,
     pub(super) change: Change,
-    /// The database has no row of this key: one that goes before it was written need not be deleted there.
+    /// The database has no row for this key, so deleting it before a commit needs no tombstone.
     pub(super) unstored: bool,
     /// Used since the last sweep of clean rows.
     pub(super) used: bool,
-    /// Used through the record cache: Kafka Streams' cache would still hold it.
+    /// Accessed through the record cache, so Kafka Streams' cache would still hold it.
     pub(super) cached: bool,
-    /// Position among the updates that wait in the record cache; `NOT_WAITING`: none. A row is as small as it can be.
+    /// The position of its update in the record cache, or `NOT_WAITING`. A sentinel keeps the row small.
     waits_at: u32,
 }
 
@@ -76,7 +74,7 @@ impl Slot {
         self.value.as_deref()
     }
 
-    /// As the database has it.
+    /// Encodes the row in database format.
     pub(super) fn row(&self, timestamped: bool) -> Option<Box<[u8]>> {
         let value = self.value()?;
         Some(if timestamped {
@@ -94,13 +92,13 @@ impl Slot {
     }
 }
 
-/// Bytes of memory that a row takes.
+/// Returns the memory used by a row.
 pub(super) fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     let value = value.map_or(0, <[u8]>::len);
     ROW_BYTES + Key::beside(key.len()) + Value::beside(value)
 }
 
-/// Bytes that committing a row takes on top: once in the batch, once in the memtable, with what either adds.
+/// Returns the extra memory for committing a row: its copies in the batch and the memtable, with their overhead.
 pub(crate) fn commit_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     2 * (key.len() + value.map_or(0, <[u8]>::len)) + 72
 }
@@ -108,11 +106,11 @@ pub(crate) fn commit_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
 #[derive(Debug)]
 struct Row {
     key: Key,
-    /// None: the place is free.
+    /// `None` if the slot is free.
     slot: Option<Slot>,
 }
 
-/// A place without a row.
+/// A free slot.
 #[derive(Debug)]
 struct Free {
     position: u32,
@@ -125,16 +123,16 @@ pub(super) struct Overlay {
     positions: HashTable<u32>,
     rows: Vec<Row>,
     free: Vec<Free>,
-    /// Where the last look-up ended.
+    /// The position found by the last lookup.
     last: Cell<usize>,
     expected: Expected,
 }
 
-/// Where the rows of the next records are.
+/// The prefetched positions of the upcoming records' rows.
 #[derive(Default)]
 struct Expected {
     hashes: Vec<u64>,
-    /// In the order of the records. `NO_ROW`: none is known.
+    /// In record order. `NO_ROW` if none was found.
     positions: Vec<u32>,
     next: Cell<usize>,
 }
@@ -142,7 +140,7 @@ struct Expected {
 const NO_ROW: u32 = u32::MAX;
 
 impl Expected {
-    /// A row was looked up: records in front of that one do not come.
+    /// Advances to the row that was looked up. The records before it were skipped.
     fn skip_to(&self, found: u32) {
         let next = self.next.get();
         let left = self.positions.get(next..).unwrap_or_default();
@@ -161,7 +159,7 @@ impl Overlay {
         self.look_up(key).ok()
     }
 
-    /// The position of the row, or the hash that its key is to be inserted with.
+    /// Returns the position of the row, or the hash to insert its key with.
     pub(super) fn look_up(&self, key: &[u8]) -> Result<usize, u64> {
         let last = self.last.get();
         if self.is_at(last, key) {
@@ -179,7 +177,7 @@ impl Overlay {
         Ok(found as usize)
     }
 
-    /// Whether the row of this key is there.
+    /// Returns whether the row at this position has this key.
     #[inline]
     fn is_at(&self, position: usize, key: &[u8]) -> bool {
         let row = self.rows.get(position);
@@ -197,8 +195,8 @@ impl Overlay {
         Some(position)
     }
 
-    /// Looks up the rows of the next records together, by the hashes of their keys. Every step asks for the memory of all rows before
-    /// the next one needs it, so the processor waits once and not for each. Gives the rows that it found.
+    /// Looks up and returns the rows of upcoming records by their key hashes. Each step prefetches the memory of all
+    /// rows before the next step uses it, so the cache misses overlap.
     pub(super) fn expect(&mut self, hashes: impl Iterator<Item = u64>) -> impl Iterator<Item = &Slot> {
         let Self {
             positions,
@@ -210,7 +208,7 @@ impl Overlay {
         expected.hashes.clear();
         expected.hashes.extend(hashes);
         expected.positions.clear();
-        // Whether it is the row of the key is seen when the record comes.
+        // The key is compared later, when the record is processed.
         let find = |hash: &u64| positions.find(*hash, |_| true).copied().unwrap_or(NO_ROW);
         expected.positions.extend(expected.hashes.iter().map(find));
         let row = |position: &u32| rows.get(*position as usize);
@@ -228,7 +226,7 @@ impl Overlay {
         self.expected.positions.iter().map(|position| *position == NO_ROW)
     }
 
-    /// The same for whoever knows where the row was before rows went the last time.
+    /// Like `look_up`, given the row's position before the last eviction.
     pub(super) fn look_near(&self, guess: u32, key: &[u8]) -> Result<usize, u64> {
         let guess = guess as usize;
         if !self.is_at(guess, key) {
@@ -238,7 +236,7 @@ impl Overlay {
         Ok(guess)
     }
 
-    /// Adds a row; its key must not be there, and has this hash.
+    /// Inserts a row with a new key and its hash.
     pub(super) fn insert(&mut self, (key, hash): (&[u8], u64), mut slot: Slot) -> usize {
         let free = self.free.pop();
         if free.as_ref().is_some_and(|free| free.listed) {
@@ -261,7 +259,6 @@ impl Overlay {
         position as usize
     }
 
-    /// Takes a row out.
     pub(super) fn remove(&mut self, position: usize) {
         let Some(row) = self.rows.get_mut(position) else {
             return;
@@ -275,7 +272,7 @@ impl Overlay {
         }
     }
 
-    /// The list of dirty rows is empty.
+    /// Called after the list of dirty rows was cleared.
     pub(super) fn listed_none(&mut self) {
         self.free.iter_mut().for_each(|free| free.listed = false);
     }
@@ -290,7 +287,7 @@ impl Overlay {
         Some((&row.key, row.slot.as_mut()?))
     }
 
-    /// As a scan gives it; `None`: it is deleted.
+    /// Returns the row as a scan result, or `None` if it is deleted.
     pub(super) fn found(&self, position: usize) -> Option<Found> {
         let (key, slot) = self.slot(position)?;
         Some(Found {
@@ -318,8 +315,8 @@ impl Overlay {
         self.slot(position).map_or(&[], |(key, _)| key)
     }
 
-    /// Keeps the rows that `keep` wants. There will be as many again as there were, so memory goes back only if that was
-    /// few for it.
+    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
+    /// that was mostly unused.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut Slot) -> bool) {
         let before = self.rows.len();
         self.rows
@@ -363,7 +360,7 @@ mod tests {
         assert_eq!(overlay.position(b"c"), Some(2));
         assert_eq!(overlay.position(b"a"), Some(0));
         overlay.retain(|key, _| key != b"a");
-        // The last look-up ended at 0, where "b" is now.
+        // The last lookup found position 0, where "b" is now.
         assert_eq!(overlay.position(b"a"), None);
         assert_eq!(overlay.position(b"b"), Some(0));
         assert_eq!(overlay.key(1), b"c");
@@ -380,12 +377,12 @@ mod tests {
         }
         let found = overlay.expect([3, 99, 5, 1].map(|n| hash_of(&[n])).into_iter());
         assert_eq!(found.map(|slot| slot.timestamp).collect::<Vec<_>>(), [3, 5, 1]);
-        // One comes twice, one that nobody knows does not come, and others come in between.
+        // One key repeats, an unknown one never arrives, and unexpected ones are interleaved.
         for n in [3, 3, 7, 5, 1, 0, 8] {
             assert_eq!(overlay.position(&[n]), Some(usize::from(n)));
         }
         assert_eq!(overlay.position(&[99]), None);
-        // Rows move, and a place is free, behind the back of whoever expects them.
+        // Move rows and free a slot after they were prefetched.
         drop(overlay.expect([8, 2].map(|n| hash_of(&[n])).into_iter()));
         overlay.retain(|key, _| key[0] > 1);
         overlay.remove(0);

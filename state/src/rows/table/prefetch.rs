@@ -44,7 +44,8 @@ impl Table {
         self.overlay.missing().filter(|missing| *missing).nth(1).is_some()
     }
 
-    /// Reads the rows that the last [`expect`](Self::expect) did not find. `keys` lends the same keys in the same order.
+    /// Reads the rows that the last [`expect`](Self::expect) did not find. `keys` must yield the same keys in the same
+    /// order.
     pub(crate) fn prefetch(&mut self, database: &dyn Database, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         let (prefetched, mut missing) = (&mut self.prefetched, self.overlay.missing());
         prefetched.clear();

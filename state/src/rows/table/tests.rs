@@ -1,4 +1,4 @@
-//! What the overlay costs: reads of the database and rows copied.
+//! Tests of the overlay's cost in database reads and copied rows.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
@@ -64,7 +64,7 @@ fn rows_that_were_not_used_go_first() {
     let mut table = Table::new(0, false, 0, budget);
     (0..150).for_each(|n| table.put(&key(n), Some(b"v"), -1));
     commit(&mut table, &mut database);
-    // Ten hot rows, and others that push.
+    // Ten hot rows compete with cold ones.
     for round in 1..20 {
         (0..10).for_each(|n| table.put(&key(n), Some(b"w"), -1));
         (0..30).for_each(|n| table.put(&key(round * 1_000 + n), Some(b"v"), -1));
@@ -127,7 +127,7 @@ fn a_smaller_budget_holds_from_the_next_commit_on() {
     assert!(table.bytes <= 10 * row, "{} bytes", table.bytes);
 }
 
-/// What a batch was told to write.
+/// The writes that a batch received.
 #[derive(Default)]
 struct Written {
     puts: usize,
@@ -237,7 +237,7 @@ fn what_a_commit_will_take_counts_before_it() {
     assert_eq!(table.dirty_bytes(), 0);
 }
 
-/// The times of the rows that are lent to somebody who may have enough before the last.
+/// Returns the times of the rows passed to a callback that may stop early.
 fn lent(
     table: &mut Table,
     database: &Counting,
@@ -257,7 +257,7 @@ fn lent(
     lent
 }
 
-/// Windows of four keys that are put, deleted, committed, evicted and read, beside a map.
+/// Puts, deletes, commits, evicts and reads the windows of four keys.
 #[test]
 fn a_group_gives_the_rows_there_are_however_little_memory_there_is() {
     let row = |group: u8, time: u64| [&[0; 7][..], &[group], &time.to_be_bytes(), &[0; 4]].concat();
@@ -325,7 +325,7 @@ fn a_group_gives_the_rows_there_are_however_little_memory_there_is() {
     }
 }
 
-/// Windows of many keys that come, go and are emitted in the order of time, beside a map.
+/// Writes, deletes and emits the windows of many keys in time order.
 #[test]
 fn rows_by_time_are_those_of_a_scan_and_a_segment_is_scanned_once() {
     let row = |key: u64, time: u64| {

@@ -1,10 +1,10 @@
-//! Updates that wait in the record cache: the record of the newest update of a row, and what the row was before.
+//! Pending updates in the record cache: the context of each row's newest update, and the row's previous value.
 use std::rc::Rc;
 
 use crate::format::small_bytes::Value;
 use crate::{Headers, RecordContext, UpdateContext};
 
-/// An update that leaves the record cache.
+/// An update that is being flushed from the record cache.
 pub(crate) struct Waiting {
     /// Position of its row in the overlay.
     pub(super) row: usize,
@@ -19,7 +19,7 @@ pub(super) enum Old {
     Unread,
 }
 
-/// What an update counts for in the record cache beside its bytes, which decides when the cache is full.
+/// The overhead per update, which counts towards the record cache size.
 pub(super) const UPDATE_BYTES: usize = 128;
 
 impl Waiting {
@@ -31,11 +31,11 @@ impl Waiting {
     }
 }
 
-/// What each update of a row changes. It is as small as it can be, and an update only writes it: any of thousands may be next, and whoever reads
-/// it waits for memory. None lies in two lines of the processor's cache.
+/// The fields that every update of a row overwrites. Access is random, so the struct is small, never straddles two CPU
+/// cache lines, and is not read by an update, which would stall on memory.
 #[repr(align(32))]
 struct Newest {
-    /// Grows with every update: the flush goes by the last update of each row. 0: taken.
+    /// A counter that orders the flush by each row's last update. 0 once the update has been taken.
     turn: u64,
     offset: i64,
     timestamp: i64,
@@ -46,14 +46,14 @@ struct Newest {
 
 #[derive(Default)]
 pub(super) struct WaitingList {
-    /// Positions hold until the last one is taken.
+    /// Positions are valid until the last update is taken.
     newest: Vec<Newest>,
-    /// All about records that have more to them. It ends with the last such one.
+    /// Full contexts of the records that need one. Only as long as the last such position.
     whole: Vec<Option<Box<RecordContext>>>,
-    /// What was there before each of them.
+    /// The previous value for each update.
     old: Vec<Old>,
     partitions: Vec<(Rc<str>, i32)>,
-    /// Which of them the last update came from.
+    /// The index of the last update's partition.
     last_partition: usize,
     waiting: usize,
     turns: u64,
@@ -61,7 +61,7 @@ pub(super) struct WaitingList {
 }
 
 impl WaitingList {
-    /// Adds an update of a row that has none yet; gives its position.
+    /// Adds the first update of a row and returns its position.
     pub(super) fn add(&mut self, row: usize, old: Old, context: &dyn UpdateContext) -> u32 {
         self.waiting += 1;
         let position = self.newest.len();
@@ -93,7 +93,7 @@ impl WaitingList {
         }
     }
 
-    /// Position of the partition, and offset; `None`: there is more to the record.
+    /// Returns the partition index and offset, or `None` if the record needs a full context.
     #[inline]
     fn origin(&mut self, context: &dyn UpdateContext) -> Option<(usize, i64)> {
         if let Some((topic, partition)) = self.partitions.get(self.last_partition)
@@ -118,7 +118,7 @@ impl WaitingList {
         Some((self.last_partition, offset))
     }
 
-    /// The row was updated again.
+    /// Records a further update of the row.
     pub(super) fn renew(&mut self, position: u32, row: usize, context: &dyn UpdateContext) {
         let position = position as usize;
         let newest = self.newest_of(row, position, context);
@@ -127,7 +127,7 @@ impl WaitingList {
         }
     }
 
-    /// How many updates there had been when this one came.
+    /// Returns the sequence number of the update.
     pub(super) fn turn(&self, position: u32) -> Option<u64> {
         self.newest.get(position as usize).map(|newest| newest.turn)
     }
@@ -200,7 +200,7 @@ impl WaitingList {
         self.waiting == 0
     }
 
-    /// Bytes the record cache holds, as Kafka Streams counts: key, value, and what an entry costs.
+    /// Returns the size of the record cache as Kafka Streams counts it: keys, values and entry overhead.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,9 +1,9 @@
-//! Rows of stores through which time passes: keys begin with a time, and most rows go before a commit has written them. So are
-//! records that wait for a partner, or for a table to catch up.
+//! Rows whose keys start with a time and that are mostly deleted before a commit, such as records waiting for a join
+//! match or for a table to catch up.
 //!
-//! Rows lie in the order of their keys, which is that of leaving, and of a row that the database never had nothing
-//! remains when it goes. As in a [`Table`](crate::rows::table::Table), rows stay after a commit, within a budget: the latest
-//! ones, so that the database is asked only for those before them (`stored.rs`).
+//! Rows are kept in key order, which is the order of removal. Deleting a row that never reached the database leaves no
+//! tombstone. As in a [`Table`](crate::rows::table::Table), the latest committed rows stay in memory within a budget,
+//! so that the database is read only for earlier ones (`stored.rs`).
 mod place;
 mod rows;
 mod stored;
@@ -21,7 +21,7 @@ use crate::rows::table::{Found, commit_bytes};
 use crate::{Result, StoreKind};
 
 struct Row {
-    /// None: deleted, and the database has to hear of it.
+    /// `None` is a deletion that must be written to the database.
     value: Option<Value>,
     /// The next commit has to write it.
     dirty: bool,
@@ -29,7 +29,7 @@ struct Row {
     stored: bool,
 }
 
-/// What a row takes, with as much room for others as it may have beside it.
+/// The memory used by a row, including spare capacity.
 const ROW_BYTES: usize = size_of::<(Place, Option<Row>)>() * 3 / 2;
 
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
@@ -40,7 +40,7 @@ fn dirty_row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     row_bytes(key, value) + commit_bytes(key, value)
 }
 
-/// The rows of a store that come and go with time.
+/// The rows of a time-ordered store.
 pub(crate) struct Passing {
     family: usize,
     rows: Rows,
@@ -52,7 +52,7 @@ pub(crate) struct Passing {
 }
 
 impl Passing {
-    /// Whether such a store is one.
+    /// Returns whether stores of this kind are time-ordered.
     pub(crate) fn suits(kind: &StoreKind) -> bool {
         matches!(kind, StoreKind::Raw | StoreKind::RecordBuffer)
     }
@@ -113,7 +113,7 @@ impl Passing {
         self.dirty_bytes += dirty_row_bytes(key, value);
     }
 
-    /// Copies the value into `out` (cleared first); false: there is no such row.
+    /// Replaces `out` with the row's value. Returns whether the row exists.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.stored.learn(database, self.family)?;
         if let Some(row) = self.rows.find(key).and_then(|at| self.rows.get(at, key)) {
@@ -127,7 +127,7 @@ impl Passing {
         database.get(self.family, key, out)
     }
 
-    /// Whether everything from a bound on is in memory.
+    /// Returns whether all rows from a bound onwards are in memory.
     fn has_all_from(&self, lo: Bound<&[u8]>) -> bool {
         match lo {
             Bound::Included(lo) | Bound::Excluded(lo) => self.stored.lacks_from(&Place::of(lo)),
@@ -135,7 +135,7 @@ impl Passing {
         }
     }
 
-    /// At most about `max_rows` rows of a range, in order or in reverse; empty only at the end of the range.
+    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
     pub(crate) fn page(
         &mut self,
         database: &dyn Database,
@@ -165,7 +165,7 @@ impl Passing {
         page(range, reverse, max_rows, &sources)
     }
 
-    /// As `page`, in order, into a list (cleared first). Without an allocation for a row, if all of them are in memory.
+    /// Like `page` in ascending order, replacing the list's contents. Does not allocate per row if all are in memory.
     pub(crate) fn list(
         &mut self,
         database: &dyn Database,
@@ -204,7 +204,7 @@ impl Passing {
         }
     }
 
-    /// The database has taken the dirty rows.
+    /// Called after the database has applied the dirty rows.
     pub(crate) fn committed(&mut self) {
         if self.dirty > 0 {
             let bytes = &mut self.bytes;
@@ -224,7 +224,7 @@ impl Passing {
         }
     }
 
-    /// There are too many rows: the earliest go. They will leave together, and are then read page by page.
+    /// Evicts the earliest rows when over budget. They become due together and are then read page by page.
     fn sweep(&mut self) {
         // A quarter is left free, so that the next commit need not sweep again.
         while self.bytes > self.clean_budget_bytes / 4 * 3 {
@@ -236,7 +236,7 @@ impl Passing {
         }
     }
 
-    /// Nothing was written since the last commit, and nothing is known about it.
+    /// Discards uncommitted writes and cached rows.
     pub(crate) fn forget(&mut self) {
         *self = Self::new(self.family, self.clean_budget_bytes);
     }
@@ -245,12 +245,12 @@ impl Passing {
         self.dirty > 0
     }
 
-    /// How many bytes of committed rows may stay.
+    /// Sets the memory budget for committed rows.
     pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
         self.clean_budget_bytes = bytes;
     }
 
-    /// What the rows take that were written since the last commit, and what committing them will.
+    /// Returns the memory used by uncommitted rows, including the cost of committing them.
     pub(crate) fn dirty_bytes(&self) -> usize {
         self.dirty_bytes
     }

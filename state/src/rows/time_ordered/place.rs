@@ -1,16 +1,16 @@
-//! A key whose order is mostly decided by a comparison of two numbers.
+//! A row key that is usually compared as a single integer.
 use std::cmp::Ordering;
 
 use crate::format::small_bytes::Key;
 
-/// Where a row is among the others: the order is that of its key's bytes.
+/// A row key that sorts like its bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Place {
     start: u128,
     key: Key,
 }
 
-/// The first bytes of a key, filled up with zeros.
+/// The first bytes of a key, zero-padded.
 pub(super) fn start_of(key: &[u8]) -> u128 {
     if let Some(start) = key.first_chunk::<16>() {
         return u128::from_be_bytes(*start);
@@ -32,7 +32,7 @@ impl Place {
         &self.key
     }
 
-    /// With a key and its start.
+    /// Compares with a key and its precomputed start.
     pub(super) fn compare(&self, start: u128, key: &[u8]) -> Ordering {
         self.start.cmp(&start).then_with(|| (*self.key).cmp(key))
     }

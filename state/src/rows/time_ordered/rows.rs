@@ -1,5 +1,5 @@
-//! Rows in the order of their keys. Most keys are behind all others when they come, and before all others when they go: those
-//! that come in order lie side by side, the others in a tree.
+//! A sorted map for rows that are mostly inserted at the back and removed from the front. Rows that arrive in order are
+//! kept in a queue, the others in a tree.
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::Peekable;
@@ -9,7 +9,7 @@ use super::Row;
 use super::place::{Place, start_of};
 use crate::database::KeyRange;
 
-/// Where a row is; holds until a row is taken out.
+/// The location of a row, valid until the next removal.
 #[derive(Clone, Copy)]
 pub(super) enum At {
     InOrder(usize),
@@ -18,13 +18,13 @@ pub(super) enum At {
 
 #[derive(Default)]
 pub(super) struct Rows {
-    /// None: it has gone.
+    /// `None` marks a removed row.
     in_order: VecDeque<(Place, Option<Row>)>,
-    /// How many of them have gone; the first one has not.
+    /// The number of removed entries. The first entry is never one of them.
     gone: usize,
-    /// How many there were at most since the last time that memory could go back.
+    /// The peak length since the queue could last be shrunk.
     most: usize,
-    /// Came when there was a later one.
+    /// Rows that arrived out of order.
     early: BTreeMap<Place, Row>,
 }
 
@@ -68,7 +68,7 @@ impl Rows {
         }
     }
 
-    /// Takes a row of a key that is not there.
+    /// Inserts a row whose key is not present.
     pub(super) fn insert(&mut self, place: Place, row: Row) {
         match self.in_order.back() {
             Some((last, _)) if *last >= place => {
@@ -97,7 +97,7 @@ impl Rows {
         }
     }
 
-    /// The first row is one that is there, and at most half of them have gone.
+    /// Restores the invariant that the first entry is present and at most half are removed.
     fn clean(&mut self) {
         while let Some((_, None)) = self.in_order.front() {
             self.in_order.pop_front();
@@ -123,8 +123,8 @@ impl Rows {
         Some((place, row?))
     }
 
-    /// Keeps the rows that `keep` wants. There will be as many again as there were, so memory goes back only if that was few for
-    /// it.
+    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
+    /// that was mostly unused.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&Place, &mut Row) -> bool) {
         self.in_order
             .retain_mut(|(place, row)| row.as_mut().is_some_and(|row| keep(place, row)));
@@ -136,7 +136,7 @@ impl Rows {
         self.early.retain(|place, row| keep(place, row));
     }
 
-    /// Rows of a sound range.
+    /// Iterates over a valid range.
     pub(super) fn range<'m>(
         &'m self,
         range: KeyRange<'_>,
@@ -162,7 +162,7 @@ impl Rows {
         }
     }
 
-    /// How many rows in order are before a key, or before it and of it.
+    /// Counts the queued rows before a key, optionally including it.
     fn count_before(&self, key: &[u8], or_equal: bool) -> usize {
         let start = start_of(key);
         let is_before = |(place, _): &(Place, _)| match place.compare(start, key) {
@@ -174,7 +174,7 @@ impl Rows {
     }
 }
 
-/// Two iterators in the same direction.
+/// Merges two iterators that are sorted in the same direction.
 struct Merged<A: Iterator, B: Iterator> {
     in_order: Peekable<A>,
     early: Peekable<B>,

@@ -1,4 +1,4 @@
-//! Which rows can the database have that are not in memory? None behind a certain one.
+//! An upper bound on the keys that are in the database but not in memory.
 use super::Place;
 use crate::Result;
 use crate::database::Database;
@@ -6,15 +6,15 @@ use crate::database::Database;
 /// How far the database may have rows that are not in memory.
 #[derive(Default)]
 pub(super) enum Stored {
-    /// It has not been asked yet.
+    /// The database has not been read yet.
     #[default]
     Unknown,
-    /// Up to this one, included; `None`: it has none.
+    /// The inclusive bound, or `None` if there are no such rows.
     UpTo(Option<Place>),
 }
 
 impl Stored {
-    /// Asks the database, unless it is known.
+    /// Reads the bound from the database if it is unknown.
     pub(super) fn learn(&mut self, database: &dyn Database, family: usize) -> Result<()> {
         if matches!(self, Self::Unknown) {
             let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
@@ -24,7 +24,7 @@ impl Stored {
         Ok(())
     }
 
-    /// Whether the database certainly has no row of this place or behind it, except for those in memory.
+    /// Returns whether all rows from this key onwards are known to be in memory.
     pub(super) fn lacks_from(&self, place: &Place) -> bool {
         match self {
             Self::Unknown => false,
@@ -32,7 +32,7 @@ impl Stored {
         }
     }
 
-    /// A row of the database is not in memory any more.
+    /// Records that a committed row was evicted.
     pub(super) fn left(&mut self, place: Place) {
         if self.lacks_from(&place) {
             *self = Self::UpTo(Some(place));

@@ -1,4 +1,4 @@
-//! The same changes to rows in memory and to a map that has all of them; and what the database is asked and told.
+//! Compares time-ordered rows with a map, and checks the database reads and writes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::database::counting::Counting;
 
 const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-/// A time, and something behind it.
+/// A time followed by a suffix.
 fn key(time: u64) -> Vec<u8> {
     [&time.to_be_bytes()[..], b"\x01key"].concat()
 }
@@ -41,7 +41,7 @@ fn rows_that_come_and_go_between_commits_are_not_looked_up_in_the_database_nor_d
     assert_eq!((rows.dirty_bytes(), rows.is_dirty()), (0, false));
     rows.put(&key(500), Some(b"row"));
     commit(&mut rows, &mut database);
-    // What is known of the first row is that there may be one, of a row behind it that there is none but those in memory.
+    // The first row may be in the database. Later rows are known to be in memory or absent.
     for (n, reads, found) in [
         (99, 1, false),
         (100, 2, true),
@@ -83,7 +83,7 @@ fn a_full_budget_keeps_the_latest_rows() {
 enum Step {
     Put(u64, u8),
     Delete(u64),
-    /// With so much memory for rows that stay.
+    /// Commits with this budget for clean rows.
     Commit(usize),
     Abort,
 }

@@ -1,8 +1,8 @@
-//! The buffer of a suppressed table: the newest update of each key, in the order in which they are to leave.
+//! The buffer of a suppressed table: the newest update of each key, in emission order.
 //!
-//! Two rows for each key: `0 ++ key` tells the time under which the update waits, `1 ++ time(8) ++ key` holds it in the
-//! format of the changelog. A key keeps the place of its first update. How many rows there are, and how big they are,
-//! is counted once after opening and then kept up to date.
+//! Each key has two rows: `0 ++ key` holds its buffer time, and `1 ++ time(8) ++ key` holds the update in changelog
+//! format. A key keeps the position of its first update. Row count and size are computed once after opening and then
+//! maintained incrementally.
 pub(super) mod rekey;
 mod restore;
 pub(crate) mod value;
@@ -28,7 +28,7 @@ use crate::{Headers, RecordContext, Result, SourceRecord, StateError, StoreIndex
 pub(super) const INDEX: u8 = 0;
 const ROW: u8 = 1;
 const ROW_PREFIX_BYTES: usize = 9;
-/// Header of a changelog record that tells its format.
+/// The changelog record header that identifies the format.
 const FORMAT: (&str, &[u8]) = ("v", &[3]);
 
 /// The size of a suppression buffer.
@@ -55,9 +55,9 @@ pub struct Evicted<'a> {
 #[derive(Clone, Copy)]
 struct Counted {
     totals: BufferTotals,
-    /// No row has an earlier time; `i64::MAX`: there is none.
+    /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
     earliest: i64,
-    /// Which life of the overlay was counted.
+    /// The generation of the overlay for which this is valid.
     life: u64,
 }
 
@@ -70,14 +70,14 @@ struct Buffers {
     after: Vec<u8>,
 }
 
-/// Keys that the changelog does not know the newest state of.
+/// Keys whose newest state has not been logged.
 #[derive(Default)]
 struct Unlogged {
     keys: HashSet<Key, BuildHasherDefault<FxHasher>>,
-    /// The last one, which often changes again, or is logged before another one changes; only if `has_last`.
+    /// The most recent key, valid if `has_last`. It often changes again or is logged before another key changes.
     last: Vec<u8>,
     has_last: bool,
-    /// Its row if it was put last, and nothing was put or removed since.
+    /// Its row, if the last operation was a put of this key.
     row: Option<Vec<u8>>,
 }
 
@@ -112,10 +112,10 @@ pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
     evicts_prior: Cell<bool>,
-    /// No row's key is below. Rows of one time may be many: those that have left are not passed over again.
+    /// A lower bound for the row keys. Many rows can share a time, so this avoids rescanning removed ones.
     from: RefCell<Vec<u8>>,
     unlogged: RefCell<Unlogged>,
-    /// Records of updates that wait, by key, where somebody wants their bytes: neither rows nor changelog have them.
+    /// The raw records of buffered updates by key, if they are needed. Neither the rows nor the changelog contain them.
     sources: RefCell<FxHashMap<Key, Rc<SourceRecord>>>,
     buffers: RefCell<Buffers>,
     format: Headers,
@@ -268,8 +268,8 @@ impl SuppressBuffer {
         ))
     }
 
-    /// Passes updates to `f` and removes them, oldest first, while `go_on` accepts the next time and the buffer's size.
-    /// While `f` runs, the buffer is not borrowed, and downstream operators can still look up the update.
+    /// Passes updates to `f` and removes them, oldest first, while the predicate accepts the next time and the buffer's
+    /// size. While `f` runs, the buffer is not borrowed, and downstream operators can still look up the update.
     ///
     /// # Errors
     /// Propagates errors from the database and `f`. The entry then stays buffered.
@@ -279,7 +279,7 @@ impl SuppressBuffer {
         mut f: impl FnMut(Evicted<'_>) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let mut page = VecDeque::new();
-        // One to leave and one to see what comes next: the usual case with a bounded buffer.
+        // With a bounded buffer, usually one row is evicted and the next ends the loop.
         let mut page_rows = 2;
         loop {
             let mut counted = self.counted()?;
@@ -297,7 +297,7 @@ impl SuppressBuffer {
             };
             let value = self.parse(&first.value)?;
             if value.time > counted.earliest {
-                // The earliest time known was that of a row which is gone.
+                // The previous bound came from a row that has been removed.
                 counted.earliest = value.time;
                 self.counted.set(Some(counted));
                 continue;
@@ -331,7 +331,7 @@ impl SuppressBuffer {
     /// Returns a lower bound for the times of the buffered updates, or `i64::MAX`.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
         Ok(self.counted()?.earliest)
@@ -340,7 +340,7 @@ impl SuppressBuffer {
     /// Returns the timestamp of the update that is due last, or -1.
     ///
     /// # Errors
-    /// When the database cannot be read.
+    /// Fails if the database cannot be read.
     #[doc(hidden)]
     pub fn last_timestamp(&self) -> Result<i64> {
         let (lo, hi) = ([ROW], [ROW + 1]);
@@ -390,7 +390,7 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// The next rows.
+    /// Reads the next rows.
     fn page(&self, rows: usize) -> Result<Vec<Found>> {
         let from = self.from.borrow();
         let hi = [ROW + 1];
@@ -416,7 +416,7 @@ impl SuppressBuffer {
             from.push(0);
         }
         self.buffers.replace(buffers);
-        // Mostly there are none, and the key need not be hashed.
+        // The map is usually empty, so avoid hashing the key.
         if !self.sources.borrow().is_empty() {
             self.sources.borrow_mut().remove(key);
         }
@@ -428,14 +428,14 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// The changelog has to hear of a key; `row`: what it is now, if it is known.
+    /// Marks a key as unlogged. `row` is its current row, if known.
     fn note(&self, key: &[u8], row: Option<&[u8]>) {
         if self.core.spec.logging {
             self.unlogged.borrow_mut().add(key, row);
         }
     }
 
-    /// The counts, made anew when the overlay was dropped meanwhile.
+    /// Returns the totals, recounting them if the overlay was discarded.
     fn counted(&self) -> Result<Counted> {
         let life = self.core.life();
         if let Some(counted) = self.counted.get()

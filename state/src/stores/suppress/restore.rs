@@ -1,4 +1,4 @@
-//! From changelog records back to the rows of a suppression buffer.
+//! Restores a suppression buffer from its changelog.
 use std::collections::BTreeMap;
 
 use super::{index_key, row_key, time_of_index, value::BufferValue};
@@ -9,7 +9,7 @@ use crate::{ChangelogRecord, Result, StateError, StoreSpec};
 struct Touched<'a> {
     /// Time of its row in the database.
     before: Option<i64>,
-    /// Its last record with the time in it; None: deleted.
+    /// The key's last record and its buffer time, or `None` if deleted.
     newest: Option<(&'a [u8], i64)>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn restore(
     next_offset: i64,
 ) -> Result<()> {
     let observed = database.mark(family).observed;
-    // A batch sees its own records.
+    // Records must see the effects of earlier ones in the same batch.
     let mut touched: BTreeMap<&[u8], Touched<'_>> = BTreeMap::new();
     let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
     for record in records {

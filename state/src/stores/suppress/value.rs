@@ -1,4 +1,4 @@
-//! What a buffered row looks like in bytes: format 3 of Kafka Streams' suppression changelog.
+//! The encoding of a buffered row: format 3 of Kafka Streams' suppression changelog.
 //!
 //! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Texts and values
 //! carry their length in 4 bytes, -1 for null; an old value equal to the prior one is the length -2 alone.
@@ -9,7 +9,7 @@ const SAME_AS_PRIOR: i32 = -2;
 /// Times, offset and partition count 8 + 8 + 8 + 4.
 const FIXED_BYTES: usize = 28;
 
-/// Where a record came from, as bytes: most rows are read for something else.
+/// A record's context, left undecoded because most reads do not need it.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {
     timestamp: i64,
@@ -39,7 +39,7 @@ impl<'a> Origin<'a> {
         Some(origin)
     }
 
-    /// Lends names and values to `f`; gives what is behind them.
+    /// Passes each header name and value to `f` and returns the remaining bytes.
     fn each_header(&self, mut f: impl FnMut(&'a str, Option<&'a [u8]>)) -> Option<&'a [u8]> {
         let (count, mut rest) = self.headers;
         for _ in 0..count {
@@ -75,18 +75,18 @@ pub(crate) struct Values<'a> {
 }
 
 impl Values<'_> {
-    /// The old value, unless it is the prior one, which stands there already.
+    /// Returns the old value, unless it equals the prior one and is not stored twice.
     fn another_old(&self) -> Option<&[u8]> {
         self.old.filter(|_| self.old != self.prior)
     }
 
-    /// What the values count in a buffer that is bounded by bytes.
+    /// Returns the size of the values for a byte-bounded buffer.
     fn size(&self) -> usize {
         let values = [self.prior, self.another_old(), self.new];
         values.iter().map(|value| value.map_or(0, <[u8]>::len)).sum()
     }
 
-    /// What a row with these values counts, as [`BufferValue::size`] says when it is read again.
+    /// Returns the size of a row with these values. Equals [`BufferValue::size`] of the parsed row.
     pub(crate) fn size_with(&self, key: &[u8], context: &RecordContext) -> u64 {
         let mut bytes = FIXED_BYTES + key.len() + utf16(&context.topic) + self.size();
         context
@@ -96,16 +96,16 @@ impl Values<'_> {
     }
 }
 
-/// A buffered row, taken apart.
+/// A parsed row.
 pub(crate) struct BufferValue<'a> {
     pub(crate) origin: Origin<'a>,
     pub(crate) values: Values<'a>,
-    /// Moment by which rows leave the buffer.
+    /// The buffer time, which determines the eviction order.
     pub(crate) time: i64,
 }
 
 impl<'a> BufferValue<'a> {
-    /// None: these are not bytes of this format.
+    /// Returns `None` if the bytes are malformed.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = bytes;
         let origin = Origin::parse(&mut rest)?;
@@ -123,7 +123,7 @@ impl<'a> BufferValue<'a> {
         })
     }
 
-    /// What the row counts in a buffer that is bounded by bytes: the estimate of Kafka Streams.
+    /// Returns Kafka Streams' size estimate for a byte-bounded buffer.
     pub(crate) fn size(&self, key: &[u8]) -> u64 {
         let mut bytes = FIXED_BYTES + key.len() + utf16(self.origin.topic) + self.values.size();
         self.origin.each_header(|name, value| bytes += header_size(name, value));
@@ -175,7 +175,7 @@ fn int(rest: &mut &[u8]) -> Option<i32> {
     *rest = after;
     Some(i32::from_be_bytes(*bytes))
 }
-/// Outer None: too short. Inner None: null.
+/// Returns `None` if the input is too short, and `Some(None)` for null.
 fn sized<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = int(rest)?;
     part(rest, length)

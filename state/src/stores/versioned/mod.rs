@@ -1,4 +1,4 @@
-//! The history of each key: which value did it have when?
+//! The versioned key-value store.
 pub(crate) mod rekey;
 mod rows;
 
@@ -14,15 +14,15 @@ pub(crate) use self::rows::Version;
 pub(crate) use self::rows::{NEWEST, Rows};
 use self::rows::{newest_key, note_key, noted, segment_start};
 
-/// Put was refused: older than the history retention.
+/// The result of a put that is older than the history retention.
 pub(crate) const NOT_PUT: i64 = i64::MIN;
 /// The version put is the newest one.
 pub(crate) const VALID_TO_UNDEFINED: i64 = -1;
 
-/// A put works off so many notes, so that no single one stands still for all keys of a segment.
+/// The number of deletion markers that one put reclaims, so that no put stalls on all keys of a segment.
 const NOTES_PER_PUT: usize = 16;
 
-/// How long versions are kept.
+/// The history retention settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     pub(crate) history_ms: i64,
@@ -59,7 +59,7 @@ impl Retention {
         segment_start(self.first_alive(observed))
     }
 
-    /// The oldest time that is still answered for.
+    /// Returns the oldest time that can be queried.
     pub(crate) fn oldest(self, observed: i64) -> i64 {
         observed.saturating_sub(self.history_ms)
     }
@@ -81,15 +81,15 @@ pub struct VersionedStore {
     core: Rc<Core>,
     retention: Retention,
     reclaimed: RefCell<Reclaimed>,
-    /// Where rows are composed.
+    /// A buffer for building rows.
     row: Cell<Vec<u8>>,
 }
 
-/// Up to which row notes have been worked off. A discard brings back what was deleted.
+/// The progress of reclaiming deletion markers. A discard resets it, because it restores the deleted rows.
 #[derive(Default)]
 struct Reclaimed {
     until: Vec<u8>,
-    /// All notes of segments before this one.
+    /// All markers of earlier segments have been reclaimed.
     before: i64,
     life: u64,
 }
@@ -152,7 +152,7 @@ impl VersionedStore {
         })
     }
 
-    /// Works off some notes of expired segments, so that deleted keys that are never touched again do not stay for ever.
+    /// Reclaims some deletion markers of expired segments, so that deleted keys do not stay forever.
     fn reclaim(&self, observed: i64) -> Result<()> {
         let first_alive = self.retention.first_alive(observed);
         if first_alive == 0 {
@@ -187,7 +187,7 @@ impl VersionedStore {
         if last.is_none() {
             reclaimed.before = first_alive;
         }
-        // The smallest row behind the last note.
+        // The smallest key after the last marker.
         reclaimed.until = last.map_or(end, |note| [&note.key[..], &[0]].concat());
         Ok(())
     }
@@ -200,7 +200,7 @@ impl VersionedStore {
         Ok(self.newest(key)?.0)
     }
 
-    /// The newest version, if it is not a deletion, and the time of either.
+    /// Returns the newest version unless it is a deletion, and its timestamp in either case.
     fn newest(&self, key: &[u8]) -> Result<(Option<VersionedRow>, Option<i64>)> {
         let mut row = Vec::new();
         self.with(|rows| {
@@ -226,7 +226,7 @@ impl VersionedStore {
         match since {
             None => Ok(None),
             Some(since) if since <= timestamp => Ok(newest),
-            // Only the newest version may answer for a time that is older than the history.
+            // Only the newest version is returned for a time before the history retention.
             Some(_) if timestamp < self.retention.oldest(observed) => Ok(None),
             Some(since) => self.with(|rows| rows.at(key, timestamp, since, self.retention.first_alive(observed))),
         }

@@ -1,12 +1,13 @@
-//! How the history of a key lies in rows, and what a put does to them.
+//! The row layout of a versioned store.
 //!
-//! - `0 ++ segment(8) ++ length of the key(4) ++ key ++ valid to(8)` is a version that has been superseded, filed in the
-//!   segment of the end of its validity, so that a segment goes at once;
+//! - `0 ++ segment(8) ++ length of the key(4) ++ key ++ valid to(8)` is a superseded version. It is in the segment
+//!   where its validity ends, so that whole segments can be dropped;
 //! - `1 ++ key` is the newest version, or the deletion;
-//! - `2 ++ segment(8) ++ key` is a note that the key was deleted in that segment: the deletion can go with it.
+//! - `2 ++ segment(8) ++ key` marks that the key was deleted in that segment, so that the deletion expires with it.
 //!
-//! The first two have `valid from(8) ++ 1 ++ value` or, deleted, `valid from(8) ++ 0`. A put in the order of time writes two
-//! rows whatever the length of the history. The format is our own; the changelog is that of Kafka Streams.
+//! The first two hold `valid from(8) ++ 1 ++ value`, or `valid from(8) ++ 0` for a deletion. An in-order put writes two
+//! rows regardless of the length of the history. This layout is specific to Millstream; the changelog matches Kafka
+//! Streams.
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -22,7 +23,7 @@ use crate::{Result, StateError};
 const SUPERSEDED: u8 = 0;
 pub(crate) const NEWEST: u8 = 1;
 const NOTE: u8 = 2;
-/// Rows that are read at once.
+/// The number of rows per database read.
 const PAGE_ROWS: usize = 256;
 
 /// Rows below this key are of older segments.
@@ -36,18 +37,18 @@ pub(super) fn newest_key(key: &[u8]) -> Key {
     Key::of_both(&[NEWEST], key)
 }
 
-/// The row that reminds of a deleted key when a segment has expired.
+/// Returns the key of a deletion marker.
 pub(super) fn note_key(segment: i64, key: &[u8]) -> Vec<u8> {
     [&[NOTE], &segment.to_be_bytes()[..], key].concat()
 }
 
-/// The key in a note.
+/// Returns the record key in a deletion marker.
 pub(super) fn noted(note: &[u8]) -> &[u8] {
     note.get(9..).unwrap_or_default()
 }
 
 fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]> {
-    // No key is longer than a message may be.
+    // A key is limited by the maximum record size.
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
     let mut row_key = SmallVec::from_slice(&segment_start(segment));
     row_key.extend_from_slice(&length);
@@ -56,7 +57,6 @@ fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]>
     row_key
 }
 
-/// A row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version<'a> {
     pub(crate) from: i64,
@@ -111,7 +111,7 @@ impl Rows<'_> {
         self.decode(row).map(Some)
     }
 
-    /// Adds a version that is not older than the history, or replaces the one of the same time; gives the end of its
+    /// Adds a version within the history retention, replacing one with the same timestamp, and returns the end of its
     /// validity. `row` is a buffer.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>, from: i64, row: &mut Vec<u8>) -> Result<i64> {
         let place = newest_key(key);
@@ -136,8 +136,9 @@ impl Rows<'_> {
         Ok(VALID_TO_UNDEFINED)
     }
 
-    /// The newest version is deleted at the very time from which it was valid. Unless it has superseded a value nothing is left that tells
-    /// of this time, in Kafka Streams neither: then what was before it is the newest again. False: it has.
+    /// Handles a deletion at exactly the timestamp of the newest version. As in Kafka Streams, no trace of that
+    /// timestamp remains, and the previous entry becomes the newest again. Returns `false` if the version superseded a
+    /// value, in which case this does not apply.
     fn take_back(&mut self, key: &[u8], from: i64, row: &mut Vec<u8>) -> Result<bool> {
         let before = superseded_key(self.retention.segment(from), key, from);
         let found = self.table.get(self.database, &before, row)?.is_some();
@@ -156,10 +157,10 @@ impl Rows<'_> {
         self.table.put_away(&place, row);
     }
 
-    /// A version came late.
+    /// Inserts an out-of-order version.
     fn put_before(&mut self, key: &[u8], version: Version<'_>, newest: i64) -> Result<i64> {
         let to = match self.first_behind(key, version.from, newest, 0)? {
-            // It is before everything that is known.
+            // It precedes all known versions.
             None => newest,
             Some(Superseded { to, row }) => {
                 let next = self.decode(&row)?.from;
@@ -175,7 +176,7 @@ impl Rows<'_> {
         Ok(to)
     }
 
-    /// The first version whose validity ends behind a time. `newest`: when the newest begins.
+    /// Returns the first version whose validity ends after `time`. `newest` is the start of the newest version.
     fn first_behind(&mut self, key: &[u8], time: i64, newest: i64, first_alive: i64) -> Result<Option<Superseded>> {
         let from = time.saturating_add(1);
         for segment in self.retention.segment(from).max(first_alive)..=self.retention.segment(newest) {
@@ -204,7 +205,7 @@ impl Rows<'_> {
         Ok(superseded.collect())
     }
 
-    /// The version that was valid at a time, which is not older than the history.
+    /// Returns the version that was valid at a time within the history retention.
     pub(super) fn at(&mut self, key: &[u8], time: i64, newest: i64, first_alive: i64) -> Result<Option<VersionedRow>> {
         match self.first_behind(key, time, newest, first_alive)? {
             Some(found) if self.decode(&found.row)?.from <= time => self.row(&found),
@@ -212,7 +213,7 @@ impl Rows<'_> {
         }
     }
 
-    /// Versions that were valid between two times, both inclusive, but for the newest; earliest first.
+    /// Returns the superseded versions that were valid in an inclusive time range, earliest first.
     pub(super) fn between(
         &mut self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! What a history leaves behind, and what it answers for times that have gone.
+//! Tests of expiry in versioned stores.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ops::Bound;
@@ -42,7 +42,7 @@ fn put(store: &VersionedStore, key: &[u8], value: Option<&[u8]>, time: i64) {
     store.put(key, value, time, &context).unwrap();
 }
 
-/// All rows that a commit leaves, of whatever kind, and their bytes.
+/// Returns the number and total size of all committed rows.
 fn rows(store: &VersionedStore) -> (usize, usize) {
     let expired = store.core.expired_below.borrow().clone().unwrap_or_default();
     let kept = (Bound::Included(&expired[..]), Bound::Unbounded);
@@ -117,7 +117,7 @@ fn only_the_newest_version_answers_for_a_time_that_is_older_than_the_history() {
     put(&store, b"k", Some(b"1"), 10);
     put(&store, b"k", Some(b"2"), 20);
     put(&store, b"one", Some(b"1"), 10);
-    // The segment of 20 is alive at 130, but 29 is older than the history.
+    // The segment of 20 is live at 130, but 29 is before the history retention.
     put(&store, b"x", Some(b"1"), 130);
     let history = |key: &[u8], from, to| -> Vec<i64> {
         let rows = store.history(key, from, to, true).unwrap();

@@ -1,15 +1,15 @@
-//! Input and output of a workload on the broker; the peer's programs fill, empty and compare them.
+//! A workload's input and output topics, which the peer's programs fill, clear and compare.
 use serde_json::Value;
 
 use crate::bench::processes::Peer;
 use crate::run::Result;
 
-/// What a workload reads.
+/// The input of a workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Data {
-    /// What the topics begin with.
+    /// The topic prefix.
     pub(crate) name: String,
-    /// As both applications call it.
+    /// The topology's name in both applications.
     pub(crate) topology: &'static str,
     pub(crate) records: u64,
     pub(crate) keys: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Data {
 }
 
 impl Data {
-    /// Makes the topics and fills the input.
+    /// Creates the topics and fills the input.
     pub(crate) fn load(&self, peer: &Peer) -> Result {
         let (records, keys) = (self.records.to_string(), self.keys.to_string());
         let partitions = self.partitions.to_string();
@@ -41,9 +41,9 @@ impl Data {
         peer.run(&["reset", self.topology, "--name", &self.name])
     }
 
-    /// What makes two outputs equal: how many records or keys, and the sums over them, timestamps included.
+    /// Returns a digest of the output: the number of records or keys, and checksums that include timestamps.
     ///
-    /// Nothing of `latency`, whose values are times.
+    /// `latency` has no digest, because its values are times.
     pub(crate) fn digest(&self, peer: &Peer) -> Result<String> {
         if self.topology == "latency" {
             return Ok(String::new());

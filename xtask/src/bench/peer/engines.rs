@@ -1,4 +1,4 @@
-//! Who runs the workloads: Kafka Streams, Millstream with either client, and a loop without an engine.
+//! The engines that run the workloads: Kafka Streams, Millstream with either client, and a bare client loop.
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -24,13 +24,13 @@ pub(crate) struct Run<'a> {
     pub(crate) measure: Measure,
     /// `alos` or `eos`.
     pub(crate) mode: &'a str,
-    /// Of `latency`: records a second, and for how long.
+    /// The records per second and the duration of `latency`.
     pub(crate) rate: u64,
     pub(crate) seconds: u64,
 }
 
 impl Run<'_> {
-    /// When an application is killed.
+    /// Returns the record count at which an application is killed.
     fn half(&self) -> u64 {
         self.data.records / 2
     }
@@ -40,11 +40,10 @@ impl Run<'_> {
 pub(crate) trait Engine {
     fn name(&self) -> String;
 
-    /// The figures, under the names that `bench/peer/README.md` explains.
+    /// Returns the results, with the field names in `bench/peer/README.md`.
     fn run(&self, run: &Run<'_>) -> Result<Value>;
 }
 
-/// The peer.
 pub(crate) struct KafkaStreams<'a>(pub(crate) &'a Peer);
 
 impl Engine for KafkaStreams<'_> {
@@ -86,7 +85,7 @@ impl Engine for KafkaStreams<'_> {
     }
 }
 
-/// What the client has measured, with what the application took for it.
+/// Combines the client's latencies with the application's CPU time.
 fn latency_and_cpu(lines: &[Value]) -> Result<Value> {
     let of = |command: &str| {
         let line = lines.iter().find(|line| line["command"] == command);
@@ -105,16 +104,16 @@ fn latency_and_cpu(lines: &[Value]) -> Result<Value> {
     Ok(figures)
 }
 
-/// Ours, with one of its clients.
+/// Millstream with one of its clients.
 pub(crate) struct Millstream<'a> {
     pub(crate) peer: &'a Peer,
     pub(crate) broker: &'a Broker,
     pub(crate) client: String,
-    /// Runs instead of the build of this tree.
+    /// A binary to run instead of this checkout's build.
     pub(crate) build: Option<&'a Binary>,
 }
 
-/// How long an application that was started beside us may take for what is waited for.
+/// The timeout for waiting on a background application.
 const LIMIT: Duration = Duration::from_secs(1_800);
 
 impl Engine for Millstream<'_> {
@@ -131,7 +130,7 @@ impl Engine for Millstream<'_> {
         static RUNS: AtomicU32 = AtomicU32::new(0);
         let directory = fresh_directory()?;
         let file = |name: &str| directory.join(name).display().to_string();
-        // One application for all starts of this run, and another one for the next.
+        // All starts within a run share one application ID, which differs between runs.
         let id = format!(
             "millstream-{}-{}-{}-{}",
             run.data.name,
@@ -203,7 +202,7 @@ impl Engine for Bare<'_> {
     }
 }
 
-/// A program of `bench` on the data of this run.
+/// Configures a `bench` program for the data of this run.
 fn ours(broker: &Broker, mut command: Command, run: &Run<'_>) -> Command {
     command
         .args([run.data.topology, "--mode", run.mode, "--bootstrap", &broker.bootstrap])
@@ -214,7 +213,7 @@ fn ours(broker: &Broker, mut command: Command, run: &Run<'_>) -> Command {
     command
 }
 
-/// Where our application keeps its state and says how far it is.
+/// Creates the directory for Millstream's state and progress file.
 fn fresh_directory() -> Result<PathBuf> {
     let directory = paths::cache().join("peer-state").join("millstream");
     if directory.exists() {
@@ -224,7 +223,7 @@ fn fresh_directory() -> Result<PathBuf> {
     Ok(directory)
 }
 
-/// An application that runs while something else goes on; killed on drop.
+/// A background application, killed on drop.
 struct Beside {
     child: Child,
     what: String,
@@ -238,7 +237,7 @@ impl Beside {
         Ok(Self { child, what })
     }
 
-    /// Waits for something that the application does.
+    /// Polls until the application meets a condition.
     fn until(&mut self, mut done: impl FnMut() -> Option<()>) -> Result {
         let start = Instant::now();
         while done().is_none() {
@@ -253,7 +252,7 @@ impl Beside {
         Ok(())
     }
 
-    /// Asks it to stop, and gives what it has printed.
+    /// Stops the application gracefully and returns its output.
     fn stop(mut self) -> Result<String> {
         output(Command::new("kill").args(["-TERM", &self.child.id().to_string()]))?;
         let mut said = String::new();
@@ -266,7 +265,7 @@ impl Beside {
 
 impl Drop for Beside {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

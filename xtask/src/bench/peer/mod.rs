@@ -1,4 +1,5 @@
-//! `cargo xtask bench peer`: load once, then for each guarantee Kafka Streams and ours, and all outputs compared.
+//! `cargo xtask bench peer`: loads the input once, runs Kafka Streams and Millstream under each guarantee, and compares
+//! the outputs.
 mod data;
 mod engines;
 mod report;
@@ -89,7 +90,7 @@ enum Mode {
     Eos,
 }
 
-/// Who carries our records.
+/// The Kafka client that Millstream uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Client {
     /// Millstream's own client.
@@ -179,7 +180,7 @@ fn small_records(options: &Options) -> Result {
     }
 }
 
-/// Every engine on the same data, one after the other.
+/// Runs each engine in turn on the same data.
 fn one(peer: &Peer, broker: &Broker, run: &Run<'_>, options: &Options) -> Result<Round> {
     let mut engines: Vec<Box<dyn Engine + '_>> = vec![Box::new(KafkaStreams(peer))];
     for client in chosen(&options.client) {

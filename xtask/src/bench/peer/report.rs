@@ -1,4 +1,4 @@
-//! What a comparison says: a small table, and a line of ratios (ours / theirs) for each of our clients.
+//! Formats a comparison as a table and a line of ratios (Millstream / Kafka Streams) for each client.
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -38,7 +38,7 @@ impl Column {
     }
 }
 
-/// A workload under a guarantee, on every engine. The first one is what the others are measured by.
+/// The results of all engines for one workload and guarantee. The first engine is the baseline.
 pub(crate) struct Round {
     workload: String,
     mode: String,
@@ -46,11 +46,11 @@ pub(crate) struct Round {
     columns: Vec<Column>,
 }
 
-/// A figure of the peer's line of JSON.
+/// A metric in the peer's JSON output.
 struct Figure {
     field: &'static str,
     title: &'static str,
-    /// What ours divided by theirs is called.
+    /// The label of its ratio to the baseline.
     ratio: Option<&'static str>,
 }
 

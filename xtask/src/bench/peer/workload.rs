@@ -1,9 +1,9 @@
-//! What `bench peer` runs: the data of each workload, and what is measured on it.
+//! The workloads of `bench peer`, with their data and measurements.
 use clap::ValueEnum;
 
 use super::data::Data;
 
-/// A workload and its data, as the command line calls them.
+/// A workload and its data set, as named on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Workload {
     /// Filter and map, no state.
@@ -30,16 +30,16 @@ pub(crate) enum Workload {
     Latency,
 }
 
-/// What is read off a workload.
+/// The quantity that a workload measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Measure {
-    /// The second half of the records.
+    /// Throughput over the second half of the records.
     Processing,
-    /// State that is read back.
+    /// State restoration.
     Restoring,
-    /// A second start.
+    /// A restart.
     Restarting,
-    /// Times of single records.
+    /// Per-record latency.
     Latency,
 }
 
@@ -53,7 +53,7 @@ impl Workload {
         }
     }
 
-    /// Its data, as large as asked for.
+    /// Returns the data set with the requested size.
     pub(crate) fn data(self, records: Option<u64>, keys: Option<u64>, partitions: u32) -> Data {
         const MILLION: u64 = 1_000_000;
         let (topology, usual_records, usual_keys) = match self {
