@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busy_time_is_seen_and_the_process_has_memory_and_an_age() {
+    fn cpu_time_memory_and_process_age_are_measured() {
         let from = Reading::take().unwrap().own_cpu_s;
         let start = Instant::now();
         // Other processes may be using the CPU most of the time.
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restoration_lasts_from_the_last_look_without_records_to_the_last_new_one() {
+    fn restoration_spans_from_last_empty_poll_to_last_progress() {
         let mut watch = Restoration::start().unwrap();
         for records in [0, 0, 5, 9, 9] {
             watch.see(records).unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_run_has_no_figures() {
+    fn unfinished_run_has_no_results() {
         let mut watch = Stopwatch::start(10).unwrap();
         assert!(watch.goes_on(5).unwrap());
         assert!(watch.finish(&mut Figures::default()).is_err());

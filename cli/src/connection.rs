@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_name_no_value() {
+    fn errors_never_quote_a_value() {
         assert_eq!(pair("sasl.password = a=b "), Ok(("sasl.password", "a=b")));
         for secret in ["secret", "=secret"] {
             let failure = pair(secret).unwrap_err();
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_an_application_tells_how_to_reach_its_cluster() {
+    fn application_config_file_supplies_connection_settings() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("shop.properties");
         std::fs::write(

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_terminal_obeys_is_written_out() {
+    fn control_characters_are_escaped() {
         assert_eq!(
             harmless("a\u{1b}[2J\u{9b}1m\r\u{202e}b"),
             r"a\u{1b}[2J\u{9b}1m\r\u{202e}b"
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn json_stays_the_same_value() {
+    fn escaping_preserves_json_value() {
         let value = serde_json::json!({"k": "a\u{1b}\u{9b}\u{7f}\u{e0001}\\\"ö\n"});
         let text = json(&value);
         assert!(!text.chars().any(|c| c.is_control() || c == '\u{e0001}'), "{text}");

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_durations_are_moments() {
+    fn timestamps_and_durations_are_parsed() {
         assert_eq!(moment("1970-01-01T00:00:01Z"), Ok(1000));
         assert_eq!(moment("1970-01-02 00:00:00"), Ok(86_400_000));
         let now = moment("0s").unwrap();
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn every_time_of_a_record_can_be_shown() {
+    fn any_record_timestamp_can_be_displayed() {
         assert_eq!(shown(1000), "1970-01-01T00:00:01.000Z");
         assert_eq!(shown(-1), "-1");
         assert_eq!(shown(i64::MAX), i64::MAX.to_string());

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_they_must_be_and_harmless() {
+    fn table_columns_are_aligned_and_escaped() {
         let text = table(&[row(["TOPIC", "LAG"]), row(["a\u{1b}[31m", "7"]), row(["b", "-"])]);
         assert_eq!(text, "  TOPIC        LAG\n  a\\u{1b}[31m    7\n  b              -\n");
     }

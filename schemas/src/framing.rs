@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_put_is_split_off_again() {
+    fn schema_id_round_trips() {
         let id = universal("00112233-4455-6677-8899-aabbccddeeff").unwrap_or_default();
         for (id, text) in [
             (SchemaId::Number(70_000), "70000"),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_an_error() {
+    fn invalid_prefix_is_rejected() {
         for bytes in [&b""[..], b"\0\0\0\x01", b"{\"a\":1}", b"\x01short"] {
             assert!(SchemaId::split(bytes).is_err());
         }

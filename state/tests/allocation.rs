@@ -23,7 +23,7 @@ const NEW_ROW: u64 = 2;
 const GROWTH: u64 = 60;
 
 #[test]
-fn an_update_of_a_row_that_is_there_allocates_nothing() {
+fn updating_existing_row_does_not_allocate() {
     let context = context(5);
     let state = open(key_value());
     let store = state.key_value("kv").unwrap();

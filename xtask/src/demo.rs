@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn state_is_in_memory_unless_something_else_is_asked_for() {
+    fn state_is_in_memory_by_default() {
         assert_eq!(of("--cards 5"), Ok((Store::Memory, "--cards 5".into())));
         assert_eq!(
             of("--store rocksdb --cards 5"),

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_is_announced_with_its_last_time_and_with_what_is_next() {
+    fn step_is_announced_with_last_duration_and_next_step() {
         let mut progress = Progress {
             file: std::env::temp_dir().join(format!("xtask-times-{}.json", std::process::id())),
             last: BTreeMap::new(),

@@ -88,7 +88,7 @@ mod tests {
     use super::Ledger;
 
     #[test]
-    fn what_was_done_is_known_again() {
+    fn replayed_ranges_round_trip() {
         let mut ledger = Ledger::default();
         for offset in [4, 5, 9, 12] {
             ledger = ledger.with(offset, offset + 1).unwrap();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_broker_keeps_is_refused() {
+    fn oversized_metadata_is_rejected() {
         let mut ledger = Ledger::default();
         let mut offset = 1;
         while let Some(more) = ledger.with(offset, offset + 1) {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_committed_is_not_taken_for_ours() {
+    fn foreign_metadata_is_not_parsed() {
         for text in [
             "x",
             "r1:",

@@ -109,7 +109,7 @@ mod tests {
     use super::operators;
 
     #[test]
-    fn what_is_no_topology_is_told_with_its_line() {
+    fn parse_error_names_the_line() {
         let head = "Topologies:\n   Sub-topology: 0\n";
         let good = format!(
             "{head}    Source: S (topics: [a, b])\n      --> P\n    Processor: P (stores: [])\n      --> none\n      <-- S\n"

@@ -133,7 +133,7 @@ mod tests {
     use super::generated;
 
     #[test]
-    fn only_numbers_of_the_library_are_taken_out() {
+    fn only_generated_numbers_are_stripped() {
         let kind = |name| generated(name);
         assert_eq!(kind("KSTREAM-MAP-0000000003").as_deref(), Some("KSTREAM-MAP-"));
         assert_eq!(

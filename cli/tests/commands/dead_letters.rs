@@ -75,7 +75,7 @@ fn values(cluster: &MemoryCluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letters_are_shown_without_obeying_them() {
+async fn listed_letters_are_escaped() {
     let cluster = letters().await;
     let text = succeed(&cluster, &["dead-letters", "list", "failed"]);
     assert!(text.contains(r"key evil\u{1b}[2J\u{9b}31m"), "{text}");
@@ -97,7 +97,7 @@ async fn letters_are_shown_without_obeying_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn filters_take_what_they_say() {
+async fn filters_select_matching_letters() {
     let cluster = letters().await;
     for (filter, count) in [
         (&["--key", "b"][..], 1),
@@ -115,7 +115,7 @@ async fn filters_take_what_they_say() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_letter_is_written_back_once_however_often_and_with_which_filters() {
+async fn each_letter_is_replayed_once_across_runs_and_filters() {
     let cluster = letters().await;
     succeed(&cluster, &["dead-letters", "replay", "failed", "--dry-run"]);
     let (outcome, _) = command(&cluster, &["dead-letters", "replay", "failed"]);
@@ -137,7 +137,7 @@ async fn each_letter_is_written_back_once_however_often_and_with_which_filters()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letters_whose_topic_has_gone_stay() {
+async fn letters_of_deleted_topic_are_not_replayed() {
     let cluster = letters().await;
     let mut admin = cluster.admin("test").unwrap();
     admin.delete_topics(&["text".to_owned()], PATIENCE).unwrap();
@@ -149,7 +149,7 @@ async fn letters_whose_topic_has_gone_stay() {
 }
 
 #[test]
-fn a_topic_that_does_not_exist_is_named() {
+fn missing_topic_is_named_in_the_error() {
     let (outcome, _) = command(&MemoryCluster::new(), &["dead-letters", "list", "fialed"]);
     let failure = outcome.unwrap_err();
     assert_eq!(failure.exit, Exit::Missing);

@@ -41,7 +41,7 @@ async fn a_running_application_is_described_with_its_members_and_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_classic_group_has_members_too() {
+async fn describe_lists_members_of_classic_group() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a b"]);
     let app = KafkaStreams::builder(APP)
@@ -60,7 +60,7 @@ async fn a_classic_group_has_members_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lag_is_what_was_written_since() {
+async fn lag_counts_records_after_committed_offset() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a b"]);
     count(&cluster, dir.path()).await;
@@ -85,7 +85,7 @@ impl Write for Closing {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_watches_sees_the_lag_again_until_the_output_is_closed() {
+async fn watch_repeats_until_output_is_closed() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a b"]);
     count(&cluster, dir.path()).await;
@@ -110,7 +110,7 @@ fn a_group_that_does_not_exist_is_an_error() {
 }
 
 #[test]
-fn a_broker_that_says_nothing_is_given_up_within_seconds() {
+fn unresponsive_broker_times_out() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let arguments = Arguments::try_parse_from(["millstream", "--bootstrap", &address, "lag", APP]).unwrap();

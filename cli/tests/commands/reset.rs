@@ -102,7 +102,7 @@ async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_runs_is_not_reset() {
+async fn running_application_is_not_reset() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a"]);
     let app = start(&cluster, dir.path()).await;
@@ -151,7 +151,7 @@ fn topics_of_an_application_with_a_longer_name_stay() {
 }
 
 #[test]
-fn what_does_not_exist_is_not_reset() {
+fn unknown_application_is_not_reset() {
     let (outcome, _) = command(&cluster(), &["reset", "cuont", "--yes"]);
     assert_eq!(outcome.unwrap_err().exit, Exit::Missing);
 }
@@ -251,7 +251,7 @@ async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
 }
 
 #[tokio::test]
-async fn a_reset_is_a_way_out_of_lost_offsets_and_changelogs() {
+async fn reset_recovers_from_lost_offsets_and_changelogs() {
     let losses: [fn(&MemoryCluster); 2] = [
         |cluster| {
             cluster
@@ -282,7 +282,7 @@ async fn a_reset_is_a_way_out_of_lost_offsets_and_changelogs() {
 }
 
 #[tokio::test]
-async fn a_reset_is_a_way_out_of_an_offset_that_retention_has_passed() {
+async fn reset_recovers_from_offset_out_of_range() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a a"]);
     count(&cluster, dir.path()).await;

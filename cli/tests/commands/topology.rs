@@ -64,7 +64,7 @@ fn a_changed_ttl_and_lost_timers_are_reported() {
 }
 
 #[test]
-fn a_step_in_front_moves_a_store_and_its_old_name_brings_it_back() {
+fn upstream_operator_renames_store_unless_it_is_named() {
     let filtered = |builder: &StreamsBuilder| {
         let words = builder
             .stream::<String, String>("words")
@@ -106,7 +106,7 @@ fn a_store_that_would_read_the_rows_of_another_is_found() {
 }
 
 #[test]
-fn a_file_that_is_no_topology_is_a_mistake_of_the_caller() {
+fn invalid_file_is_a_usage_error() {
     let (outcome, _) = diff(&described(counting), "[package]\nname = \"x\"\n");
     let failure = outcome.unwrap_err();
     assert_eq!(failure.exit, Exit::Usage);

@@ -32,7 +32,7 @@ mod tests {
     use tracing::Level;
 
     #[test]
-    fn errors_are_shown_unless_something_else_is_wanted() {
+    fn default_level_is_error() {
         let errors = targets("").unwrap();
         assert!(errors.would_enable("millstream", &Level::ERROR) && !errors.would_enable("millstream", &Level::WARN));
         let two = targets("info,millstream::runtime=trace").unwrap();

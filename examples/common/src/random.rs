@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_numbers_and_another_seed_others() {
+    fn sequence_depends_only_on_the_seed() {
         let first = |seed| {
             (0..8)
                 .map(|_| ())

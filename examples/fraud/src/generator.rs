@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_fraud_is_planted_and_payments_are_as_many_as_asked_for() {
+    fn generates_requested_payments_with_every_kind_of_fraud() {
         let (events, planted) = all(1);
         let payments = events.iter().filter(|(_, e, _)| matches!(e, Event::Payment(_))).count();
         assert_eq!(payments, 20_000);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn input_that_is_moved_has_the_same_fraud_in_it_and_is_young() {
+    fn shifted_input_is_recent_and_has_the_same_fraud() {
         let mut moved = Generator::new(1, 500, 20_000).ending_at(2_000_000_012_345);
         let last = moved.by_ref().flatten().map(|(_, _, at_ms)| at_ms).max().unwrap_or(0);
         assert_eq!(moved.planted(), all(1).1);

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn one_odd_thing_is_noted_and_two_are_an_alert() {
+    fn one_anomaly_is_scored_and_two_raise_an_alert() {
         assert_eq!(against_profile(&payment(50_000, "AT"), Some(&profile())).score, 0);
         assert!(!is_suspicious(&against_profile(
             &payment(50_001, "AT"),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minute_is_an_alert_from_the_ninth_payment_on() {
+    fn ninth_payment_in_a_minute_raises_an_alert() {
         let eight = (0..8).fold(Minute::default(), |m, _| with_payment(m, &payment(100, "AT")));
         assert!(!is_suspicious(&in_a_minute(&eight)));
         assert!(is_suspicious(&in_a_minute(&with_payment(eight, &payment(100, "AT")))));

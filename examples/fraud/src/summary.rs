@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payment_reported_twice_covers_one_planted_fraud() {
+    fn duplicate_alerts_cover_only_one_injected_fraud() {
         let mut summary = Summary::default();
         summary.add("card", alert(Kind::Profile, 1));
         summary.add("card", alert(Kind::Profile, 1));

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_bad_device_is_enough_and_a_holiday_is_not() {
+    fn fraudulent_device_suffices_and_travel_does_not() {
         let mut evidence = Evidence {
             card: "c".into(),
             payment: Payment {

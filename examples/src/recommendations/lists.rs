@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_clicks_suggest_comes_first_and_what_was_seen_is_gone() {
+    fn repeated_suggestions_rank_first_and_seen_items_are_removed() {
         let list = List::default().with(&suggestion("tea", &["cup", "pot"]));
         assert_eq!(items(&list), ["cup", "pot"]);
         let list = list.with(&suggestion("cup", &["pot", "tea", "spoon"]));

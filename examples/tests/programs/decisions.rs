@@ -82,7 +82,7 @@ mod extended {
     use super::*;
 
     #[test]
-    fn each_payment_is_decided_once_whatever_happens() {
+    fn each_payment_is_decided_once_under_faults() {
         let config = StreamsConfig::new("decisions").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
         let simulator = Simulator::new(config, decisions::topology().unwrap())
             .instances(3)

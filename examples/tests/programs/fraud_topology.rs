@@ -56,7 +56,7 @@ impl Desk {
 }
 
 #[test]
-fn an_ordinary_payment_is_no_alert() {
+fn ordinary_payment_raises_no_alert() {
     let desk = Desk::open();
     desk.customer();
     desk.pay(1, 50_000, "AT", 1_000);
@@ -73,7 +73,7 @@ fn a_large_payment_abroad_does_not_fit_the_customer() {
 }
 
 #[test]
-fn the_ninth_payment_in_a_minute_is_an_alert_and_the_next_minute_starts_anew() {
+fn ninth_payment_in_a_minute_alerts_and_next_minute_resets() {
     let desk = Desk::open();
     desk.customer();
     for i in 0..8 {

@@ -6,7 +6,7 @@ use millstream::{ErrorKind, prelude::*};
 use millstream_examples::recommendations::{self, Click, Generator, Quality};
 
 #[test]
-fn lists_foresee_more_than_what_is_popular() {
+fn lists_predict_more_clicks_than_trending_items() {
     let topology = recommendations::topology().unwrap();
     let driver = TopologyTestDriver::builder(&topology)
         .emit_interval(millis(0))
@@ -39,7 +39,7 @@ async fn the_program_judges_every_click() {
 }
 
 #[test]
-fn every_click_is_judged_once_whatever_happens() {
+fn every_click_is_evaluated_once_under_faults() {
     let clicks = Generator::new(5, 10, 40).clicks();
     let count = u64::try_from(clicks.len()).unwrap();
     let config = StreamsConfig::new("recommendations").processing_guarantee(ProcessingGuarantee::ExactlyOnce);

@@ -101,7 +101,7 @@ fn corrupt_payloads_and_schemas_never_panic() {
 }
 
 #[test]
-fn endless_values_are_errors() {
+fn unbounded_values_are_rejected() {
     let list = parsed(r#"{"type":"record","name":"A","fields":[{"name":"a","type":"A"}]}"#);
     assert!(Decoder::new(&list, &[]).read::<Value>().is_err());
     assert!(Input::new(&[]).skip(&list, list.root, 0).is_err());

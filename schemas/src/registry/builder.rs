@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_in_the_address_is_sent_and_never_shown() {
+    fn url_credentials_are_sent_and_never_displayed() {
         let (address, user) = split_user("https://ann:p%40ss%2Fword@host:81/below/").unwrap_or_default();
         assert_eq!(address, "https://host:81/below");
         assert_eq!(user, Some(basic("ann:p@ss/word")));
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_without_a_meaning_are_named() {
+    fn unknown_settings_are_reported_by_name() {
         let url = (URL, "http://localhost:1");
         let told = |name, value| {
             let made = SchemaRegistry::from_properties([url, (name, value)]);

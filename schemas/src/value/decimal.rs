@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decimals_have_their_point_where_it_belongs() {
+    fn decimal_point_follows_the_scale() {
         for (digits, scale, text) in [
             (-1205_i32, 2, "-12.05"),
             (5, 3, "0.005"),

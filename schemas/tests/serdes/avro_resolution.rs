@@ -27,7 +27,7 @@ struct Booking {
 
 /// The branch of a union is chosen by the name of the record, not by its fields.
 #[test]
-fn a_withdrawal_stays_one_when_the_producer_adds_a_field() -> Outcome {
+fn union_branch_is_preserved_when_producer_adds_a_field() -> Outcome {
     let written = r#"{"type":"record","name":"Booking","namespace":"shop","fields":[{"name":"kind","type":[
         {"type":"record","name":"Deposit","namespace":"shop","fields":[{"name":"cents","type":"long"}]},
         {"type":"record","name":"Withdrawal","namespace":"shop","fields":[{"name":"cents","type":"long"}]}]},
@@ -47,7 +47,7 @@ fn a_withdrawal_stays_one_when_the_producer_adds_a_field() -> Outcome {
 
 /// Each event has a schema of its own (RecordNameStrategy); the reader has the union of them.
 #[test]
-fn several_event_types_of_one_topic_are_told_apart() -> Outcome {
+fn event_types_in_one_topic_are_distinguished() -> Outcome {
     let written =
         r#"{"type":"record","name":"Withdrawal","namespace":"shop","fields":[{"name":"cents","type":"long"}]}"#;
     let own = r#"[{"type":"record","name":"Deposit","namespace":"shop","fields":[{"name":"cents","type":"long"}]},
@@ -141,7 +141,7 @@ fn union_of(names: &[&str]) -> String {
 }
 
 #[test]
-fn a_branch_is_never_taken_for_another_with_the_same_fields() -> Outcome {
+fn branches_with_equal_fields_are_not_confused() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     enum Mixed {
         Other { cents: i64 },

@@ -58,7 +58,7 @@ fn server(answers: Vec<(u16, &'static str)>) -> (RegistryBuilder, Arc<Mutex<Vec<
 }
 
 #[test]
-fn a_registry_with_a_certificate_is_believed_if_its_authority_is_known() {
+fn tls_registry_is_trusted_if_its_ca_is_configured() {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let pem = made.cert.pem();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
@@ -84,7 +84,7 @@ fn a_registry_with_a_certificate_is_believed_if_its_authority_is_known() {
 }
 
 #[test]
-fn a_registry_that_is_busy_is_asked_again() {
+fn busy_registry_is_retried() {
     let (registry, asked) = server(vec![(503, "busy"), (500, ""), (200, r#"{"id":7}"#)]);
     let names = registry.build().unwrap().avro_of::<String>("\"string\"").unwrap();
     let mut bytes = Vec::new();
@@ -99,7 +99,7 @@ fn a_registry_that_is_busy_is_asked_again() {
 }
 
 #[test]
-fn what_a_registry_refuses_is_told_with_what_to_do() {
+fn rejected_request_reports_a_remedy() {
     for (status, body, says) in [
         (
             401,
@@ -132,7 +132,7 @@ fn what_a_registry_refuses_is_told_with_what_to_do() {
 }
 
 #[test]
-fn a_number_that_is_not_there_is_the_records_fault_and_asked_for_once() {
+fn unknown_schema_id_is_a_record_error_and_requested_once() {
     let (registry, asked) = server(vec![(404, r#"{"error_code":40403,"message":"Schema not found"}"#)]);
     let names = registry.build().unwrap().avro_of::<String>("\"string\"").unwrap();
     for _ in 0..3 {
@@ -147,7 +147,7 @@ fn a_number_that_is_not_there_is_the_records_fault_and_asked_for_once() {
 }
 
 #[test]
-fn nobody_waits_longer_than_was_allowed() {
+fn retries_stop_at_the_timeout() {
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let registry = SchemaRegistry::builder(&format!("http://{closed}")).patience(Duration::from_millis(300));
     let error = registry.build().unwrap().schema(1).unwrap_err();

@@ -37,7 +37,7 @@ fn written<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
 }
 
 #[test]
-fn an_avro_record_is_read_with_the_schema_that_it_was_written_with() {
+fn avro_record_is_read_with_its_writer_schema() {
     let registry = SchemaRegistry::in_memory();
     let bytes = written(&registry.avro_of::<Old>(OLD).unwrap(), &old());
     let read = registry.avro_of::<New>(NEW).unwrap().deserialize(&bytes).unwrap();
@@ -50,7 +50,7 @@ fn an_avro_record_is_read_with_the_schema_that_it_was_written_with() {
 }
 
 #[test]
-fn the_latest_schema_of_a_subject_can_be_written_with() {
+fn use_latest_writes_with_the_latest_schema() {
     let registry = SchemaRegistry::in_memory();
     let turned = r#"{"type": "record", "name": "Order", "fields": [
         {"name": "cents", "type": "long"}, {"name": "tip", "type": "long"}]}"#;
@@ -70,7 +70,7 @@ fn the_latest_schema_of_a_subject_can_be_written_with() {
 }
 
 #[test]
-fn a_schema_that_must_be_there_and_is_not_stops_the_task() {
+fn missing_required_schema_stops_the_task() {
     let registry = SchemaRegistry::in_memory();
     let orders = registry.avro_of::<Old>(OLD).unwrap().never_register();
     let error = orders.serialize(&old(), &mut Vec::new()).unwrap_err();
@@ -93,7 +93,7 @@ fn a_schema_that_must_be_there_and_is_not_stops_the_task() {
 }
 
 #[test]
-fn a_subject_can_be_that_of_the_type_and_the_number_in_a_header() {
+fn record_name_subject_works_with_id_in_header() {
     let registry = SchemaRegistry::in_memory();
     let both = [SubjectName::TopicRecord, SubjectName::Named("mine".into())];
     for (subject, name) in both.into_iter().zip(["orders-shop.Order", "mine"]) {
@@ -125,7 +125,7 @@ fn a_subject_can_be_that_of_the_type_and_the_number_in_a_header() {
 }
 
 #[test]
-fn another_message_of_the_file_is_an_error_though_its_bytes_could_be_read() {
+fn other_protobuf_message_is_rejected_even_if_it_parses() {
     let registry = SchemaRegistry::in_memory();
     let place = Place {
         city: "Kraków".into(),
@@ -163,7 +163,7 @@ fn a_protobuf_schema_may_be_the_text_of_the_file() {
 }
 
 #[test]
-fn bytes_of_nobody_are_an_error_and_never_a_panic() {
+fn arbitrary_bytes_are_rejected_without_panic() {
     let registry = SchemaRegistry::in_memory();
     let (avro, protobuf) = (
         registry.avro_of::<Old>(OLD).unwrap(),
@@ -201,7 +201,7 @@ fn bytes_of_nobody_are_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn a_key_can_be_typed_and_shown() {
+fn key_can_be_parsed_and_displayed() {
     let registry = SchemaRegistry::in_memory();
     let names = registry.avro_of::<String>("\"string\"").unwrap();
     assert_eq!(names.parse_text("Ann").unwrap(), "Ann");

@@ -59,7 +59,7 @@ fn row() -> Row {
 }
 
 #[test]
-fn columns_are_what_their_schema_says() {
+fn columns_are_converted_by_their_schema() {
     let change = debezium::<Row>()
         .deserialize(recorded("create with").as_bytes())
         .unwrap();
@@ -78,7 +78,7 @@ fn columns_are_what_their_schema_says() {
 }
 
 #[test]
-fn without_a_schema_columns_are_what_they_look_like() {
+fn columns_without_schema_keep_their_json_type() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Plain {
         price: f64,
@@ -104,14 +104,14 @@ fn without_a_schema_columns_are_what_they_look_like() {
 }
 
 #[test]
-fn a_key_of_one_column_is_that_column() {
+fn single_column_key_is_read_as_that_column() {
     for kind in ["key with", "key without"] {
         assert_eq!(connect_json::<i64>().deserialize(recorded(kind).as_bytes()).unwrap(), 7);
     }
 }
 
 #[test]
-fn events_of_something_else_say_what_they_are() {
+fn unexpected_events_are_reported() {
     let read = |text: &str| debezium::<Row>().of_table("orders").deserialize(text.as_bytes());
     assert_eq!(read(recorded("delete with")).unwrap().before, Some(row()));
     assert_eq!(read(recorded("truncate with")).unwrap().op, Operation::Truncate);
@@ -139,7 +139,7 @@ fn events_of_something_else_say_what_they_are() {
 }
 
 #[test]
-fn a_table_has_the_rows_of_the_database_at_its_times() {
+fn table_has_database_rows_and_timestamps() {
     let builder = StreamsBuilder::new();
     let orders = builder.debezium_table::<i64, Row>("pg.shop.orders", I64Serde);
     orders.map_values(|row| row.price.clone()).to_stream().to("prices");

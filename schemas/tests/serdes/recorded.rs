@@ -47,7 +47,7 @@ fn avro_bytes_are_written_without_their_length() {
 }
 
 #[test]
-fn protobuf_records_say_which_message_they_are() {
+fn protobuf_records_have_message_indexes() {
     let registry = SchemaRegistry::in_memory();
     let recorded = "0202080712060a045a6fc3ab1a0308810b2201612a00";
     check(&registry.protobuf(PROTOBUF).unwrap(), &purchase(), recorded);
@@ -69,7 +69,7 @@ fn protobuf_records_say_which_message_they_are() {
 }
 
 #[test]
-fn json_records_have_only_the_number_in_front() {
+fn json_records_are_prefixed_only_by_the_schema_id() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Price {
         cents: i64,

@@ -123,7 +123,7 @@ fn a_reference_that_was_soft_deleted_is_still_read() -> Outcome {
 
 /// IDs are scoped to a context, which the registry derives from `?subject=`. Confluent's clients send that parameter.
 #[test]
-fn a_schema_is_asked_for_with_its_subject() -> Outcome {
+fn schema_request_includes_the_subject() -> Outcome {
     let url = serve(|head| {
         if head.contains("subject=") || head.contains("/contexts/") {
             (200, json!({"schema": KEY}))
@@ -176,7 +176,7 @@ fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> 
 }
 
 #[test]
-fn serializer_settings_are_obeyed_or_rejected() -> Outcome {
+fn serializer_settings_are_applied_or_rejected() -> Outcome {
     let by_record = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
     for (name, value, path) in [
         ("auto.register.schemas", "false", "t-value"),

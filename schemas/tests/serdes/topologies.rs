@@ -6,7 +6,7 @@ use millstream_schemas::SchemaRegistry;
 use crate::shop::{AVRO, Order, PROTOBUF, Purchase, State, order, purchase};
 
 #[test]
-fn formats_meet_in_joins_and_state() {
+fn formats_can_be_mixed_in_joins_and_state() {
     let registry = SchemaRegistry::in_memory();
     let orders = || registry.avro_of::<Order>(AVRO).unwrap();
     let purchases = || registry.protobuf::<Purchase>(PROTOBUF).unwrap();
@@ -59,7 +59,7 @@ fn formats_meet_in_joins_and_state() {
 }
 
 #[test]
-fn the_schema_of_the_record_before_does_not_stay_in_a_header() {
+fn input_schema_id_header_is_not_forwarded() {
     let registry = SchemaRegistry::in_memory();
     let orders = || registry.avro_of::<Order>(AVRO).unwrap();
     let builder = StreamsBuilder::new();

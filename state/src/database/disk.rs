@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_process_finds_everything_and_a_power_cut_takes_the_latest_unflushed_batches() {
+    fn kill_keeps_all_batches_and_power_failure_loses_unflushed_ones() {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
         put(&mut database, b"a", 1);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_flushed_in_the_background_survives_a_power_cut() {
+    fn background_flush_survives_power_failure() {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
         put(&mut database, b"a", 1);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_are_found_by_readers_writers_and_openers_until_they_are_wiped() {
+    fn corrupt_files_fail_every_access_until_wiped() {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
         assert!(disk.damage(|tasks| tasks - 1));
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_copy_has_what_was_there_then() {
+    fn snapshot_restores_earlier_rows() {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
         put(&mut database, b"a", 1);

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rocksdb_says_of_its_lock_is_locked() {
+    fn lock_file_errors_are_reported_as_locked() {
         let held = "IO error: lock hold by current process, acquire time 1 acquiring thread 2: /s/app/0_0/LOCK: No locks available";
         let other = "IO error: While lock file: /s/app/0_0/LOCK: Resource temporarily unavailable";
         assert_eq!(kind("/s/app/0_0", true, held), "locked");
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_path_has_no_say() {
+    fn path_does_not_affect_classification() {
         for path in [
             "/clock",
             "/block",
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_of_the_machine_wipes_nothing() {
+    fn io_errors_are_not_corruption() {
         let message = |what: &str| format!("IO error: While open a file for appending: /s/0_0/1.log: {what}");
         assert_eq!(kind("/s/0_0", true, &message("Too many open files")), "machine");
         assert_eq!(kind("/s/0_0", true, &message("Input/output error")), "machine");

@@ -138,7 +138,7 @@ mod tests {
     use crate::{LoggedHeaders, StoreBackend};
 
     #[test]
-    fn a_layout_reads_what_it_wrote() {
+    fn layout_round_trips() {
         for kind in [StoreKind::KeyValue { timestamped: true }, StoreKind::Raw] {
             let layout = Layout::of(&kind);
             assert_eq!(Layout::read(layout.to_string().as_bytes()), layout);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_keep_headers_or_times_are_no_other_rows() {
+    fn headers_and_timestamps_change_the_layout() {
         let store = |kind, logged_headers| {
             Layout::of_store(&StoreSpec {
                 name: "store".into(),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_an_older_format_are_read_and_those_of_a_newer_one_are_not() {
+    fn older_formats_are_accepted_and_newer_ones_rejected() {
         let present = Layout::of(&StoreKind::Window {
             timestamped: false,
             window_size_ms: 10,
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_changelog_makes_anew_is_not_refused() {
+    fn restorable_layout_change_is_accepted() {
         let layout = |timestamped| Layout::of(&StoreKind::KeyValue { timestamped });
         assert_eq!(layout(true).differs_from(&layout(true), false), Change::None);
         assert_eq!(layout(true).differs_from(&layout(false), true), Change::Rows);

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_found_however_far_from_the_end() {
+    fn position_is_found_at_any_distance_from_the_end() {
         for length in 0..12 {
             // The rows have odd times.
             let rows: Vec<Suffix> = (0..length).map(|n| Suffix::from_time(2 * n + 1)).collect();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_ordered_as_their_bytes_and_hold_both_times() {
+    fn suffixes_sort_like_their_bytes_and_hold_both_times() {
         let ends: [&[u8]; 6] = [
             b"",
             b"\0\0\0\0\0\0\0\x01",

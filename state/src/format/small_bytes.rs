@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_the_same_inside_and_outside() {
+    fn inline_and_heap_bytes_are_equal() {
         for length in 0..20_u8 {
             let bytes: Vec<u8> = (0..length).collect();
             let (head, tail) = bytes.split_at(bytes.len() / 2);

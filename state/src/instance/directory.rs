@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_instance_is_refused_and_the_identity_stays() {
+    fn second_instance_is_rejected_and_process_id_persists() {
         let root = tempfile::tempdir().unwrap();
         let first = Directory::open(root.path(), "app").unwrap();
         let identity = first.process_id().unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_directory_gets_an_identity_of_its_own() {
+    fn copied_directory_gets_new_process_id() {
         let root = tempfile::tempdir().unwrap();
         let identity = |name| Directory::open(root.path(), name).unwrap().process_id().unwrap();
         let first = identity("app");
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn who_starts_over_finds_nothing_unless_an_instance_is_at_work() {
+    fn clean_up_deletes_state_unless_locked() {
         let root = tempfile::tempdir().unwrap();
         Directory::clean_up(root.path(), "app").unwrap();
         assert!(!root.path().join("app").exists(), "nothing was there");
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn names_cannot_lead_out_of_the_directory() {
+    fn names_cannot_escape_the_directory() {
         let root = tempfile::tempdir().unwrap();
         for name in ["", "..", "a/b", "../x", "ü"] {
             assert!(
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_names_the_file() {
+    fn corrupt_process_id_error_names_the_file() {
         let root = tempfile::tempdir().unwrap();
         let directory = Directory::open(root.path(), "app").unwrap();
         fs::write(directory.path().join(IDENTITY_FILE), "{").unwrap();

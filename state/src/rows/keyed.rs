@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_found_behind_the_last_one_and_after_others_have_gone() {
+    fn lookup_is_correct_after_retain_moves_values() {
         let mut values = Keyed::default();
         for (key, value) in [(&b"a"[..], 1), (b"b", 2), (b"c", 3)] {
             values.put(key, value);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_goes_back_when_few_values_came_between_two_sweeps() {
+    fn memory_is_released_after_low_usage_between_sweeps() {
         let mut values = Keyed::default();
         (0..1_000_u32).for_each(|n| values.put(&n.to_be_bytes(), ()));
         values.retain(|_, ()| false);

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_gives_back_the_headers_it_was_given() {
+    fn headers_round_trip() {
         let headers = Headers::new();
         headers.add("trace", Some(b"42"));
         headers.add("", None);
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_headers_has_four_bytes_in_front() {
+    fn empty_headers_take_four_bytes() {
         let mut row = b"v".to_vec();
         keep_headers(&Headers::new(), &mut row);
         assert_eq!(row, [0, 0, 0, 0, b'v']);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_row_is_noticed() {
+    fn malformed_row_is_rejected() {
         for bytes in [
             &b""[..],
             b"abc",

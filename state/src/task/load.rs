@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_row_of_each_key_is_left_in_order() {
+    fn newest_row_per_key_is_returned_in_order() {
         for seed in 0..200 {
             let mut number = numbers(seed);
             let mut load = Load::new(Mark::default());
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_comes_in_front_of_the_value() {
+    fn prefix_precedes_value() {
         let mut load = Load::new(Mark::default());
         load.push(b"k", b"time", Some(b"value"));
         load.push(b"gone", b"time", None);

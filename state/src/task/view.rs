@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_see_commits_and_nothing_between_them_until_the_task_closes() {
+    fn readers_see_only_committed_rows_until_close() {
         for engine in engines() {
             for backend in [StoreBackend::Persistent, StoreBackend::InMemory] {
                 let specs = [spec("s", StoreKind::KeyValue { timestamped: false }, backend)];
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_goes_on_while_rows_are_written_and_ends_with_the_task() {
+    fn scan_continues_across_writes_and_ends_on_close() {
         let specs = [spec(
             "s",
             StoreKind::KeyValue { timestamped: false },
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_that_have_expired_are_not_seen_and_buffers_of_operators_neither() {
+    fn view_hides_expired_windows_and_operator_buffers() {
         let window = |retain_duplicates| StoreKind::Window {
             timestamped: false,
             window_size_ms: 10,

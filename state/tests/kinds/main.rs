@@ -244,7 +244,7 @@ macro_rules! models {
             proptest! {
                 #![proptest_config(ProptestConfig::with_cases(HISTORIES))]
                 #[test]
-                fn in_memory_answers_as_its_model(steps in prop::collection::vec(step(), 1..120)) {
+                fn in_memory_matches_model(steps in prop::collection::vec(step(), 1..120)) {
                     in_memory($kind, &steps);
                 }
             }
@@ -253,7 +253,7 @@ macro_rules! models {
             proptest! {
                 #![proptest_config(ProptestConfig::with_cases(20))]
                 #[test]
-                fn on_disk_answers_as_its_model(steps in prop::collection::vec(step(), 1..120)) {
+                fn on_disk_matches_model(steps in prop::collection::vec(step(), 1..120)) {
                     on_disk($kind, &steps);
                 }
             }
@@ -280,7 +280,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2 * HISTORIES))]
     // An LRU store lives in memory only: a restart restores it.
     #[test]
-    fn lru_answers_as_its_model(
+    fn lru_matches_model(
         steps in prop::collection::vec(step(), 1..120),
         timestamped: bool,
         caching: bool,

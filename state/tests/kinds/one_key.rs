@@ -19,7 +19,7 @@ fn scanned(store: &Rc<WindowStore>, key: &[u8], from: i64, to: i64) -> Result<Ve
 }
 
 #[test]
-fn a_read_of_one_key_has_the_rows_of_a_scan_before_and_after_commits_aborts_and_restarts() -> Result<(), StateError> {
+fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), StateError> {
     for duplicates in [true, false] {
         // With 0, the store uses its minimum row cache.
         let options = TaskOptions::default();

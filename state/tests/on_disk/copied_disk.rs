@@ -6,7 +6,7 @@ use std::fs;
 use millstream_state::StateEngine;
 
 #[test]
-fn a_copy_on_another_host_keeps_the_state_under_an_identity_of_its_own() {
+fn copy_on_another_host_keeps_state_with_new_process_id() {
     let root = tempfile::tempdir().unwrap();
     let open = || StateEngine::rocksdb(root.path(), "app", 8 << 20).unwrap();
     let first = open().process_id().to_owned();

@@ -69,7 +69,7 @@ fn what_was_committed_is_there_and_nothing_else() {
 }
 
 #[test]
-fn damaged_files_are_reported_and_wiping_makes_an_empty_task() {
+fn corrupt_files_are_reported_and_wiping_recovers() {
     for damage in ["CURRENT", "MANIFEST"] {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
@@ -101,7 +101,7 @@ fn damaged_files_are_reported_and_wiping_makes_an_empty_task() {
 }
 
 #[test]
-fn a_missing_file_is_damage_even_where_the_path_speaks_of_locks() {
+fn missing_file_is_corruption_even_if_path_mentions_locks() {
     let root = tempfile::tempdir().unwrap();
     for name in ["clock", "LOCK file", "Permission denied", "No space left"] {
         let dir = root.path().join(name);
@@ -121,7 +121,7 @@ fn a_missing_file_is_damage_even_where_the_path_speaks_of_locks() {
 }
 
 #[test]
-fn a_task_is_open_once_and_an_instance_alone_in_its_directory() {
+fn task_and_directory_are_locked_exclusively() {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());
     let open = engine.open_task("0_0", &[key_value()]).unwrap();
@@ -139,7 +139,7 @@ fn a_task_is_open_once_and_an_instance_alone_in_its_directory() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_made_is_an_error_that_names_it() {
+fn directory_creation_error_names_the_path() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();

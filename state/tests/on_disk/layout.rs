@@ -37,7 +37,7 @@ fn fill(engine: &StateEngine, spec: StoreSpec) {
 }
 
 #[test]
-fn a_store_of_another_kind_is_refused_and_says_what_changed() {
+fn changed_store_kind_is_rejected_with_details() {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
     fill(&engine, key_value(true, true));
@@ -60,7 +60,7 @@ fn a_store_of_another_kind_is_refused_and_says_what_changed() {
 }
 
 #[test]
-fn rows_that_are_laid_out_anew_are_restored() {
+fn changed_layout_is_restored_from_changelog() {
     for (before, after) in [
         (key_value(false, true), key_value(true, true)),
         (window(500), window(300)),
@@ -77,7 +77,7 @@ fn rows_that_are_laid_out_anew_are_restored() {
 }
 
 #[test]
-fn without_a_changelog_rows_are_not_given_up() {
+fn changed_layout_without_changelog_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
     fill(&engine, key_value(false, false));

@@ -50,7 +50,7 @@ fn flushes(application: &Path) -> usize {
 }
 
 #[test]
-fn what_fits_into_memory_stays_there_however_many_tasks_there_are() {
+fn writes_within_budget_are_not_flushed() {
     for tasks in [1, 20, 200] {
         let dir = tempfile::tempdir().unwrap();
         let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
@@ -61,7 +61,7 @@ fn what_fits_into_memory_stays_there_however_many_tasks_there_are() {
 }
 
 #[test]
-fn idle_tasks_give_way() {
+fn idle_tasks_release_write_buffers() {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
     let states = open(&engine, 100);
@@ -78,7 +78,7 @@ mod extended {
     use super::*;
 
     #[test]
-    fn no_file_is_written_for_next_to_nothing() {
+    fn nearly_empty_memtables_are_not_flushed() {
         for (tasks, least_kib) in [(1, 1024), (20, 64), (200, 8)] {
             let dir = tempfile::tempdir().unwrap();
             let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();

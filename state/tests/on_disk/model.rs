@@ -152,7 +152,7 @@ fn on_disk(dir: &Path) -> StateEngine {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
     #[test]
-    fn rocksdb_holds_what_a_map_holds(steps in prop::collection::vec(step(), 1..120)) {
+    fn rocksdb_matches_map(steps in prop::collection::vec(step(), 1..120)) {
         let dir = tempfile::tempdir().unwrap();
         check(on_disk(dir.path()), &steps);
     }
@@ -161,7 +161,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
     #[test]
-    fn memory_holds_what_a_map_holds(steps in prop::collection::vec(step(), 1..120)) {
+    fn memory_matches_map(steps in prop::collection::vec(step(), 1..120)) {
         // Memory does not survive being closed.
         let steps: Vec<Step> = steps.into_iter().filter(|step| !matches!(step, Step::Reopen)).collect();
         check(StateEngine::in_memory(), &steps);

@@ -50,7 +50,7 @@ fn engines() -> Vec<(StateEngine, Option<tempfile::TempDir>)> {
 }
 
 #[test]
-fn readers_see_what_is_committed_and_nothing_else_and_soon() {
+fn readers_see_exactly_the_committed_rows() {
     for (engine, _dir) in engines() {
         for spec in [key_value(), in_memory()] {
             let globals = GlobalState::open(&engine, &[spec]).unwrap();
@@ -142,7 +142,7 @@ fn windows_expire_for_readers_as_they_do_for_the_writer() {
 }
 
 #[test]
-fn positions_are_kept_with_the_rows_and_forgotten_with_them() {
+fn positions_are_persisted_and_reset_with_the_rows() {
     for (engine, dir) in engines() {
         let survives = dir.is_some();
         let specs = || {

@@ -92,7 +92,7 @@ fn read(state: &TaskState) -> [(Vec<u8>, i64, Headers); 3] {
 }
 
 #[test]
-fn headers_come_back_from_rows_and_from_changelogs() {
+fn headers_survive_reads_and_restoration() {
     let log = Rc::new(Log::default());
     let engine = StateEngine::in_memory();
     let state = TaskState::new(engine.open_task("0_0", &specs()).unwrap(), log.clone(), 0);

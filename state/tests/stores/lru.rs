@@ -62,7 +62,7 @@ fn logged(changelog: &Changelog) -> String {
 }
 
 #[test]
-fn the_eldest_is_forgotten_with_a_tombstone_that_precedes_the_new_row() {
+fn eviction_tombstone_precedes_new_row() {
     let changelog = Changelog::new();
     let state = open(lru(false, false), &changelog);
     let store = state.key_value("lru").unwrap();
@@ -75,7 +75,7 @@ fn the_eldest_is_forgotten_with_a_tombstone_that_precedes_the_new_row() {
 }
 
 #[test]
-fn under_a_cache_rows_are_forgotten_when_it_is_flushed() {
+fn cached_store_evicts_on_flush() {
     for timestamped in [true, false] {
         let changelog = Changelog::new();
         let state = open(lru(timestamped, true), &changelog);
@@ -96,7 +96,7 @@ fn under_a_cache_rows_are_forgotten_when_it_is_flushed() {
 }
 
 #[test]
-fn what_a_small_cache_has_no_room_for_is_forgotten() {
+fn rows_beyond_small_cache_are_evicted() {
     let state = TaskState::new(empty(lru(false, true)), Changelog::new(), 1_000);
     let store = state.key_value("lru").unwrap();
     for n in 0..100_u8 {
@@ -138,7 +138,7 @@ fn restored(spec: StoreSpec, log: &[&[u8]]) -> TaskDatabase {
 }
 
 #[test]
-fn a_restored_store_forgets_in_the_order_of_its_changelog() {
+fn restored_store_evicts_in_changelog_order() {
     let database = restored(lru(false, false), &[b"b", b"a"]);
     let state = TaskState::new(database, Changelog::new(), 0);
     let store = state.key_value("lru").unwrap();
@@ -154,7 +154,7 @@ fn a_changelog_without_tombstones_restores_no_more_rows_than_fit() {
 }
 
 #[test]
-fn a_discard_brings_back_rows_and_their_order() {
+fn discard_restores_rows_and_eviction_order() {
     let changelog = Changelog::new();
     let state = open(lru(false, false), &changelog);
     let store = state.key_value("lru").unwrap();
@@ -173,7 +173,7 @@ fn a_discard_brings_back_rows_and_their_order() {
 }
 
 #[test]
-fn a_task_that_was_closed_and_opened_again_knows_the_order() {
+fn eviction_order_survives_reopening() {
     let state = open(lru(false, false), &Changelog::new());
     let store = state.key_value("lru").unwrap();
     put(&store, b"a", 1);

@@ -32,7 +32,7 @@ fn left(rows: &[(&str, i64)]) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn records_leave_by_time_once_the_newest_is_further_by_the_grace() -> Result<(), StateError> {
+fn records_are_released_in_time_order_after_grace() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     for (value, time) in [("b1", 20), ("c", 25), ("a", 19), ("b2", 20)] {
         assert!(put(&buffer, "k", value, time)?);
@@ -47,7 +47,7 @@ fn records_leave_by_time_once_the_newest_is_further_by_the_grace() -> Result<(),
 }
 
 #[test]
-fn a_record_late_by_more_than_the_grace_is_not_taken() -> Result<(), StateError> {
+fn record_later_than_grace_is_rejected() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     assert!(put(&buffer, "k", "a", 20)?);
     assert!(!put(&buffer, "k", "late", 9)?);
@@ -57,7 +57,7 @@ fn a_record_late_by_more_than_the_grace_is_not_taken() -> Result<(), StateError>
 }
 
 #[test]
-fn a_record_that_could_not_be_handed_on_stays() -> Result<(), StateError> {
+fn record_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     put(&buffer, "k", "a", 1)?;
     put(&buffer, "k", "b", 11)?;
@@ -68,7 +68,7 @@ fn a_record_that_could_not_be_handed_on_stays() -> Result<(), StateError> {
 }
 
 #[test]
-fn an_abort_brings_back_records_and_time_of_the_last_commit() -> Result<(), StateError> {
+fn abort_restores_committed_records_and_time() -> Result<(), StateError> {
     let changelog = Changelog::new();
     let (state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
     put(&buffer, "k", "a", 1)?;
@@ -83,7 +83,7 @@ fn an_abort_brings_back_records_and_time_of_the_last_commit() -> Result<(), Stat
 }
 
 #[test]
-fn a_buffer_comes_back_from_its_changelog_and_numbers_go_on() -> Result<(), StateError> {
+fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
     let changelog = Changelog::new();
     let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
     put(&buffer, "k", "a", 1)?;

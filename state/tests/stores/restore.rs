@@ -23,7 +23,7 @@ fn restored(spec: StoreSpec, changelog: &Changelog) -> TaskState {
 }
 
 #[test]
-fn key_value_rows_come_back_with_their_times() {
+fn key_value_rows_are_restored_with_timestamps() {
     let changelog = Changelog::new();
     let state = open(key_value(), &changelog, 0);
     let store = state.key_value("kv").unwrap();
@@ -43,7 +43,7 @@ fn key_value_rows_come_back_with_their_times() {
 }
 
 #[test]
-fn windows_come_back_and_expired_ones_cannot_be_read() {
+fn windows_are_restored_and_expired_ones_hidden() {
     let changelog = Changelog::new();
     let state = open(windows(false), &changelog, 0);
     let store = state.window("windows").unwrap();
@@ -70,7 +70,7 @@ fn windows_come_back_and_expired_ones_cannot_be_read() {
 
 /// A standby can restore for months without a commit.
 #[test]
-fn windows_and_sessions_that_have_expired_leave_while_others_are_restored() {
+fn expired_windows_and_sessions_are_dropped_during_restoration() {
     let sessions = StoreKind::Session {
         retention_ms: 100,
         segment_interval_ms: 50,
@@ -190,7 +190,7 @@ fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
 }
 
 #[test]
-fn sessions_come_back_in_order_of_key_end_and_start() {
+fn sessions_are_restored_in_key_end_start_order() {
     let kind = StoreKind::Session {
         retention_ms: 1_000,
         segment_interval_ms: 500,
@@ -218,7 +218,7 @@ fn sessions_come_back_in_order_of_key_end_and_start() {
 }
 
 #[test]
-fn versions_answer_for_their_time_and_come_back() {
+fn versions_are_queried_by_time_and_restored() {
     let kind = StoreKind::Versioned {
         history_retention_ms: 100,
         segment_interval_ms: 50,
@@ -249,7 +249,7 @@ fn versions_answer_for_their_time_and_come_back() {
 }
 
 #[test]
-fn a_cache_hands_out_the_last_update_of_each_key_with_the_value_before_the_first() {
+fn cache_forwards_last_update_with_first_old_value() {
     let changelog = Changelog::new();
     let mut cached = key_value();
     cached.caching = true;

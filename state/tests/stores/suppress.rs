@@ -38,7 +38,7 @@ fn left(key: &str, new: Option<&str>, old: Option<&str>, timestamp: i64) -> Left
 }
 
 #[test]
-fn updates_leave_by_time_and_then_by_key_and_keep_the_place_of_their_first() -> Result<(), StateError> {
+fn updates_are_evicted_by_first_time_then_key() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     buffer.put(b"b", 20, Some(b"1"), None, &context(1))?;
     buffer.put(b"c", 10, Some(b"2"), None, &context(2))?;
@@ -59,7 +59,7 @@ fn updates_leave_by_time_and_then_by_key_and_keep_the_place_of_their_first() -> 
 }
 
 #[test]
-fn the_value_before_the_first_waiting_update_is_known_while_it_waits() -> Result<(), StateError> {
+fn prior_value_is_readable_while_buffered() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     let mut out = Vec::new();
     assert_eq!(buffer.prior(b"a", &mut out)?, None);
@@ -75,7 +75,7 @@ fn the_value_before_the_first_waiting_update_is_known_while_it_waits() -> Result
 }
 
 #[test]
-fn an_update_that_could_not_be_handed_on_stays() -> Result<(), StateError> {
+fn update_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
     let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
     buffer.put(b"a", 1, Some(b"v"), None, &context(1))?;
     let refused = buffer.evict_while(|_, _| true, |_| Err(StateError::Closed));
@@ -86,7 +86,7 @@ fn an_update_that_could_not_be_handed_on_stays() -> Result<(), StateError> {
 }
 
 #[test]
-fn an_abort_brings_back_what_the_last_commit_knew() -> Result<(), StateError> {
+fn abort_restores_committed_updates() -> Result<(), StateError> {
     let changelog = Changelog::new();
     let (state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
     buffer.put(b"a", 1, Some(b"v"), None, &context(1))?;
@@ -106,7 +106,7 @@ fn an_abort_brings_back_what_the_last_commit_knew() -> Result<(), StateError> {
 }
 
 #[test]
-fn a_key_is_logged_once_a_commit_in_its_newest_state_and_without_a_time() -> Result<(), StateError> {
+fn key_is_logged_once_per_commit_without_timestamp() -> Result<(), StateError> {
     let changelog = Changelog::new();
     let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
     buffer.put(b"a", 1, Some(b"1"), None, &context(1))?;
@@ -125,7 +125,7 @@ fn a_key_is_logged_once_a_commit_in_its_newest_state_and_without_a_time() -> Res
 }
 
 #[test]
-fn an_update_that_comes_alone_is_logged_like_one_of_many() -> Result<(), StateError> {
+fn single_update_is_logged_like_one_of_many() -> Result<(), StateError> {
     let logged = |alone: bool| {
         let changelog = Changelog::new();
         let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
@@ -168,7 +168,7 @@ fn a_window_that_had_another_end_before_a_restart_keeps_its_place() -> Result<()
 }
 
 #[test]
-fn a_buffer_comes_back_from_its_changelog() -> Result<(), StateError> {
+fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
     let (changelog, engine) = (Changelog::new(), StateEngine::in_memory());
     let (_state, buffer) = open(&engine, &changelog)?;
     buffer.put(b"a", 7, Some(b"1"), Some(b"0"), &context(1))?;
@@ -203,7 +203,7 @@ fn a_buffer_comes_back_from_its_changelog() -> Result<(), StateError> {
 }
 
 #[test]
-fn a_changelog_in_another_format_is_an_error_and_not_a_guess() -> Result<(), StateError> {
+fn unknown_changelog_format_is_rejected() -> Result<(), StateError> {
     let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
     let record = ChangelogRecord {
         key: b"a",

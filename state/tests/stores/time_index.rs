@@ -116,7 +116,7 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, mut seed: u64) {
 }
 
 #[test]
-fn rows_come_up_in_time_order() {
+fn rows_are_returned_in_time_order() {
     let cached = StoreSpec {
         caching: true,
         ..key_value()
@@ -132,7 +132,7 @@ fn rows_come_up_in_time_order() {
 
 #[cfg(feature = "rocksdb")]
 #[test]
-fn rows_come_up_in_time_order_from_rocksdb() {
+fn rows_are_returned_in_time_order_from_rocksdb() {
     let directory = tempfile::tempdir().unwrap();
     compare(
         &StateEngine::rocksdb(directory.path(), "app", 64 << 20).unwrap(),
@@ -183,7 +183,7 @@ fn a_small_index_is_not_written_while_its_task_runs() {
 }
 
 #[test]
-fn an_index_is_whole_if_it_leaves_memory_around_a_commit() {
+fn index_is_complete_if_spilled_around_a_commit() {
     let specs = [key_value(), key_value().time_index()];
     for (staged, later, is_closed) in [100, 200]
         .into_iter()

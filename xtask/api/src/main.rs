@@ -142,14 +142,14 @@ mod tests {
     const BEFORE: &str = "pub struct a::b::Shop\npub fn a::b::Shop::open(&self, core::time::Duration) -> bool\n";
 
     #[test]
-    fn more_items_and_other_paths_of_methods_are_well() {
+    fn added_items_and_changed_method_paths_are_accepted() {
         let now =
             "pub struct a::b::Shop\npub struct a::New\npub fn a::c::Shop::open(&self, core::time::Duration) -> bool\n";
         assert_eq!(missing(BEFORE, now), Vec::<&str>::new());
     }
 
     #[test]
-    fn what_is_gone_has_moved_or_takes_something_else_is_found() {
+    fn removed_moved_or_changed_items_are_reported() {
         let moved = BEFORE.replace("struct a::b", "struct a::c");
         assert_eq!(missing(BEFORE, &moved), ["pub struct a::b::Shop"]);
         let changed = BEFORE.replace("&self, core::time::Duration", "&self");

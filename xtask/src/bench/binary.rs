@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_binary_of_the_benchmark_is_found_among_other_messages() {
+    fn benchmark_binary_is_found_in_cargo_messages() {
         let message = |name: &str, kind: &str, file: Value| {
             json!({"reason": "compiler-artifact", "target": {"name": name, "kind": [kind]}, "executable": file})
                 .to_string()

@@ -102,7 +102,7 @@ mod tests {
     use super::best;
 
     #[test]
-    fn the_best_round_counts_and_every_digest() {
+    fn best_round_and_all_digests_are_kept() {
         let line = |cpu: f64, rate: f64| {
             json!({
                 "running_to_closed_cpu_s_per_million": cpu, "running_to_closed_records_per_s": rate,

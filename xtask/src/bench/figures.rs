@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_lies_between_the_two_in_the_middle() {
+    fn median_of_even_count_is_mean_of_middle_values() {
         assert_eq!(median(&[3.0, 1.0, 10.0]), Some(3.0));
         assert_eq!(median(&[3.0, 1.0, 10.0, 5.0]), Some(4.0));
         assert_eq!(best(&[3.0, 1.0, 10.0, 5.0]), Some(10.0));
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_have_groups_of_three_digits_and_no_false_precision() {
+    fn numbers_are_grouped_and_rounded() {
         let told = [53.4, 146.0, 994.9, 996.0, 2_514.0, 1_234_567.0].map(|v| figure(Some(v)));
         assert_eq!(told, ["53", "150", "990", "1 000", "2 510", "1 234 570"]);
         assert_eq!(figure(None), "–");

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn without_calls_or_total_there_is_no_answer() {
+    fn profile_without_calls_or_total_is_rejected() {
         assert_eq!(parse("fn=(1) a\ncalls=1 0\ntotals: 8\n"), None);
         assert_eq!(parse(&PROFILE.replace("totals", "sums")), None);
     }

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_of_json_is_found_behind_colours_and_other_lines() {
+    fn json_line_is_found_among_colour_codes_and_other_lines() {
         assert_eq!(last_json("\u{1b}[0m{\"a\": 1}\n").unwrap()["a"], 1);
         assert_eq!(last_json("downloading\n{\"a\": 1}\n{\"a\": 2}\n").unwrap()["a"], 2);
         assert!(last_json("nothing").is_err());

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn binaries_stand_beside_each_other() {
+    fn binaries_are_shown_side_by_side() {
         let rows = [row("count", "memory", 10, &[&[300.0, 100.0], &[]])];
         let expected = "| | a, best | a, median | b, best | b, median |\n|---|---|---|---|---|\n\
             | count/memory/10 | 300 | 200 | – | – |\n";

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_has_its_rows_whenever_it_is_read() {
+    fn group_reads_match_model() {
         let range = (Bound::Included(&b"a00"[..]), Bound::Included(&b"a99"[..]));
         let keys = |family: &Family| -> Vec<String> {
             let rows = family.page_of_group((b"a", 2), range, 100);
@@ -204,7 +204,7 @@ mod tests {
 
     /// Applies the same changes before and after the index is built.
     #[test]
-    fn a_range_has_the_rows_of_a_sorted_map_whenever_it_is_read() {
+    fn range_reads_match_sorted_map() {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         for (asked_at, suffix_bytes) in [(0, 0), (250, 0), (999, 0), (0, 3), (250, 2), (999, 1)] {
             let (mut family, mut model) = (Family::new(suffix_bytes), BTreeMap::new());

@@ -244,7 +244,7 @@ impl Both {
 }
 
 #[test]
-fn reads_have_the_rows_of_a_sorted_map_whatever_tables_they_are_in() {
+fn reads_match_sorted_map_across_sst_files() {
     for seed in 0..2 {
         let (mut both, mut dice) = (Both::new(), Dice(seed));
         for step in 0..12 {
@@ -279,7 +279,7 @@ fn reads_have_the_rows_of_a_sorted_map_whatever_tables_they_are_in() {
 
 /// The SST file where the key's rows would start has none of them, and the next file starts with a row of a longer key.
 #[test]
-fn a_row_behind_those_of_a_longer_key_is_found_in_a_later_table() {
+fn row_after_longer_key_is_found_in_later_sst_file() {
     let (mut both, mut dice) = (Both::new(), Dice(7));
     let (time, segment) = (TIMES[2], group(2, b"a"));
     let longer = [&segment[..], &(time + 15).to_be_bytes()].concat();
@@ -304,7 +304,7 @@ fn a_row_behind_those_of_a_longer_key_is_found_in_a_later_table() {
 }
 
 #[test]
-fn a_wiped_family_has_the_filters_of_a_new_one() {
+fn wiped_family_keeps_prefix_filters() {
     let mut both = Both::new();
     let mut dice = Dice(5);
     both.put(&mut dice, 300);
@@ -316,7 +316,7 @@ fn a_wiped_family_has_the_filters_of_a_new_one() {
 }
 
 #[test]
-fn no_row_lies_between_those_of_another_head() {
+fn rows_with_the_same_head_are_contiguous() {
     let mut rows = BTreeSet::new();
     for segment in 0..SEGMENTS.len() {
         for key in keys() {

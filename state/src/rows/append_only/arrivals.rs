@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_key_are_found_by_time_whatever_came_between_them() {
+    fn interleaved_rows_are_found_by_key_and_time() {
         let mut rows = Arrivals::default();
         for (number, (key, time)) in (0..).zip([(b"a", 5), (b"b", 6), (b"a", 30), (b"a", 7), (b"a", 31)]) {
             rows.push(&Row {

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_were_added_are_found_and_few_others() {
+    fn added_keys_are_found_with_few_false_positives() {
         let mut left = Left::new(1_000);
         assert!(!may_have(&left, 1, 0, u64::MAX));
         (0..100_000).for_each(|n| left.add(hash(n), At::new(n % 4_000, 0)));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_known_by_its_times_until_too_many_have_left() {
+    fn keys_are_filtered_by_time_until_filters_are_dropped() {
         let mut left = Left::new(10);
         for (n, time) in [(1, 55), (2, 5), (3, 95), (1, 5)] {
             left.add(hash(n), At::new(time, 0));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_with_places_of_their_own_end_at_a_time() {
+    fn filed_rows_have_an_upper_time_bound() {
         let mut left = Left::new(10);
         assert!(!left.may_be_filed(At::new(0, 0)));
         left.file(7);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_piece_has_its_rows_and_a_torn_one_is_refused() {
+    fn piece_round_trips_and_truncated_piece_is_rejected() {
         let rows = [
             Row {
                 key: b"k",
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_tells_run_and_piece_and_is_no_row() {
+    fn piece_key_round_trips_and_differs_from_row_keys() {
         assert_eq!(numbers(&key(3, 9)), Some((3, 9)));
         assert_eq!(numbers(&[0; 20]), None);
         assert_eq!(numbers(&LOG), None);

@@ -259,7 +259,7 @@ fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {
 }
 
 #[test]
-fn reads_have_the_rows_of_a_sorted_map_whatever_was_committed_dropped_and_forgotten() {
+fn reads_match_sorted_map_across_commits_and_discards() {
     for (seed, budget, interval_ms) in [
         (1, 0, 1_000),
         (2, 2_000, 100),
@@ -292,7 +292,7 @@ fn fill(both: &mut Both, from: i64, to: i64) {
 }
 
 #[test]
-fn rows_that_expire_soon_never_get_places_in_the_database() {
+fn short_lived_rows_stay_in_the_log() {
     // The budget exceeds the rows that are readable at any time.
     let mut both = Both::new(&spec(100, true), 1 << 20);
     fill(&mut both, 0, 5_000);
@@ -308,7 +308,7 @@ fn rows_that_expire_soon_never_get_places_in_the_database() {
 }
 
 #[test]
-fn runs_that_have_left_are_fetched_for_the_keys_they_have_and_get_places_then() {
+fn evicted_runs_are_fetched_and_filed_when_read() {
     let mut both = Both::new(&spec(10_000, true), 64 << 10);
     fill(&mut both, 0, 1_000);
     let in_log_only = |both: &Both| both.rows.runs.iter().filter(|run| run.rows.is_none()).count();
@@ -332,7 +332,7 @@ fn runs_that_have_left_are_fetched_for_the_keys_they_have_and_get_places_then() 
 }
 
 #[test]
-fn few_rows_of_the_database_come_into_memory_when_it_is_opened() {
+fn small_database_is_cached_on_opening() {
     for (budget, pages) in [(1 << 20, 0), (64 << 10, 1)] {
         let mut both = Both::new(&spec(100_000, true), 0);
         fill(&mut both, 0, 1_000);

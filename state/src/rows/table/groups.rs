@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_known_from_behind_the_last_row_that_left() {
+    fn group_is_complete_after_last_evicted_row() {
         let mut groups = Groups::new(12);
         groups.changed(&row(1), Some(1));
         assert_eq!(groups.bytes(), 0, "nobody reads groups");

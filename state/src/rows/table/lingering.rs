@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_rows_make_room() {
+    fn oldest_rows_are_evicted_first() {
         let mut lingering = Lingering::default();
         let cost = row_bytes(b"segment1a", Some(b"1"));
         for key in [b"segment2b", b"segment1a", b"segment2c"] {

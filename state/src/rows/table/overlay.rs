@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_found_behind_the_last_one_and_after_others_have_gone() {
+    fn lookup_is_correct_after_retain_moves_rows() {
         let mut overlay = Overlay::default();
         for key in [&b"a"[..], b"b", b"c"] {
             overlay.add(key, Slot::clean(Some(Value::from(key)), 1));
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_row_gets_the_place_of_one_that_was_taken_out() {
+    fn insert_reuses_slot_of_removed_row() {
         let mut overlay = Overlay::default();
         for key in [&b"a"[..], b"b"] {
             overlay.add(key, Slot::clean(Some(Value::from(key)), 1));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_goes_back_when_few_rows_came_between_two_sweeps() {
+    fn memory_is_released_after_low_usage_between_sweeps() {
         let mut overlay = Overlay::default();
         for n in 0..1_000_u32 {
             overlay.add(&n.to_be_bytes(), Slot::clean(None, -1));

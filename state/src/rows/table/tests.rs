@@ -33,7 +33,7 @@ fn reads(table: &mut Table, database: &Counting, keys: std::ops::Range<u32>) -> 
 }
 
 #[test]
-fn a_scan_does_not_cost_the_rows_in_memory() {
+fn scan_cost_is_independent_of_cached_rows() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..100).for_each(|n| table.put(&key(n), Some(b"v"), -1));
@@ -79,7 +79,7 @@ fn rows_that_were_not_used_go_first() {
 }
 
 #[test]
-fn a_page_copies_no_more_rows_than_it_gives() {
+fn page_copies_only_the_rows_it_returns() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..10).for_each(|n| table.put(&key(2 * n), Some(b"v"), -1));
@@ -115,7 +115,7 @@ fn pages_follow_each_other_without_gaps_whatever_was_deleted() {
 }
 
 #[test]
-fn a_smaller_budget_holds_from_the_next_commit_on() {
+fn smaller_budget_applies_at_next_commit() {
     let mut database = Counting::new();
     let row = row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, 1_000 * row);
@@ -147,7 +147,7 @@ impl BatchWriter for Written {
 }
 
 #[test]
-fn a_session_that_grows_leaves_nothing_of_what_it_was_in_memory_or_in_the_batch() {
+fn growing_session_leaves_no_stale_rows() {
     let row = |end: u64| [&b"segment0key"[..], &end.to_be_bytes(), &[0; 8]].concat();
     let all = (Suffix::FIRST, Suffix::LAST);
     let mut database = Counting::new();
@@ -205,7 +205,7 @@ fn a_row_that_the_database_never_had_is_not_deleted_there() {
 }
 
 #[test]
-fn a_row_that_was_put_away_leaves_memory_with_the_commit() {
+fn put_away_row_is_evicted_on_commit() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     table.put(&key(1), Some(b"v"), -1);
@@ -222,7 +222,7 @@ fn a_row_that_was_put_away_leaves_memory_with_the_commit() {
 }
 
 #[test]
-fn what_a_commit_will_take_counts_before_it() {
+fn dirty_bytes_include_commit_cost() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     table.put(&key(0), Some(&[0; 100]), -1);
@@ -259,7 +259,7 @@ fn lent(
 
 /// Puts, deletes, commits, evicts and reads the windows of four keys.
 #[test]
-fn a_group_gives_the_rows_there_are_however_little_memory_there_is() {
+fn group_reads_match_model_with_any_budget() {
     let row = |group: u8, time: u64| [&[0; 7][..], &[group], &time.to_be_bytes(), &[0; 4]].concat();
     let suffix = |time: u64| Suffix::from_time(time.cast_signed());
     for budget_rows in [0, 12, 1_000] {
@@ -327,7 +327,7 @@ fn a_group_gives_the_rows_there_are_however_little_memory_there_is() {
 
 /// Writes, deletes and emits the windows of many keys in time order.
 #[test]
-fn rows_by_time_are_those_of_a_scan_and_a_segment_is_scanned_once() {
+fn time_index_matches_scan_and_scans_each_segment_once() {
     let row = |key: u64, time: u64| {
         let segment = time / 100;
         [

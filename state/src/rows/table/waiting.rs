@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_update_leaves_with_the_record_that_it_came_from() {
+    fn flushed_update_keeps_its_record_context() {
         let context = |topic: &str, partition, offset| RecordContext {
             topic: topic.into(),
             partition,

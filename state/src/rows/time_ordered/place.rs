@@ -58,7 +58,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn places_are_ordered_as_the_bytes_of_their_keys(
+        fn places_sort_like_their_keys(
             a in proptest::collection::vec(0..3_u8, 0..24),
             b in proptest::collection::vec(0..3_u8, 0..24),
         ) {

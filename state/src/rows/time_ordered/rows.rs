@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_goes_back_when_few_rows_came_between_two_commits() {
+    fn memory_is_released_after_low_usage_between_commits() {
         let mut rows = Rows::default();
         let key = |n: u32| n.to_be_bytes();
         for n in 0..1_000 {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_have_gone_take_no_more_than_those_that_are_there() {
+    fn removed_entries_never_outnumber_live_ones() {
         let mut rows = Rows::default();
         let key = |n: u32| n.to_be_bytes();
         for n in 0..1_000 {

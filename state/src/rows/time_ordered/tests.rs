@@ -25,7 +25,7 @@ fn commit(rows: &mut Passing, database: &mut Counting) {
 }
 
 #[test]
-fn rows_that_come_and_go_between_commits_are_not_looked_up_in_the_database_nor_deleted_there() {
+fn rows_removed_before_commit_cause_no_database_access() {
     let mut database = Counting::new();
     let mut before = Passing::new(0, 1 << 20);
     before.put(&key(100), Some(b"before"));
@@ -100,7 +100,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #[test]
-    fn it_is_a_map(steps in steps(), page_rows in 1..12_usize) {
+    fn behaves_like_a_sorted_map(steps in steps(), page_rows in 1..12_usize) {
         let mut database = Counting::new();
         let mut rows = Passing::new(0, 1 << 20);
         let mut model = BTreeMap::new();

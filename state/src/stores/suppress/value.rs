@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_read_as_they_were_written() {
+    fn rows_round_trip() {
         let cases = [
             (None, None, Some(&b"new"[..])),
             (Some(&b"p"[..]), Some(&b"p"[..]), None),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_stands_twice_counts_once() {
+    fn repeated_value_counts_once() {
         let mut bytes = Vec::new();
         let (prior, new) = (Some(&b"xy"[..]), Some(&b"z"[..]));
         let values = Values { prior, old: prior, new };

@@ -51,7 +51,7 @@ fn rows(store: &VersionedStore) -> (usize, usize) {
 }
 
 #[test]
-fn a_deleted_key_leaves_nothing_behind_when_its_history_has_gone() {
+fn deleted_key_leaves_no_rows_after_history_retention() {
     let (state, store) = open(database());
     for n in 0..100_u8 {
         put(&store, &[n], Some(b"v"), 10);
@@ -68,7 +68,7 @@ fn a_deleted_key_leaves_nothing_behind_when_its_history_has_gone() {
 }
 
 #[test]
-fn old_versions_of_a_key_that_is_not_touched_again_go_too() {
+fn old_versions_of_idle_key_expire() {
     let (_state, store) = open(database());
     (0..10).for_each(|time| put(&store, b"k", Some(&[b'v'; 100]), time));
     assert!(rows(&store).1 > 1_000);
@@ -78,7 +78,7 @@ fn old_versions_of_a_key_that_is_not_touched_again_go_too() {
 }
 
 #[test]
-fn a_discard_brings_back_what_was_to_go() {
+fn discard_undoes_reclamation() {
     let (state, store) = open(database());
     put(&store, b"k", Some(b"v"), 10);
     put(&store, b"k", None, 20);
@@ -94,7 +94,7 @@ fn a_discard_brings_back_what_was_to_go() {
 }
 
 #[test]
-fn what_was_restored_leaves_as_well() {
+fn restored_versions_expire() {
     let mut database = database();
     let record = |value, timestamp| ChangelogRecord {
         key: b"k",
@@ -112,7 +112,7 @@ fn what_was_restored_leaves_as_well() {
 }
 
 #[test]
-fn only_the_newest_version_answers_for_a_time_that_is_older_than_the_history() {
+fn query_before_history_retention_sees_only_newest_version() {
     let (_state, store) = open(database());
     put(&store, b"k", Some(b"1"), 10);
     put(&store, b"k", Some(b"2"), 20);

@@ -278,7 +278,7 @@ mod tests {
     use super::latency_and_cpu;
 
     #[test]
-    fn the_lines_of_client_and_application_become_one() {
+    fn client_and_application_results_are_merged() {
         let client = json!({"command": "latency-client", "p50_ms": 3.0, "sent": 9, "received": 9, "duplicates": 0});
         let app = json!({"command": "app", "running_s": 10.0, "running_cpu_s": 2.0, "peak_rss_mib": 20.0});
         let both = latency_and_cpu(&[client.clone(), app]).unwrap();

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_give_ours_over_theirs() {
+    fn ratios_are_relative_to_the_baseline() {
         let lines = "relay eos cpu_ratio=0.41 rate_ratio=1.9 memory_ratio=0.05 startup_ratio=0.10 equal=yes\n\
             relay eos (with rdkafka) cpu_ratio=0.50 rate_ratio=1.0 memory_ratio=0.10 startup_ratio=0.10 equal=yes";
         assert_eq!(round("1 a").lines(), lines);
