@@ -152,10 +152,10 @@ impl Restoration {
     }
 
     /// Adds the results under the peer's field names.
-    pub fn put(&self, figures: &mut Figures) {
-        figures.put("restored_records", self.records);
+    pub fn put(&self, results: &mut Figures) {
+        results.put("restored_records", self.records);
         if let Some(after) = &self.after {
-            figures.phase("restore", self.records, &self.before, after);
+            results.phase("restore", self.records, &self.before, after);
         }
     }
 }
@@ -197,18 +197,18 @@ impl Stopwatch {
     }
 
     /// Adds the results, after the final commit and close.
-    pub fn finish(&self, figures: &mut Figures) -> Result<(), BoxError> {
+    pub fn finish(&self, results: &mut Figures) -> Result<(), BoxError> {
         let closed = Reading::take()?;
         let (Some((first, at_first)), Some((half, at_half)), Some((last, at_last))) =
             (&self.first, &self.half, &self.last)
         else {
             return Err("the workload did not come to its end".into());
         };
-        figures.put("processed", *last);
-        figures.phase("whole", last - first, at_first, at_last);
-        figures.phase("steady", last - half, at_half, at_last);
-        figures.phase("steady_to_closed", last - half, at_half, &closed);
-        figures.phase("running_to_closed", *last, &self.running, &closed);
+        results.put("processed", *last);
+        results.phase("whole", last - first, at_first, at_last);
+        results.phase("steady", last - half, at_half, at_last);
+        results.phase("steady_to_closed", last - half, at_half, &closed);
+        results.phase("running_to_closed", *last, &self.running, &closed);
         Ok(())
     }
 }
@@ -234,9 +234,9 @@ mod tests {
         let mut watch = Stopwatch::start(10).unwrap();
         assert!(watch.goes_on(0).unwrap() && watch.goes_on(4).unwrap() && watch.goes_on(6).unwrap());
         assert!(!watch.goes_on(10).unwrap());
-        let mut figures = Figures::default();
-        watch.finish(&mut figures).unwrap();
-        let line: Value = serde_json::from_str(&figures.line()).unwrap();
+        let mut results = Figures::default();
+        watch.finish(&mut results).unwrap();
+        let line: Value = serde_json::from_str(&results.line()).unwrap();
         assert_eq!(line["processed"], 10);
         assert!(line["steady_s"].is_number());
     }
@@ -247,9 +247,9 @@ mod tests {
         for records in [0, 0, 5, 9, 9] {
             watch.see(records).unwrap();
         }
-        let mut figures = Figures::default();
-        watch.put(&mut figures);
-        let line: Value = serde_json::from_str(&figures.line()).unwrap();
+        let mut results = Figures::default();
+        watch.put(&mut results);
+        let line: Value = serde_json::from_str(&results.line()).unwrap();
         assert_eq!(line["restored_records"], 9);
         assert!(line["restore_s"].is_number());
         let mut nothing = Figures::default();

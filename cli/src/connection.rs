@@ -83,12 +83,12 @@ mod tests {
             "application.id=shop\nbootstrap.servers=127.0.0.1:1\nnum.stream.threads=4\n",
         )
         .unwrap();
-        let told = |properties: Option<PathBuf>| Connection {
+        let with_file = |properties: Option<PathBuf>| Connection {
             properties,
             ..Connection::default()
         };
-        assert!(told(Some(path)).open().is_ok());
-        let failure = told(Some(folder.path().join("missing"))).open().err().unwrap();
+        assert!(with_file(Some(path)).open().is_ok());
+        let failure = with_file(Some(folder.path().join("missing"))).open().err().unwrap();
         assert!(
             failure.exit == Exit::Usage && failure.message.contains("missing"),
             "{failure}"

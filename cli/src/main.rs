@@ -15,10 +15,10 @@ fn main() -> ExitCode {
         .with_writer(io::stderr);
     log.with_ansi(false).with_target(false).without_time().init();
     let mut input = io::stdin().lock();
-    let somebody_answers = input.is_terminal() && !invocation.json();
+    let is_interactive = input.is_terminal() && !invocation.json();
     let mut terminal = Terminal {
         out: &mut io::stdout().lock(),
-        answers: somebody_answers.then_some(&mut input as &mut dyn BufRead),
+        answers: is_interactive.then_some(&mut input as &mut dyn BufRead),
         json: invocation.json(),
         is_watched: io::stdout().is_terminal() && !invocation.json(),
     };

@@ -67,9 +67,9 @@ impl<'a> Terminal<'a> {
         };
         write!(self.out, "Do this? [y/N] ")?;
         self.out.flush()?;
-        let mut answer = String::new();
-        answers.read_line(&mut answer)?;
-        match answer.trim().to_lowercase().as_str() {
+        let mut reply = String::new();
+        answers.read_line(&mut reply)?;
+        match reply.trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::new(Exit::Refused, "nothing was changed: not confirmed")),
         }

@@ -451,14 +451,14 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         at: &SerdeContext<'_>,
         value: &mut Option<F::Value>,
     ) -> Result<(), SerdeError> {
-        let told = if at.headers.is_empty() {
+        let header_value = if at.headers.is_empty() {
             None
         } else {
             at.headers.last(header(at.is_key)).and_then(|header| header.value)
         };
-        let (id, rest) = SchemaId::split(told.as_deref().unwrap_or(bytes))?;
+        let (id, rest) = SchemaId::split(header_value.as_deref().unwrap_or(bytes))?;
         let (choice, rest) = self.format.split_choice(rest)?;
-        let payload = if told.is_some() { bytes } else { rest };
+        let payload = if header_value.is_some() { bytes } else { rest };
         *value = Some(self.read_with(id, Some(at), choice, payload)?);
         Ok(())
     }

@@ -36,7 +36,7 @@ const PACKAGES: [&str; 15] = [
 const FEATURES: &str =
     "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,millstream-examples/http";
 /// Crates that compile C or C++, or search for prebuilt libraries.
-const FOREIGN: [&str; 4] = ["cc", "cmake", "bindgen", "pkg-config"];
+const NATIVE_BUILD_CRATES: [&str; 4] = ["cc", "cmake", "bindgen", "pkg-config"];
 
 /// Returns the invoking cargo, run in the repository with its default target directory.
 pub(crate) fn plain_cargo() -> Command {
@@ -47,8 +47,8 @@ pub(crate) fn plain_cargo() -> Command {
 
 /// Returns cargo's default target directory.
 pub(crate) fn target() -> PathBuf {
-    let told = std::env::var_os("CARGO_TARGET_DIR").filter(|dir| !dir.is_empty());
-    paths::root().join(told.unwrap_or_else(|| "target".into()))
+    let configured = std::env::var_os("CARGO_TARGET_DIR").filter(|dir| !dir.is_empty());
+    paths::root().join(configured.unwrap_or_else(|| "target".into()))
 }
 
 /// A subcommand of cargo, without default features.
@@ -105,7 +105,7 @@ fn findings(tree: &str) -> Vec<String> {
         .collect();
     let mut findings: Vec<String> = crates
         .iter()
-        .filter(|(name, _)| FOREIGN.contains(name))
+        .filter(|(name, _)| NATIVE_BUILD_CRATES.contains(name))
         .map(|(name, _)| {
             format!("Cargo.toml: a build without default features must not compile C, but it has `{name}`")
         })

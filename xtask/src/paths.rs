@@ -4,8 +4,8 @@ use std::path::PathBuf;
 /// Root of the clone.
 pub(crate) fn root() -> PathBuf {
     // Prefer the run-time value: with a shared target directory, another clone may have compiled this binary.
-    let told = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    let xtask = told.unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    let from_env = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    let xtask = from_env.unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     xtask.parent().unwrap_or(&xtask).to_path_buf()
 }
 

@@ -76,7 +76,7 @@ enum Until {
 }
 
 /// The timeout of each phase, long enough for large state.
-const LIMIT: Duration = Duration::from_secs(1_800);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(1_800);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 #[tokio::main]
@@ -89,28 +89,28 @@ async fn main() -> Result<(), BoxError> {
         .state_dir(arguments.state_dir.as_deref().unwrap_or(scratch.path()))
         .start(data.topology()?)
         .await?;
-    let mut figures = Figures::default();
-    figures.put("command", "app");
-    figures.put("workload", arguments.workload.name());
-    figures.put("name", data.name());
-    figures.put("mode", if arguments.mode == Mode::Eos { "eos" } else { "alos" });
-    figures.put("records", total);
-    until_running(&app, &mut figures).await?;
+    let mut results = Figures::default();
+    results.put("command", "app");
+    results.put("workload", arguments.workload.name());
+    results.put("name", data.name());
+    results.put("mode", if arguments.mode == Mode::Eos { "eos" } else { "alos" });
+    results.put("records", total);
+    until_running(&app, &mut results).await?;
     let running = Reading::take()?;
     if let Some(file) = &arguments.ready_file {
         fs::write(file, "ready\n")?;
     }
     match arguments.until {
-        Until::End => process(app, total, arguments.progress_file.as_deref(), &mut figures).await?,
+        Until::End => process(app, total, arguments.progress_file.as_deref(), &mut results).await?,
         Until::CaughtUp => {
-            app.until_caught_up(LIMIT).await?;
+            app.until_caught_up(PHASE_TIMEOUT).await?;
             app.close(CloseOptions::default()).await?;
         }
         Until::Running => app.close(CloseOptions::default()).await?,
         Until::Stopped => app.until_stopped().await?,
     }
-    figures.span("running", &running, &Reading::take()?);
-    figures.print()
+    results.span("running", &running, &Reading::take()?);
+    results.print()
 }
 
 fn builder(arguments: &Arguments, data: &DataSet) -> KafkaStreamsBuilder {
@@ -144,9 +144,9 @@ fn builder(arguments: &Arguments, data: &DataSet) -> KafkaStreamsBuilder {
 }
 
 /// Measures start-up and restoration.
-async fn until_running(app: &KafkaStreams, figures: &mut Figures) -> Result<(), BoxError> {
+async fn until_running(app: &KafkaStreams, results: &mut Figures) -> Result<(), BoxError> {
     let mut restoration = Restoration::start()?;
-    let running = app.until_running(LIMIT);
+    let running = app.until_running(PHASE_TIMEOUT);
     tokio::pin!(running);
     loop {
         let done = tokio::select! {
@@ -159,10 +159,10 @@ async fn until_running(app: &KafkaStreams, figures: &mut Figures) -> Result<(), 
             break;
         }
     }
-    figures.number("startup_ms", since_process_start_ms()?);
-    figures.number("startup_cpu_s", own_cpu_s()?);
-    figures.number("rss_at_running_mib", status_mib("VmRSS")?);
-    restoration.put(figures);
+    results.number("startup_ms", since_process_start_ms()?);
+    results.number("startup_cpu_s", own_cpu_s()?);
+    results.number("rss_at_running_mib", status_mib("VmRSS")?);
+    restoration.put(results);
     Ok(())
 }
 
@@ -171,7 +171,7 @@ async fn process(
     app: KafkaStreams,
     total: u64,
     progress: Option<&Path>,
-    figures: &mut Figures,
+    results: &mut Figures,
 ) -> Result<(), BoxError> {
     let mut stopwatch = Stopwatch::start(total)?;
     loop {
@@ -188,5 +188,5 @@ async fn process(
         tokio::time::sleep(LOOK_EVERY).await;
     }
     app.close(CloseOptions::default()).await?;
-    stopwatch.finish(figures)
+    stopwatch.finish(results)
 }

@@ -60,13 +60,13 @@ fn main() -> Result<(), BoxError> {
     let mut relay = Relay::connect(&arguments)?;
     let cluster = KafkaCluster::connect(&arguments.bootstrap, &[])?;
     let (_, total) = extent(&cluster, &[relay.source.topic.to_string()])?;
-    let mut figures = Figures::default();
-    figures.put("command", "bare");
-    figures.number("startup_ms", since_process_start_ms()?);
+    let mut results = Figures::default();
+    results.put("command", "bare");
+    results.number("startup_ms", since_process_start_ms()?);
     let mut stopwatch = Stopwatch::start(total)?;
     relay.run(&mut stopwatch)?;
-    stopwatch.finish(&mut figures)?;
-    figures.print()
+    stopwatch.finish(&mut results)?;
+    results.print()
 }
 
 impl Relay {

@@ -27,9 +27,9 @@ const BATCH: usize = 1000;
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Wakes the reading thread. Buffers one wake-up.
-struct Bell(SyncSender<()>);
+struct ReaderWaker(SyncSender<()>);
 
-impl Waker for Bell {
+impl Waker for ReaderWaker {
     fn wake(&self) {
         // If the channel is full, a wake-up is already pending.
         let _ = self.0.try_send(());
@@ -63,16 +63,16 @@ fn main() -> Result<(), BoxError> {
         isolation: Isolation::ReadCommitted,
     };
     let mut stopwatch = Stopwatch::start(total)?;
-    let mut consumer = cluster.consumer(&config, Arc::new(Bell(sender)))?;
+    let mut consumer = cluster.consumer(&config, Arc::new(ReaderWaker(sender)))?;
     for partition in &partitions {
         consumer.assign(partition, StartOffset::Earliest)?;
     }
     let digest = read(consumer.as_mut(), &partitions, &bell, &mut stopwatch)?;
     drop(consumer);
-    let mut figures = Figures::default();
-    stopwatch.finish(&mut figures)?;
-    figures.put("digest", format!("{:016x}", digest.0));
-    figures.print()
+    let mut results = Figures::default();
+    stopwatch.finish(&mut results)?;
+    results.put("digest", format!("{:016x}", digest.0));
+    results.print()
 }
 
 fn read(

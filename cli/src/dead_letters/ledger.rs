@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 /// Brokers accept 4,096 bytes of offset metadata.
-const MOST_BYTES: usize = 4_000;
+const MAX_METADATA_BYTES: usize = 4_000;
 const FORMAT: &str = "r1:";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Ledger {
     pub(super) fn with(&self, first: i64, end: i64) -> Option<Self> {
         let mut more = self.clone();
         more.add(first, end);
-        (more.metadata().len() <= MOST_BYTES).then_some(more)
+        (more.metadata().len() <= MAX_METADATA_BYTES).then_some(more)
     }
 
     fn add(&mut self, first: i64, end: i64) {

@@ -86,7 +86,7 @@ fn read_partition(
     bar: &ProgressBar,
     each: &mut dyn FnMut(&TopicPartition, Letter) -> Result,
 ) -> Result {
-    let (mut next, mut heard) = (first, Instant::now());
+    let (mut next, mut last_progress) = (first, Instant::now());
     while next < end {
         let before = next;
         consumer.serve()?;
@@ -107,8 +107,8 @@ fn read_partition(
         }
         if next > before {
             bar.inc(u64::try_from(next - before).unwrap_or(0));
-            heard = Instant::now();
-        } else if heard.elapsed() > SILENCE {
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() > SILENCE {
             let message = format!("timed out reading {}-{}", partition.topic, partition.partition);
             return Err(Failure::new(Exit::Unreachable, message));
         } else {

@@ -119,7 +119,7 @@ mod tests {
             (found["S"].topics.len(), &*found["P"].parents),
             (2, &["S".to_owned()][..])
         );
-        for (text, told) in [
+        for (text, expected) in [
             ("", "begin"),
             ("{\"a\": 1}", "begin"),
             (head, "no operators"),
@@ -128,7 +128,7 @@ mod tests {
             (&format!("{good}    Sink: S (topic: c)"), "second time"),
         ] {
             let why = operators(text).unwrap_err();
-            assert!(why.contains(told), "{text}: {why}");
+            assert!(why.contains(expected), "{text}: {why}");
         }
     }
 }

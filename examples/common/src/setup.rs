@@ -223,14 +223,14 @@ fn configure(
     }
     #[cfg(feature = "http")]
     if let Some(port) = arguments.http {
-        builder = answering_at(port, arguments.host.as_deref(), builder);
+        builder = with_http_server(port, arguments.host.as_deref(), builder);
     }
     Ok(builder)
 }
 
 /// The server responds from the start, even while state is being restored.
 #[cfg(feature = "http")]
-fn answering_at(port: u16, host: Option<&str>, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+fn with_http_server(port: u16, host: Option<&str>, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
     let service = millstream::http::HttpService::new(builder.handle());
     let host = host.unwrap_or("127.0.0.1");
     let listen = if host == "127.0.0.1" { "127.0.0.1" } else { "0.0.0.0" };

@@ -51,10 +51,10 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments).ending_at(now_ms);
     let making = tokio::task::spawn_blocking(move || make_input(cluster.as_ref(), generator));
     let summary = watch(&app, alerts, || making.is_finished()).await?;
-    let (records, planted) = making.await??;
-    report(records, &summary, &planted, begin.elapsed());
+    let (records, injected) = making.await??;
+    report(records, &summary, &injected, begin.elapsed());
     finish(app, &arguments.common).await?;
-    if summary.covers(&planted) {
+    if summary.covers(&injected) {
         Ok(summary)
     } else {
         Err("some of the planted fraud was not found".into())
@@ -120,13 +120,13 @@ fn show(summary: &Summary, lag: u64) {
 }
 
 #[expect(clippy::print_stdout, reason = "the totals are the program's output")]
-fn report(records: u64, summary: &Summary, planted: &Planted, took: Duration) {
+fn report(records: u64, summary: &Summary, injected: &Planted, took: Duration) {
     let seconds = took.as_secs_f64();
     println!("\n");
     println!("records   {records} in {seconds:.1} s");
     println!(
         "planted   {} unlike the customer, {} bursts, {} elsewhere",
-        planted.profile, planted.burst, planted.elsewhere
+        injected.profile, injected.burst, injected.elsewhere
     );
     println!("found     {summary}");
     if let Some(last) = summary.last() {

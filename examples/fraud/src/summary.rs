@@ -46,10 +46,10 @@ impl Summary {
 
     /// Returns whether all injected fraud was detected. Extra alerts are allowed: some ordinary payments are suspicious
     /// by chance, and the number of alerts per burst depends on the record cache.
-    pub fn covers(&self, planted: &Planted) -> bool {
-        self.payments(Kind::Profile) >= planted.profile
-            && self.payments(Kind::Elsewhere) >= planted.elsewhere
-            && (planted.burst == 0 || self.of(Kind::Burst) > 0)
+    pub fn covers(&self, injected: &Planted) -> bool {
+        self.payments(Kind::Profile) >= injected.profile
+            && self.payments(Kind::Elsewhere) >= injected.elsewhere
+            && (injected.burst == 0 || self.of(Kind::Burst) > 0)
     }
 }
 
@@ -85,11 +85,11 @@ mod tests {
         let mut summary = Summary::default();
         summary.add("card", alert(Kind::Profile, 1));
         summary.add("card", alert(Kind::Profile, 1));
-        let planted = |profile| Planted {
+        let injected = |profile| Planted {
             profile,
             ..Planted::default()
         };
-        assert!(summary.covers(&planted(1)) && !summary.covers(&planted(2)));
+        assert!(summary.covers(&injected(1)) && !summary.covers(&injected(2)));
         assert_eq!(summary.alerts(), 2);
     }
 }

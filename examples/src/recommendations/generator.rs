@@ -11,7 +11,7 @@ pub(super) const PAUSE_MS: i64 = 120_000;
 const TASTES: u64 = 25;
 const ITEMS_OF_A_TASTE: u64 = 40;
 /// The percentage of clicks that are random.
-const WHIMS: u64 = 20;
+const RANDOM_CLICK_PERCENT: u64 = 20;
 
 /// Generates clicks.
 pub struct Generator {
@@ -59,7 +59,7 @@ impl Generator {
 
     /// The first items of a taste are clicked most.
     fn item(&mut self, taste: u64) -> String {
-        let taste = if self.random.below(100) < WHIMS {
+        let taste = if self.random.below(100) < RANDOM_CLICK_PERCENT {
             self.random.below(TASTES)
         } else {
             taste

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use super::model::{Entry, List, Neighbours, Quality, Suggestion, Trending, Visit};
 
 /// The maximum number of items per visit.
-const MOST_IN_A_VISIT: usize = 30;
+const MAX_VISIT_ITEMS: usize = 30;
 /// The maximum number of neighbours per item.
-const MOST_NEIGHBOURS: usize = 120;
+const MAX_NEIGHBOURS: usize = 120;
 /// The maximum number of items counted per hour.
-const MOST_TRENDING: usize = 60;
+const MAX_TRENDING: usize = 60;
 /// The number of neighbours that a click adds to a list.
 const SUGGESTED: usize = 15;
 /// Length of a list.
-const MOST_ENTRIES: usize = 30;
+const MAX_ENTRIES: usize = 30;
 /// The maximum number of seen items per user.
-const MOST_SEEN: usize = 100;
+const MAX_SEEN: usize = 100;
 /// The factor by which scores decay with each click.
-const FADING: f64 = 0.8;
+const DECAY: f64 = 0.8;
 /// The number of leading entries that are evaluated.
 const JUDGED: usize = 10;
 
@@ -24,7 +24,7 @@ impl Visit {
     /// Adds a click.
     #[must_use]
     pub fn with(mut self, item: &str) -> Self {
-        if self.items.len() < MOST_IN_A_VISIT && !self.items.iter().any(|known| known == item) {
+        if self.items.len() < MAX_VISIT_ITEMS && !self.items.iter().any(|known| known == item) {
             self.items.push(item.to_owned());
         }
         self
@@ -52,7 +52,7 @@ impl Neighbours {
         for item in &visit.items {
             *self.times.entry(item.clone()).or_default() += 1;
         }
-        keep_most(&mut self.times, MOST_NEIGHBOURS);
+        keep_most(&mut self.times, MAX_NEIGHBOURS);
         self
     }
 
@@ -82,11 +82,11 @@ impl List {
     pub fn with(mut self, suggestion: &Suggestion) -> Self {
         self.seen.retain(|item| *item != suggestion.because);
         self.seen.push(suggestion.because.clone());
-        if self.seen.len() > MOST_SEEN {
+        if self.seen.len() > MAX_SEEN {
             self.seen.remove(0);
         }
         for entry in &mut self.entries {
-            entry.score *= FADING;
+            entry.score *= DECAY;
         }
         for (place, item) in (1_u32..).zip(&suggestion.items) {
             let score = 1.0 / f64::from(place).sqrt();
@@ -102,7 +102,7 @@ impl List {
         self.entries.retain(|entry| !self.seen.contains(&entry.item));
         self.entries
             .sort_by(|a, b| b.score.total_cmp(&a.score).then(a.item.cmp(&b.item)));
-        self.entries.truncate(MOST_ENTRIES);
+        self.entries.truncate(MAX_ENTRIES);
         self
     }
 }
@@ -119,7 +119,7 @@ impl Trending {
         }
         if hour == self.hour {
             self.times.insert(item.to_owned(), clicks);
-            keep_most(&mut self.times, MOST_TRENDING);
+            keep_most(&mut self.times, MAX_TRENDING);
         }
         self
     }
@@ -194,8 +194,8 @@ mod tests {
         let visit = |n: usize| Visit {
             items: vec!["often".to_owned(), format!("item {n}")],
         };
-        let all = (0..2 * MOST_NEIGHBOURS).fold(Neighbours::default(), |all, n| all.with(&visit(n)));
-        assert!(all.times.len() <= MOST_NEIGHBOURS);
+        let all = (0..2 * MAX_NEIGHBOURS).fold(Neighbours::default(), |all, n| all.with(&visit(n)));
+        assert!(all.times.len() <= MAX_NEIGHBOURS);
         assert_eq!(all.best()[0], "often");
     }
 }

@@ -45,11 +45,11 @@ async fn fraud(guarantee: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_fraud_is_found_at_least_once() {
+async fn injected_fraud_is_found_at_least_once() {
     fraud(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn planted_fraud_is_found_exactly_once() {
+async fn injected_fraud_is_found_exactly_once() {
     fraud(&["--exactly-once"]).await;
 }

@@ -44,7 +44,7 @@ impl<'a> Encoder<'a> {
                 self.record(fields, values, |name| Some(*name), out).map_err(|error| {
                     let unknown = values
                         .iter()
-                        .find(|(name, _)| !fields.iter().any(|field| answers_to(field, name)));
+                        .find(|(name, _)| !fields.iter().any(|field| has_name_or_alias(field, name)));
                     unknown.map_or(error, |(name, _)| Mismatch::new("not in the schema").within(name))
                 })
             }
@@ -104,7 +104,7 @@ impl<'a> Encoder<'a> {
                 .into_iter()
                 .chain(values)
                 .find(|(key, _)| name(key) == Some(&field.name));
-            let is_alias = |key: &str| answers_to(field, key) && fields.iter().all(|other| other.name != key);
+            let is_alias = |key: &str| has_name_or_alias(field, key) && fields.iter().all(|other| other.name != key);
             let value = value.or_else(|| values.iter().find(|(key, _)| name(key).is_some_and(is_alias)));
             used += usize::from(value.is_some());
             let written = match value {
@@ -218,7 +218,7 @@ fn select(branches: &[Id], id: Id, out: &mut Vec<u8>) -> Id {
     id
 }
 
-fn answers_to(field: &Field, name: &str) -> bool {
+fn has_name_or_alias(field: &Field, name: &str) -> bool {
     field.name == name || field.aliases.iter().any(|alias| alias == name)
 }
 

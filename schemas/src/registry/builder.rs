@@ -296,13 +296,16 @@ mod tests {
     #[test]
     fn unknown_settings_are_reported_by_name() {
         let url = (URL, "http://localhost:1");
-        let told = |name, value| {
+        let with_setting = |name, value| {
             let made = SchemaRegistry::from_properties([url, (name, value)]);
             made.map(|_| ()).map_err(|error| error.to_string())
         };
-        assert_eq!(told("basic.auth.user.info", "ann:secret"), Ok(()));
-        assert_eq!(told("schema.registry.basic.auth.user.info", "ann:secret"), Ok(()));
-        assert_eq!(told("ssl.truststore.location", "of the brokers"), Ok(()));
+        assert_eq!(with_setting("basic.auth.user.info", "ann:secret"), Ok(()));
+        assert_eq!(
+            with_setting("schema.registry.basic.auth.user.info", "ann:secret"),
+            Ok(())
+        );
+        assert_eq!(with_setting("ssl.truststore.location", "of the brokers"), Ok(()));
         for (name, value, says) in [
             ("schema.registry.ssl.truststore.location", "a.jks", "as PEM"),
             ("schema.registry.colour", "red", "not known"),
@@ -310,7 +313,7 @@ mod tests {
             ("schema.registry.ssl.key.location", "Cargo.toml", "belong together"),
             ("basic.auth.credentials.source", "SASL_INHERIT", "only URL"),
         ] {
-            let error = told(name, value).err().unwrap_or_default();
+            let error = with_setting(name, value).err().unwrap_or_default();
             assert!(error.contains(says), "{error}");
         }
     }

@@ -28,11 +28,11 @@ pub(crate) type Result<T> = std::result::Result<T, RegistryError>;
 
 /// How long an unknown schema ID is cached. Otherwise, every record that only looks like the wire format would cost a
 /// request.
-const FORGETS_MISSING: Duration = Duration::from_secs(10);
+const MISSING_ID_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of cached unknown IDs.
-const MOST_MISSING: usize = 10_000;
+const MAX_MISSING_IDS: usize = 10_000;
 /// The bounds of the retry backoff.
-const PAUSES: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
+const RETRY_BACKOFF: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
 
 /// The registry operations. Each call makes one attempt.
 trait Backend: Send + Sync {
@@ -157,15 +157,15 @@ impl SchemaRegistry {
     }
 
     pub(crate) fn registered(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
-        self.patiently(|backend| backend.register(subject, schema, normalize))
+        self.with_retries(|backend| backend.register(subject, schema, normalize))
     }
 
     pub(crate) fn found(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
-        self.patiently(|backend| backend.find(subject, schema, normalize))
+        self.with_retries(|backend| backend.find(subject, schema, normalize))
     }
 
     pub(crate) fn latest(&self, subject: &str) -> Result<Registered> {
-        self.patiently(|backend| backend.version(subject, None))
+        self.with_retries(|backend| backend.version(subject, None))
     }
 
     pub(crate) fn settings(&self) -> &SerializerSettings {
@@ -181,14 +181,14 @@ impl SchemaRegistry {
         let missing = || RegistryError::Missing {
             what: format!("a schema with the number {id}"),
         };
-        if get(&self.0.missing, &key).is_some_and(|since| since.elapsed() < FORGETS_MISSING) {
+        if get(&self.0.missing, &key).is_some_and(|since| since.elapsed() < MISSING_ID_TTL) {
             return Err(missing());
         }
-        match self.patiently(|backend| backend.by_id(id, subject)) {
+        match self.with_retries(|backend| backend.by_id(id, subject)) {
             Ok(schema) => Ok(put(&self.0.schemas, key, Arc::new(schema))),
             Err(RegistryError::Missing { .. }) => {
                 let mut known = self.0.missing.write().unwrap_or_else(PoisonError::into_inner);
-                if known.len() >= MOST_MISSING {
+                if known.len() >= MAX_MISSING_IDS {
                     known.clear();
                 }
                 known.insert(key, Instant::now());
@@ -211,7 +211,7 @@ impl SchemaRegistry {
                 continue;
             }
             let subject = in_context_of(subject, &reference.subject);
-            let answer = self.patiently(|backend| backend.version(&subject, Some(reference.version)))?;
+            let answer = self.with_retries(|backend| backend.version(&subject, Some(reference.version)))?;
             let referred = answer.schema.unwrap_or_default();
             self.add_references(&referred, &subject, found)?;
             found.push((reference.name.clone(), referred));
@@ -221,14 +221,14 @@ impl SchemaRegistry {
 
     /// Retries transient errors until the timeout. Blocks the caller, which cannot read or write a record without its
     /// schema.
-    fn patiently<T>(&self, ask: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
-        let (start, mut pause) = (Instant::now(), PAUSES.start);
+    fn with_retries<T>(&self, ask: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
+        let (start, mut pause) = (Instant::now(), RETRY_BACKOFF.start);
         loop {
             match ask(&*self.0.backend) {
                 Err(error) if error.is_temporary() && start.elapsed() + pause < self.0.patience => {
                     tracing::warn!(%error, patience = ?self.0.patience, "retrying a request to the schema registry");
                     thread::sleep(pause);
-                    pause = (pause * 2).min(PAUSES.end);
+                    pause = (pause * 2).min(RETRY_BACKOFF.end);
                 }
                 other => return other,
             }

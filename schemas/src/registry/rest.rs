@@ -13,9 +13,9 @@ use crate::subject::context_of;
 
 const CONTENT: &str = "application/vnd.schemaregistry.v1+json";
 /// No valid registry response is larger.
-const LONGEST_ANSWER: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// The error codes for an unknown subject, version and schema.
-const NOT_THERE: [u64; 3] = [40401, 40402, 40403];
+const NOT_FOUND_CODES: [u64; 3] = [40401, 40402, 40403];
 
 pub(super) struct Rest {
     pub(super) agent: Agent,
@@ -38,24 +38,24 @@ impl Rest {
             let Some(address) = self.addresses.get(place) else {
                 break;
             };
-            let mut answer = self.ask_one(address, what, path, body);
-            if matches!(answer, Err(RegistryError::Refused { status: 401 | 403, .. }))
+            let mut reply = self.request_from(address, what, path, body);
+            if matches!(reply, Err(RegistryError::Refused { status: 401 | 403, .. }))
                 && self.authorization.as_ref().is_some_and(Authorization::renew)
             {
-                answer = self.ask_one(address, what, path, body);
+                reply = self.request_from(address, what, path, body);
             }
-            match answer {
+            match reply {
                 Err(error) if error.is_temporary() => last = Some(error),
-                answer => {
+                reply => {
                     self.current.store(place, Ordering::Relaxed);
-                    return answer;
+                    return reply;
                 }
             }
         }
         Err(last.unwrap_or_else(|| RegistryError::Setting("a schema registry needs an address".to_owned())))
     }
 
-    fn ask_one(&self, address: &str, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
+    fn request_from(&self, address: &str, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         let unreachable = |error: ureq::Error| RegistryError::Unreachable {
             address: address.to_owned(),
             cause: error.to_string(),
@@ -72,12 +72,16 @@ impl Rest {
         }
         .map_err(unreachable)?;
         let status = response.status().as_u16();
-        let text = response.body_mut().with_config().limit(LONGEST_ANSWER).read_to_string();
+        let text = response
+            .body_mut()
+            .with_config()
+            .limit(MAX_RESPONSE_BYTES)
+            .read_to_string();
         let text = text.map_err(unreachable)?;
-        let answer: Option<Value> = serde_json::from_str(&text).ok();
-        match (status, answer) {
-            (200..300, Some(answer)) => Ok(answer),
-            (status, answer) => Err(refused(what, status, answer.as_ref())),
+        let reply: Option<Value> = serde_json::from_str(&text).ok();
+        match (status, reply) {
+            (200..300, Some(reply)) => Ok(reply),
+            (status, reply) => Err(refused(what, status, reply.as_ref())),
         }
     }
 
@@ -96,10 +100,10 @@ fn normalized(path: String, normalize: bool) -> String {
     if normalize { path + "?normalize=true" } else { path }
 }
 
-fn refused(what: &str, status: u16, answer: Option<&Value>) -> RegistryError {
-    let code = answer.and_then(|answer| answer["error_code"].as_u64());
-    let message = answer.and_then(|answer| answer["message"].as_str());
-    if status == 404 && code.is_some_and(|code| NOT_THERE.contains(&code)) {
+fn refused(what: &str, status: u16, reply: Option<&Value>) -> RegistryError {
+    let code = reply.and_then(|reply| reply["error_code"].as_u64());
+    let message = reply.and_then(|reply| reply["message"].as_str());
+    if status == 404 && code.is_some_and(|code| NOT_FOUND_CODES.contains(&code)) {
         return RegistryError::Missing { what: what.to_owned() };
     }
     let hint = match status {
@@ -135,14 +139,14 @@ fn body(schema: &Schema) -> Value {
     body
 }
 
-fn schema(answer: &Value) -> Result<Schema> {
+fn schema(reply: &Value) -> Result<Schema> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    let kind = answer["schemaType"].as_str();
+    let kind = reply["schemaType"].as_str();
     let kind = SchemaKind::of(kind).ok_or_else(|| {
         let kind = kind.unwrap_or_default();
         RegistryError::Schema(format!("the schema type `{kind}` is not supported"))
     })?;
-    let references = answer["references"].as_array().into_iter().flatten();
+    let references = reply["references"].as_array().into_iter().flatten();
     let references = references.filter_map(|reference| {
         Some(Reference {
             name: text(&reference["name"])?,
@@ -152,17 +156,17 @@ fn schema(answer: &Value) -> Result<Schema> {
     });
     Ok(Schema {
         kind,
-        text: text(&answer["schema"]).ok_or_else(|| not_understood("a schema"))?,
+        text: text(&reply["schema"]).ok_or_else(|| not_understood("a schema"))?,
         references: references.collect(),
     })
 }
 
-fn registered(answer: &Value) -> Result<Registered> {
+fn registered(reply: &Value) -> Result<Registered> {
     Ok(Registered {
-        number: number(&answer["id"]).ok_or_else(|| not_understood("the schema ID"))?,
-        universal: answer["guid"].as_str().and_then(framing::universal),
-        version: number(&answer["version"]),
-        schema: answer["schema"].is_string().then(|| schema(answer)).transpose()?,
+        number: number(&reply["id"]).ok_or_else(|| not_understood("the schema ID"))?,
+        universal: reply["guid"].as_str().and_then(framing::universal),
+        version: number(&reply["version"]),
+        schema: reply["schema"].is_string().then(|| schema(reply)).transpose()?,
     })
 }
 

@@ -11,8 +11,8 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// Serves these responses in order and records the requests. `secure` wraps each accepted connection.
-fn answering<S: Read + Write>(
-    answers: Vec<(u16, &'static str)>,
+fn serve_responses<S: Read + Write>(
+    responses: Vec<(u16, &'static str)>,
     secure: impl Fn(TcpStream) -> S + Send + 'static,
 ) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -20,7 +20,7 @@ fn answering<S: Read + Write>(
     let asked = Arc::new(Mutex::new(Vec::new()));
     let kept = asked.clone();
     thread::spawn(move || {
-        for (status, body) in answers {
+        for (status, body) in responses {
             let mut stream = secure(listener.accept().unwrap().0);
             let Some(request) = request(&mut stream) else { continue };
             kept.lock().unwrap().push(request);
@@ -49,8 +49,8 @@ fn request(stream: &mut impl Read) -> Option<String> {
     Some(text + &String::from_utf8(body).ok()?)
 }
 
-fn server(answers: Vec<(u16, &'static str)>) -> (RegistryBuilder, Arc<Mutex<Vec<String>>>) {
-    let (address, asked) = answering(answers, |stream| stream);
+fn server(responses: Vec<(u16, &'static str)>) -> (RegistryBuilder, Arc<Mutex<Vec<String>>>) {
+    let (address, asked) = serve_responses(responses, |stream| stream);
     (
         SchemaRegistry::builder(&format!("http://ann:s%65cret@{address}")),
         asked,
@@ -71,7 +71,7 @@ fn tls_registry_is_trusted_if_its_ca_is_configured() {
     let config = Arc::new(config);
     let secure = move |stream| StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
     let schema = r#"{"schema": "\"string\""}"#;
-    let (address, _) = answering(vec![(200, schema), (200, schema)], secure);
+    let (address, _) = serve_responses(vec![(200, schema), (200, schema)], secure);
     let registry = || SchemaRegistry::builder(&format!("https://{address}")).patience(Duration::ZERO);
     assert_eq!(
         registry().authorities(pem).build().unwrap().schema(1).unwrap().text,

@@ -161,12 +161,12 @@ fn table_has_database_rows_and_timestamps() {
         .unwrap()
         .read_all()
         .unwrap();
-    let told: Vec<_> = prices
+    let actual: Vec<_> = prices
         .iter()
         .map(|record| (record.key, record.value.as_deref(), record.timestamp_ms))
         .collect();
     let time = 1_766_500_000_000;
-    assert_eq!(told[..2], [(7, Some("-12.05"), time), (7, None, time)]);
+    assert_eq!(actual[..2], [(7, Some("-12.05"), time), (7, None, time)]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::support::*;
 
 /// Starts a registry on loopback. The callback receives the head of each request, in lower case.
-fn serve(answer: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
+fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
     use std::io::{BufRead, BufReader, Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let address = format!("http://{}", listener.local_addr()?);
@@ -23,7 +23,7 @@ fn serve(answer: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> 
                 .lines()
                 .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
             let _ = reader.read_exact(&mut vec![0; length.unwrap_or(0)]);
-            let (status, body) = answer(&head);
+            let (status, body) = respond(&head);
             let body = body.to_string();
             let _ = write!(
                 &stream,
@@ -146,7 +146,7 @@ fn schema_request_includes_the_subject() -> Outcome {
 
 /// The requests for one write, to a topic or to state. Lookups succeed only for subjects that contain `known`.
 fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> Outcome<Vec<String>> {
-    let (tell, told) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let url = serve(move |head| {
         let path = head
             .split(' ')
@@ -156,7 +156,7 @@ fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> 
             .replace("%2e", ".")
             .replace("/subjects/", "");
         let found = path.contains("/versions") || path.contains(known);
-        tell.send(path).unwrap();
+        sender.send(path).unwrap();
         if found {
             (200, json!({"id": 1, "version": 1, "schema": KEY}))
         } else {
@@ -172,7 +172,7 @@ fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> 
         )?,
         None => serde.serialize(&Key { id: 1 }, &mut Vec::new())?,
     }
-    Ok(told.try_iter().collect())
+    Ok(receiver.try_iter().collect())
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub struct DiskCopy(BTreeMap<String, Files>);
 #[derive(Clone)]
 struct Files {
     /// Whether the files are corrupt, so that every access fails.
-    damaged: bool,
+    corrupt: bool,
     /// The name of the store in each family.
     stores: Vec<Arc<str>>,
     rows: MemoryDatabase,
@@ -96,7 +96,7 @@ impl MemoryDisk {
         let mut inner = self.lock();
         let nth = which(inner.tasks.len());
         let files = inner.tasks.values_mut().nth(nth);
-        files.map(|files| files.damaged = true).is_some()
+        files.map(|files| files.corrupt = true).is_some()
     }
 
     /// Takes a snapshot of what would survive a process kill.
@@ -144,13 +144,13 @@ impl MemoryDisk {
     fn open(&self, task: &str, families: usize) -> Result<DiskDatabase> {
         let mut inner = self.lock();
         let files = inner.tasks.entry(task.to_owned()).or_insert_with(|| Files {
-            damaged: false,
+            corrupt: false,
             stores: Vec::new(),
             rows: MemoryDatabase::new(families),
             flushed: MemoryDatabase::new(families),
             log: Vec::new(),
         });
-        if files.damaged {
+        if files.corrupt {
             return Err(unreadable(task));
         }
         drop(inner);
@@ -178,7 +178,7 @@ pub(crate) struct DiskDatabase {
 impl DiskDatabase {
     fn with<T>(&self, f: impl FnOnce(&mut Files) -> Result<T>) -> Result<T> {
         match self.disk.lock().tasks.get_mut(&self.task) {
-            Some(files) if files.damaged => Err(unreadable(&self.task)),
+            Some(files) if files.corrupt => Err(unreadable(&self.task)),
             Some(files) => f(files),
             None => Err(StateError::Database("the directory is gone".into())),
         }
@@ -319,10 +319,10 @@ mod tests {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
         assert!(disk.damage(|tasks| tasks - 1));
-        let damaged = |outcome: Result<bool>| outcome.is_err_and(|e| e.is_damage());
-        assert!(damaged(database.get(0, b"a", &mut Vec::new())));
-        assert!(damaged(database.apply(&mut |_| Ok(())).map(|()| true)));
-        assert!(damaged(disk.open("0_0", 1).map(|_| true)));
+        let corrupt = |outcome: Result<bool>| outcome.is_err_and(|e| e.is_damage());
+        assert!(corrupt(database.get(0, b"a", &mut Vec::new())));
+        assert!(corrupt(database.apply(&mut |_| Ok(())).map(|()| true)));
+        assert!(corrupt(disk.open("0_0", 1).map(|_| true)));
         disk.wipe("0_0");
         assert!(disk.open("0_0", 1).is_ok());
         assert!(!MemoryDisk::new("q").damage(|_| 0), "nothing to damage");

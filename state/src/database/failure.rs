@@ -16,12 +16,12 @@ const MISSING: &str = "No such file or directory";
 /// Classifies RocksDB's `message`. `is_io` is whether RocksDB reports it as an I/O error.
 pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
     let path = path.to_owned();
-    let damaged = StateError::Damaged {
+    let corrupt = StateError::Damaged {
         path: path.clone(),
         message: message.to_owned(),
     };
     if !is_io {
-        return damaged;
+        return corrupt;
     }
     let text = message.replace(&*path.to_string_lossy(), "");
     let text = text.strip_prefix("IO error: ").unwrap_or(&text);
@@ -33,7 +33,7 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
         StateError::Locked { path }
     } else if text.contains(MISSING) {
         // RocksDB reports a missing file as an I/O error, but it means that the database is corrupt.
-        damaged
+        corrupt
     } else {
         if text.contains(NO_DESCRIPTORS) {
             let advice = "each task with persistent stores needs up to 28 file descriptors; raise the hard limit (ulimit -Hn), \

@@ -36,7 +36,7 @@ const MARK_BYTES: usize = 17;
 /// The smallest load that is ingested as a file. Smaller ones are written as a normal batch.
 const FILE_BYTES: usize = 1 << 20;
 /// Larger loads are no faster.
-const MOST_LOADED_BYTES: usize = 128 << 20;
+const MAX_LOAD_BYTES: usize = 128 << 20;
 
 pub(crate) struct RocksDatabase {
     /// Shared with the readers.
@@ -172,7 +172,7 @@ impl RocksDatabase {
             .get_pinned_cf(self.handle(MARKS)?, name)
             .map_err(|e| self.error(&e))?;
         bytes.map_or(Ok(Mark::default()), |bytes| {
-            decode_mark(&bytes).ok_or_else(|| self.damaged("a checkpoint is malformed"))
+            decode_mark(&bytes).ok_or_else(|| self.corruption("a checkpoint is malformed"))
         })
     }
 
@@ -208,7 +208,7 @@ impl RocksDatabase {
             .is_empty())
     }
 
-    fn damaged(&self, message: &str) -> StateError {
+    fn corruption(&self, message: &str) -> StateError {
         StateError::Damaged {
             path: self.path.clone(),
             message: message.to_owned(),
@@ -217,7 +217,7 @@ impl RocksDatabase {
 
     fn error(&self, error: &rocksdb::Error) -> StateError {
         match error.kind() {
-            ErrorKind::Corruption => self.damaged(error.as_ref()),
+            ErrorKind::Corruption => self.corruption(error.as_ref()),
             _ => StateError::Database(error.to_string()),
         }
     }
@@ -479,7 +479,7 @@ impl Database for RocksDatabase {
     /// A bulk load needs no memtable, so it may use their memory.
     fn load_bytes(&self) -> usize {
         let memory = self.account.as_ref().map_or(0, |account| account.share());
-        (memory / self.families.len().max(1)).min(MOST_LOADED_BYTES)
+        (memory / self.families.len().max(1)).min(MAX_LOAD_BYTES)
     }
 
     fn wipe(&mut self, family: usize) -> Result<()> {
@@ -508,11 +508,11 @@ impl Database for RocksDatabase {
                 "{name} cannot be emptied while it is read"
             )));
         };
-        let anew = database
+        let recreated = database
             .drop_cf(&name)
             .and_then(|()| database.create_cf(&name, options));
         self.attend();
-        anew.map_err(|error| self.error(&error))
+        recreated.map_err(|error| self.error(&error))
     }
 
     fn flush(&mut self) -> Result<()> {

@@ -148,7 +148,7 @@ impl RecordBuffer {
             }
             let row = BufferValue::parse(&first.value).ok_or_else(|| self.core.malformed())?;
             let value = row.values.new.ok_or_else(|| self.core.malformed())?;
-            let goes_on = f(Waited {
+            let continues = f(Waited {
                 key,
                 value,
                 context: &row.origin.context(),
@@ -156,7 +156,7 @@ impl RecordBuffer {
             self.core.put(&first.key, None, -1)?;
             self.core.log_untimed(&first.key, None, None)?;
             page.pop_front();
-            if !goes_on {
+            if !continues {
                 return Ok(false);
             }
         }

@@ -21,12 +21,12 @@ impl Written {
         self.0.get()
     }
 
-    fn is_news(&self, at_ms: i64) -> bool {
-        let news = has_moved(self.0.get(), at_ms);
-        if news {
+    fn needs_write(&self, at_ms: i64) -> bool {
+        let changed = has_moved(self.0.get(), at_ms);
+        if changed {
             self.0.set(Some(at_ms));
         }
-        news
+        changed
     }
 }
 
@@ -65,11 +65,11 @@ impl TaskDatabase {
 impl TaskState {
     /// Marks the next commit's state as complete. Returns whether the time is written with it (about once a minute).
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
-        let news = self.written_whole().is_news(at_ms);
-        if news {
+        let changed = self.written_whole().needs_write(at_ms);
+        if changed {
             self.note(NAME, &at_ms.to_be_bytes());
         }
-        news
+        changed
     }
 }
 

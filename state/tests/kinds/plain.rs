@@ -18,7 +18,7 @@ type Rows = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 pub(crate) struct Model {
     rows: Rows,
     /// The rows as downstream operators have received them.
-    told: Rows,
+    forwarded: Rows,
 }
 
 impl Kind for KeyValue {
@@ -76,17 +76,21 @@ impl Kind for KeyValue {
         let owned = |side: Option<(&[u8], i64)>| side.map(|(value, time)| (value.to_vec(), time));
         store
             .flush_cache(&mut |update| {
-                assert_eq!(owned(update.old).as_ref(), model.told.get(update.key), "the old value");
+                assert_eq!(
+                    owned(update.old).as_ref(),
+                    model.forwarded.get(update.key),
+                    "the old value"
+                );
                 assert_eq!(owned(update.new).as_ref(), model.rows.get(update.key), "the new value");
                 match owned(update.new) {
-                    Some(row) => drop(model.told.insert(update.key.to_vec(), row)),
-                    None => drop(model.told.remove(update.key)),
+                    Some(row) => drop(model.forwarded.insert(update.key.to_vec(), row)),
+                    None => drop(model.forwarded.remove(update.key)),
                 }
                 Ok(())
             })
             .unwrap();
         if self.caching {
-            assert_eq!(model.told, model.rows, "everything was handed out");
+            assert_eq!(model.forwarded, model.rows, "everything was handed out");
         }
     }
 }

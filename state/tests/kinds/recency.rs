@@ -128,15 +128,15 @@ impl Kind for Lru {
             }
         }
         model.cache.retain(|_, value| value.is_some());
-        let mut told = Vec::new();
+        let mut forwarded = Vec::new();
         let owned = |side: Option<(&[u8], i64)>| side.map(|(value, _)| value.to_vec());
         let store = state.key_value("lru").unwrap();
         store
             .flush_cache(&mut |update| {
-                told.push((update.key.to_vec(), owned(update.new), owned(update.old)));
+                forwarded.push((update.key.to_vec(), owned(update.new), owned(update.old)));
                 Ok(())
             })
             .unwrap();
-        assert_eq!(told, expected, "what was handed out");
+        assert_eq!(forwarded, expected, "what was handed out");
     }
 }

@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn numbers_are_grouped_and_rounded() {
-        let told = [53.4, 146.0, 994.9, 996.0, 2_514.0, 1_234_567.0].map(|v| figure(Some(v)));
-        assert_eq!(told, ["53", "150", "990", "1 000", "2 510", "1 234 570"]);
+        let formatted = [53.4, 146.0, 994.9, 996.0, 2_514.0, 1_234_567.0].map(|v| figure(Some(v)));
+        assert_eq!(formatted, ["53", "150", "990", "1 000", "2 510", "1 234 570"]);
         assert_eq!(figure(None), "–");
     }
 }

@@ -15,9 +15,10 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn start(port: u16) -> Result<Self> {
         let mut start = program("kafka_broker")?;
-        let told = output(start.args(["start", "--measuring", "--port", &port.to_string()]))?;
+        let printed = output(start.args(["start", "--measuring", "--port", &port.to_string()]))?;
         let value = |name: &str| {
-            told.lines()
+            printed
+                .lines()
                 .find_map(|l| l.strip_prefix(name))
                 .unwrap_or_default()
                 .to_owned()

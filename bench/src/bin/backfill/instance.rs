@@ -113,8 +113,8 @@ impl Instance {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let answers = BufReader::new(child.stdout.take().ok_or("no standard output")?);
-        Ok(Self(child, answers))
+        let replies = BufReader::new(child.stdout.take().ok_or("no standard output")?);
+        Ok(Self(child, replies))
     }
 
     /// A numeric command waits until that many records are processed and committed.

@@ -75,7 +75,7 @@ pub(crate) struct Job {
 /// Dropping it kills the process.
 pub(crate) struct Process {
     child: Child,
-    answers: Receiver<String>,
+    replies: Receiver<String>,
     /// Whether the reply to the last command is pending.
     is_busy: bool,
 }
@@ -104,11 +104,11 @@ impl Process {
                 )
             })?;
         let lines = BufReader::new(child.stdout.take().ok_or("no standard output")?).lines();
-        let (sender, answers) = mpsc::channel();
+        let (sender, replies) = mpsc::channel();
         std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
         let mut process = Self {
             child,
-            answers,
+            replies,
             is_busy: true,
         };
         process.answer(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
@@ -135,7 +135,7 @@ impl Process {
 
     /// Waits for a reply. An engine may also report an error without a command.
     pub(crate) fn answer(&mut self, timeout: Duration) -> Result<Option<String>, BoxError> {
-        let line = match self.answers.recv_timeout(timeout) {
+        let line = match self.replies.recv_timeout(timeout) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => return Ok(None),
             Err(RecvTimeoutError::Disconnected) => return Err("the engine has exited".into()),

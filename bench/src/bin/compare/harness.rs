@@ -223,9 +223,9 @@ impl Measurement<'_> {
                     self.process.send("finish")?;
                 }
             }
-            let answer = self.process.answer(POLL)?;
+            let reply = self.process.answer(POLL)?;
             peak_mib = peak_mib.max(resident_mib(pid)?);
-            if let Some(note) = answer {
+            if let Some(note) = reply {
                 break note;
             }
             if start.elapsed() > timeout {

@@ -35,9 +35,9 @@ fn specs() -> [StoreSpec; 2] {
 }
 
 /// A deterministic random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, n: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.0 >> 33) as usize % n
@@ -134,20 +134,20 @@ impl Both {
         self.database.as_ref().unwrap()
     }
 
-    fn put(&mut self, dice: &mut Dice, rows: usize) {
+    fn put(&mut self, rng: &mut Rng, rows: usize) {
         let keys = keys();
         let (models, database) = (&mut self.models, self.database.as_mut().unwrap());
         let fill = &mut |batch: &mut dyn BatchWriter| {
             for _ in 0..rows {
-                let (family, segment) = (dice.below(2), dice.below(SEGMENTS.len()));
-                let time = TIMES[segment] + dice.below(40) as i64;
-                let key = row_key(family, &group(segment, &keys[dice.below(keys.len())]), time);
-                if dice.below(8) == 0 {
+                let (family, segment) = (rng.below(2), rng.below(SEGMENTS.len()));
+                let time = TIMES[segment] + rng.below(40) as i64;
+                let key = row_key(family, &group(segment, &keys[rng.below(keys.len())]), time);
+                if rng.below(8) == 0 {
                     batch.delete(family, &key);
                     models[family].remove(&key);
                 } else {
-                    let bytes = dice.below(300);
-                    let value = dice.value(bytes);
+                    let bytes = rng.below(300);
+                    let value = rng.value(bytes);
                     batch.put(family, &key, &[], &value);
                     models[family].insert(key, value);
                 }
@@ -158,15 +158,15 @@ impl Both {
     }
 
     /// Like `put`, but ingests the rows as a file.
-    fn load(&mut self, dice: &mut Dice, rows: usize) {
+    fn load(&mut self, rng: &mut Rng, rows: usize) {
         let keys = keys();
         for family in 0..2 {
             let mut changes = BTreeMap::new();
             for _ in 0..rows {
-                let segment = dice.below(SEGMENTS.len());
-                let time = TIMES[segment] + dice.below(40) as i64;
-                let key = row_key(family, &group(segment, &keys[dice.below(keys.len())]), time);
-                changes.insert(key, (dice.below(8) > 0).then(|| dice.value(40)));
+                let segment = rng.below(SEGMENTS.len());
+                let time = TIMES[segment] + rng.below(40) as i64;
+                let key = row_key(family, &group(segment, &keys[rng.below(keys.len())]), time);
+                changes.insert(key, (rng.below(8) > 0).then(|| rng.value(40)));
             }
             let rows = &mut changes.iter().map(|(key, value)| (&key[..], value.as_deref()));
             let offset = rows.size_hint().0 as i64;
@@ -246,30 +246,30 @@ impl Both {
 #[test]
 fn reads_match_sorted_map_across_sst_files() {
     for seed in 0..2 {
-        let (mut both, mut dice) = (Both::new(), Dice(seed));
+        let (mut both, mut rng) = (Both::new(), Rng(seed));
         for step in 0..12 {
-            match dice.below(4) {
-                0 => both.load(&mut dice, 80),
-                _ => both.put(&mut dice, 150),
+            match rng.below(4) {
+                0 => both.load(&mut rng, 80),
+                _ => both.put(&mut rng, 150),
             }
-            match dice.below(6) {
-                0 => both.open(dice.below(2) == 0),
+            match rng.below(6) {
+                0 => both.open(rng.below(2) == 0),
                 1 | 2 => both.flush(false),
                 3 | 4 => both.flush(true),
                 _ => {}
             }
             if step == 8 {
-                both.expire(SEGMENTS[1 + dice.below(3)]);
+                both.expire(SEGMENTS[1 + rng.below(3)]);
             }
             both.check();
         }
         // Mixes files with and without prefix filters.
         both.open(false);
-        both.put(&mut dice, 300);
+        both.put(&mut rng, 300);
         both.flush(true);
         both.open(true);
         both.check();
-        both.put(&mut dice, 30);
+        both.put(&mut rng, 30);
         both.flush(false);
         both.check();
         both.open(false);
@@ -280,13 +280,13 @@ fn reads_match_sorted_map_across_sst_files() {
 /// The SST file where the key's rows would start has none of them, and the next file starts with a row of a longer key.
 #[test]
 fn row_after_longer_key_is_found_in_later_sst_file() {
-    let (mut both, mut dice) = (Both::new(), Dice(7));
+    let (mut both, mut rng) = (Both::new(), Rng(7));
     let (time, segment) = (TIMES[2], group(2, b"a"));
     let longer = [&segment[..], &(time + 15).to_be_bytes()].concat();
     let mut keys: Vec<Vec<u8>> = (0..100).map(|n| row_key(0, &longer, time + n)).collect();
     keys.extend([row_key(0, b"before", time), row_key(0, &segment, time + 30)]);
     let fill = &mut |batch: &mut dyn BatchWriter| {
-        keys.iter().for_each(|key| batch.put(0, key, &[], &dice.value(300)));
+        keys.iter().for_each(|key| batch.put(0, key, &[], &rng.value(300)));
         Ok(())
     };
     // Compaction would move a single file without rewriting it.
@@ -306,11 +306,11 @@ fn row_after_longer_key_is_found_in_later_sst_file() {
 #[test]
 fn wiped_family_keeps_prefix_filters() {
     let mut both = Both::new();
-    let mut dice = Dice(5);
-    both.put(&mut dice, 300);
+    let mut rng = Rng(5);
+    both.put(&mut rng, 300);
     both.database.as_mut().unwrap().wipe(0).unwrap();
     both.models[0].clear();
-    both.put(&mut dice, 300);
+    both.put(&mut rng, 300);
     both.flush(true);
     both.check();
 }

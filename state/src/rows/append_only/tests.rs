@@ -175,12 +175,12 @@ impl Both {
     }
 
     /// Returns the key of an existing row, or one close to it.
-    fn some_row(&self, dice: &mut Dice) -> Vec<u8> {
+    fn some_row(&self, rng: &mut Rng) -> Vec<u8> {
         let rows = self.model.len().max(1) as u64;
-        let row = self.model.keys().nth(usize::try_from(dice.below(rows)).unwrap());
+        let row = self.model.keys().nth(usize::try_from(rng.below(rows)).unwrap());
         let mut row = row.cloned().unwrap_or_default();
-        let at = usize::try_from(dice.below(row.len().max(1) as u64)).unwrap();
-        match (dice.below(4), row.get_mut(at)) {
+        let at = usize::try_from(rng.below(row.len().max(1) as u64)).unwrap();
+        match (rng.below(4), row.get_mut(at)) {
             (0, Some(byte)) => *byte = byte.wrapping_add(1),
             (1, Some(byte)) => *byte = byte.wrapping_sub(1),
             (2, _) => row.truncate(at),
@@ -199,9 +199,9 @@ fn end(time: i64, number: u32) -> Vec<u8> {
 }
 
 /// A deterministic random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: u64) -> u64 {
         self.0 = self
             .0
@@ -227,30 +227,30 @@ const KEYS: [&str; 8] = [
 const STEPS: u32 = if cfg!(feature = "rocksdb") { 3_000 } else { 1_000 };
 
 fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {
-    let (mut both, mut dice, mut now) = (Both::new(spec, budget), Dice(seed), 0);
+    let (mut both, mut rng, mut now) = (Both::new(spec, budget), Rng(seed), 0);
     for step in 0..STEPS {
-        now += i64::try_from(dice.below(5)).unwrap();
-        let key = KEYS[dice.below(KEYS.len() as u64) as usize];
-        let late = i64::try_from(dice.below(60)).unwrap();
+        now += i64::try_from(rng.below(5)).unwrap();
+        let key = KEYS[rng.below(KEYS.len() as u64) as usize];
+        let late = i64::try_from(rng.below(60)).unwrap();
         let time = (now - late).max(0);
-        match dice.below(20) {
+        match rng.below(20) {
             0 => both.commit(),
-            1 if dice.below(4) == 0 => both.discard(),
-            1 if dice.below(4) == 0 => both.open(),
+            1 if rng.below(4) == 0 => both.discard(),
+            1 if rng.below(4) == 0 => both.open(),
             1 => {
-                let row = both.some_row(&mut dice);
+                let row = both.some_row(&mut rng);
                 both.check_row(&row);
             }
-            2 if dice.below(2) == 0 => both.check_scan(dice.below(2) == 0, None),
+            2 if rng.below(2) == 0 => both.check_scan(rng.below(2) == 0, None),
             2 => {
-                let mut rows = [both.some_row(&mut dice), both.some_row(&mut dice)];
+                let mut rows = [both.some_row(&mut rng), both.some_row(&mut rng)];
                 rows.sort();
-                both.check_scan(dice.below(2) == 0, Some(rows));
+                both.check_scan(rng.below(2) == 0, Some(rows));
             }
-            3..=8 => both.check_key(key, time, time + 30, dice.below(2) == 0),
+            3..=8 => both.check_key(key, time, time + 30, rng.below(2) == 0),
             // Sequence numbers repeat only without a changelog.
             9 if !spec.logging => both.put(key, time, 7, "number seven, which comes again"),
-            _ => both.put(key, time, 10 + step, &step.to_string().repeat(dice.below(12) as usize)),
+            _ => both.put(key, time, 10 + step, &step.to_string().repeat(rng.below(12) as usize)),
         }
     }
     both.commit();

@@ -239,11 +239,14 @@ mod tests {
         assert_eq!(order, [2, 0, 1]);
         let left = order.iter().filter_map(|position| list.take(*position));
         let left = left.map(|update| update.context);
-        let told: Vec<_> = left
+        let actual: Vec<_> = left
             .map(|c| (c.topic.to_string(), c.partition, c.offset, c.timestamp, c.headers.len()))
             .collect();
         let expected = [("b", 0, 3, 30, 0), ("a", 1, 4, 40, 0), ("b", 0, 5, 50, 1)];
-        assert_eq!(told, expected.map(|(topic, p, o, t, h)| (topic.to_owned(), p, o, t, h)));
+        assert_eq!(
+            actual,
+            expected.map(|(topic, p, o, t, h)| (topic.to_owned(), p, o, t, h))
+        );
         assert!(list.is_empty());
     }
 }

@@ -275,7 +275,7 @@ impl SuppressBuffer {
     /// Propagates errors from the database and `f`. The entry then stays buffered.
     pub fn evict_while<E: From<StateError>>(
         &self,
-        mut go_on: impl FnMut(i64, BufferTotals) -> bool,
+        mut should_evict: impl FnMut(i64, BufferTotals) -> bool,
         mut f: impl FnMut(Evicted<'_>) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let mut page = VecDeque::new();
@@ -283,7 +283,7 @@ impl SuppressBuffer {
         let mut page_rows = 2;
         loop {
             let mut counted = self.counted()?;
-            if !go_on(counted.earliest, counted.totals) {
+            if !should_evict(counted.earliest, counted.totals) {
                 return Ok(());
             }
             if page.is_empty() {

@@ -68,7 +68,7 @@ impl Engine for KafkaStreams<'_> {
             Measure::Latency => {
                 let (rate, seconds) = (run.rate.to_string(), run.seconds.to_string());
                 let commit_ms = if run.mode == "eos" { "100" } else { "30000" };
-                let told = peer.lines(&[
+                let printed = peer.lines(&[
                     "latency",
                     "--mode",
                     run.mode,
@@ -79,7 +79,7 @@ impl Engine for KafkaStreams<'_> {
                     "--seconds",
                     &seconds,
                 ])?;
-                latency_and_cpu(&told)
+                latency_and_cpu(&printed)
             }
         }
     }
@@ -95,13 +95,13 @@ fn latency_and_cpu(lines: &[Value]) -> Result<Value> {
     if client["received"] != client["sent"] || client["duplicates"] != 0 {
         return Err(format!("not every record has come back once: {client}"));
     }
-    let mut figures = client.clone();
+    let mut results = client.clone();
     for field in ["peak_rss_mib", "startup_ms", "running_s", "running_cpu_s"] {
-        figures[field] = app[field].clone();
+        results[field] = app[field].clone();
     }
     let [cpu, seconds] = ["running_cpu_s", "running_s"].map(|field| app[field].as_f64().unwrap_or(f64::NAN));
-    figures["cpu_share"] = (cpu / seconds).into();
-    Ok(figures)
+    results["cpu_share"] = (cpu / seconds).into();
+    Ok(results)
 }
 
 /// Millstream with one of its clients.
