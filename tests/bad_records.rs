@@ -1,5 +1,5 @@
-//! Records no application should get: bytes that are no key or value, nulls, times that are none. Each stops the instance with
-//! an error that says where the record is, or is left out by whoever asked for that; the records around it are never lost.
+//! Invalid records: undeserializable keys and values, nulls, and invalid timestamps. Each either stops the instance
+//! with an error that locates the record, or is skipped if so configured. The surrounding records are never lost.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -25,16 +25,16 @@ use millstream::{
 };
 use support::{PATIENCE, cluster, log, until, visit};
 
-/// In every bad record; must never be seen outside of it.
+/// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
 
-/// One record that no stream of strings to numbers can take.
+/// A record that is invalid in a stream of string keys and numeric values.
 struct Bad {
     name: &'static str,
     key: Option<&'static [u8]>,
     value: Option<&'static [u8]>,
     timestamp: i64,
-    /// What the message says about it.
+    /// Text that the error message must contain.
     told: &'static str,
 }
 
@@ -113,7 +113,7 @@ fn send(producer: &mut dyn Producer, key: Option<&[u8]>, value: Option<&[u8]>, t
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
 
-/// A good record, the bad one at offset 1, a good one.
+/// Writes the bad record at offset 1, between two valid ones.
 fn send_around(cluster: &MemoryCluster, bad: &Bad) {
     let mut producer = support::plain_producer(cluster);
     send(producer.as_mut(), Some(b"before"), Some(&1i64.to_be_bytes()), 1);
@@ -130,7 +130,7 @@ fn written(cluster: &MemoryCluster) -> Vec<(String, i64)> {
     all
 }
 
-/// An error and all its causes, as they are printed and as they are debugged.
+/// Formats an error chain with both `Display` and `Debug`.
 fn everything_of(error: &Error) -> String {
     let mut text = format!("{error}\n{error:?}");
     let mut cause = std::error::Error::source(error);
@@ -159,7 +159,7 @@ async fn the_instance_stops_and_says_where_and_nothing_around_is_lost() {
             .start_on(cluster.clone(), copying(TimestampExtractor::Record))
             .await
             .unwrap();
-        // Once it has started: `start_on` gives back an error that comes sooner.
+        // Write after start-up, because `start_on` would return an earlier error itself.
         send_around(&cluster, bad);
         let start = Instant::now();
         until(bad.name, || broken.state().is_final()).await;
@@ -187,7 +187,7 @@ async fn the_instance_stops_and_says_where_and_nothing_around_is_lost() {
         );
         assert_no_payload(bad.name, &everything_of(&error));
         drop(broken);
-        // Whoever leaves the record out goes on behind it, and what came before it is not repeated.
+        // An instance that skips the record continues after it and does not repeat earlier records.
         let repaired = app(dir.path())
             .handlers(skipping())
             .start_on(cluster.clone(), copying(TimestampExtractor::LogAndSkip))
@@ -226,7 +226,7 @@ async fn a_missing_time_is_the_time_of_the_partition_for_who_asks_for_it() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// Writes numbers whose keys a producer with another rule has put somewhere.
+/// Writes numbers as a producer with a different partitioner would.
 fn write_elsewhere(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
     let mut producer = support::plain_producer(cluster);
     let topic = producer.topic(topic).unwrap();

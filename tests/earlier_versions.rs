@@ -1,4 +1,4 @@
-//! An application that an earlier version has stopped goes on with this one, on its directory and its group.
+//! An application stopped by an earlier version resumes on this one, with the same state directory and group.
 //!
 //! `earlier_versions/<commit>/` holds what that version left: the state directory, the topics and the committed offsets. It is never
 //! changed. To add one, run this test in a checkout of the version, with `MILLSTREAM_RECORD` naming the new folder.
@@ -30,7 +30,7 @@ use support::{NoWaker, PATIENCE, plain_producer};
 
 const APP: &str = "earlier";
 
-/// Words, counted in a sub-topology of their own.
+/// Counts words in a separate sub-topology.
 fn counting() -> Topology {
     let builder = StreamsBuilder::new();
     builder
@@ -96,7 +96,7 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
     counts
 }
 
-/// Counts these words, and stops. Gives how many records had to be restored.
+/// Counts these words and stops. Returns the number of restored records.
 async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&str, i64)]) -> u64 {
     let app = KafkaStreams::builder(APP)
         .commit_interval(Duration::from_millis(50))
@@ -134,7 +134,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// All that a group asks or says at once.
+/// Sends a group request and returns its response.
 fn ask(cluster: &MemoryCluster, request: GroupRequest) -> GroupResponse {
     let mut group = cluster.group("recording", APP, Arc::new(NoWaker)).unwrap();
     group.send(request);
@@ -150,7 +150,7 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
     Some(bytes.collect())
 }
 
-/// Topics with one partition, and what the group has committed of them.
+/// Serializes the single-partition topics and the group's committed offsets.
 fn record(cluster: &MemoryCluster) -> Value {
     let mut topics = BTreeMap::new();
     for topic in cluster.topics() {

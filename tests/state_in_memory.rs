@@ -1,4 +1,4 @@
-//! A build without RocksDB keeps state in memory, restores it from the changelogs, and says so once.
+//! A build without RocksDB keeps state in memory, restores it from the changelogs, and logs that once.
 #![cfg(not(feature = "rocksdb"))]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

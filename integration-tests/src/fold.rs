@@ -1,8 +1,8 @@
-//! What must the output of a counting application be, whatever happened on the way?
+//! The expected output of a counting application, regardless of faults.
 //!
-//! The reference fold is computed from the input topic alone; the checker compares it with the committed output
-//! element by element. It collects every violation instead of stopping at the first, because the pattern (which keys,
-//! loss or repetition, where in the sequence) tells which step of the protocol failed. A run that compared nothing fails.
+//! The reference fold is computed from the input topic alone and compared with the committed output element by element.
+//! The checker collects every violation, because their pattern (keys, loss or duplication, position) identifies the
+//! protocol step that failed. A run that compared nothing fails.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,29 +17,29 @@ pub enum Violation {
     Lost {
         /// Key of the sequence.
         key: String,
-        /// Elements the fold has.
+        /// The number of expected elements.
         expected: usize,
-        /// Elements that were committed.
+        /// The number of committed elements.
         found: usize,
     },
-    /// The output goes on after the fold has ended: records were processed twice.
+    /// The output is longer than the fold: records were processed twice.
     Surplus {
         /// Key of the sequence.
         key: String,
-        /// Elements the fold has.
+        /// The number of expected elements.
         expected: usize,
-        /// Elements that were committed.
+        /// The number of committed elements.
         found: usize,
     },
-    /// An element differs: a repetition, a gap, or state that was rolled back wrongly.
+    /// An element differs, because of a duplicate, a gap or a wrong state rollback.
     Differs {
         /// Key of the sequence.
         key: String,
         /// Position in the sequence, from 0.
         position: usize,
-        /// What the fold gives.
+        /// The expected value.
         expected: i64,
-        /// What was committed.
+        /// The committed value.
         found: i64,
     },
     /// The output has a key that the input never had.
@@ -80,7 +80,7 @@ pub fn running_counts<'a>(input_keys: impl IntoIterator<Item = &'a str>) -> PerK
     folds
 }
 
-/// Compares output with fold; gives the number of compared elements, or every violation.
+/// Compares the output with the fold and returns the number of compared elements.
 ///
 /// # Errors
 /// All violations, in key order; `NothingCompared` when both sides are empty.

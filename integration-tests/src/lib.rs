@@ -1,4 +1,4 @@
-//! Scenarios of Millstream against real Kafka, and what they need: a cluster, and an observer that is not Millstream.
+//! Test scenarios for Millstream on Kafka, with a cluster harness and an independent observer client.
 pub mod app;
 pub mod applications;
 pub mod behaviour;

@@ -1,4 +1,4 @@
-//! One stepped machine of an instance, and when it wants to be stepped again.
+//! Schedules one sans-I/O state machine of a simulated instance.
 
 use std::{
     sync::{
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// Remembers that somebody called.
+/// Records a wake-up.
 #[derive(Debug, Default)]
 pub(super) struct Flag(AtomicBool);
 
@@ -42,7 +42,7 @@ impl Waker for Flag {
 }
 
 impl Park for Flag {
-    /// A simulated thread cannot wait inside a step; whoever asks for it asks again.
+    /// A simulated thread cannot block inside a step, so the caller polls again.
     fn wait(&self, _limit: Duration) {}
 }
 
@@ -60,9 +60,9 @@ pub(super) struct Actor {
     pub(super) name: String,
     pub(super) machine: Machine,
     pub(super) flag: Arc<Flag>,
-    /// Steps by itself at this time.
+    /// The time of the next step if there is no wake-up.
     due_us: u64,
-    /// Stands still until then, whatever happens.
+    /// The actor is stalled until this time, even if it is woken.
     pub(super) busy_until_us: u64,
     pub(super) stopped: bool,
 }
@@ -83,7 +83,7 @@ impl Actor {
         matches!(self.machine, Machine::Stream(_))
     }
 
-    /// When it can be stepped; `u64::MAX`: never again.
+    /// Returns when the actor can next be stepped, or `u64::MAX` for never.
     pub(super) fn ready_us(&self) -> u64 {
         if self.stopped {
             return u64::MAX;
@@ -92,7 +92,7 @@ impl Actor {
         wanted.max(self.busy_until_us)
     }
 
-    /// `started_us`: when the clock of the instance began.
+    /// `started_us` is the origin of the instance's clock.
     pub(super) fn step(&mut self, now: Now, started_us: u64) -> Next {
         self.flag.take();
         let next = match &mut self.machine {
@@ -108,7 +108,7 @@ impl Actor {
         };
         match next {
             Next::Again => self.due_us = 0,
-            // Rounded up: a machine that is stepped a little too early would ask for the same time again and again.
+            // Round up, because a state machine that is stepped too early would request the same deadline forever.
             Next::WaitUntil(at) => {
                 let micros = u64::try_from(at.as_nanos().div_ceil(1_000)).unwrap_or(u64::MAX);
                 self.due_us = started_us.saturating_add(micros);

@@ -1,5 +1,4 @@
-//! What befalls an application at a time of its own: people add partitions and take rights away for a while; an instance is cut off in
-//! the middle of a commit.
+//! Scheduled events: added partitions, temporarily revoked ACLs, and network partitions during a commit.
 
 use super::{random::Random, run::micros, simulator::Plan};
 use crate::cluster::codes::*;
@@ -7,20 +6,20 @@ use crate::cluster::{ClusterError, memory::RequestKind};
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
-/// Keeps these draws apart from those of the faults.
+/// Separates this random sequence from that of the faults.
 const OWN_NUMBERS: u64 = 0x6a09_e667_f3bc_c908;
 
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    /// The topic has so many partitions now.
+    /// The topic grows to this partition count.
     Grow { topic: String, partitions: i32 },
-    /// Nobody has the right until then.
+    /// The permission is denied to all clients until this time.
     Deny { right: Right, until_us: u64 },
-    /// When the instance commits next, it is out of reach for so long.
+    /// The instance becomes unreachable for this long at its next commit.
     CutOffCommit { instance: usize, for_us: u64 },
 }
 
-/// What an authorizer may refuse.
+/// A permission that an authorizer can deny.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Right {
     Group,
@@ -31,7 +30,7 @@ pub(super) enum Right {
 impl Right {
     const ALL: [Self; 3] = [Self::Group, Self::Topics, Self::Transactions];
 
-    /// The error code of a request that needs the right.
+    /// Returns the error code for a request that needs this permission.
     pub(super) fn refusal(self, kind: RequestKind) -> Option<i32> {
         use RequestKind as R;
         match (self, kind) {
@@ -47,7 +46,7 @@ impl Right {
     }
 }
 
-/// Whether an instance ended because a right was missing: it is started again, as its supervisor would.
+/// Returns whether an instance failed with an authorization error. It is then restarted, as a supervisor would do.
 pub(super) fn is_denial(error: &crate::Error) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
     while let Some(next) = cause {
@@ -68,7 +67,7 @@ pub(super) fn is_denied(code: i32) -> bool {
     .contains(&code)
 }
 
-/// What is still to come, last first.
+/// The pending events, in reverse order.
 pub(super) struct Changes {
     ahead: Vec<(u64, Change)>,
 }
@@ -96,7 +95,7 @@ impl Changes {
         }
         if plan.cut_off_commits {
             let instance = random.below(plan.instances);
-            // Its transaction times out, and somebody else does the same again.
+            // Long enough for the transaction to time out and another instance to repeat the work.
             let for_us = random.between(12 * SECOND, 25 * SECOND);
             ahead.push((
                 random.between(0, lasting / 2),
@@ -115,7 +114,7 @@ impl Changes {
         self.ahead.pop_if(|(at, _)| *at <= now_us).map(|(_, change)| change)
     }
 
-    /// Nobody changes anything any more.
+    /// Cancels all pending events.
     pub(super) fn end(&mut self) {
         self.ahead.clear();
     }

@@ -1,4 +1,4 @@
-//! What must hold in every simulation of every topology while it runs.
+//! Invariants that are checked during every simulation.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ const NO_WAIT: Duration = Duration::ZERO;
 
 pub(super) type Check<T = ()> = Result<T, String>;
 
-/// Looks at the cluster from outside, past all faults.
+/// Inspects the cluster directly, bypassing the simulated network.
 pub(super) struct Checker {
     pub(super) cluster: MemoryCluster,
     admin: Box<dyn Admin>,
@@ -36,7 +36,7 @@ pub(super) struct Checker {
     pub(super) isolation: Isolation,
     pub(super) application_id: String,
     pub(super) world: SharedWorld,
-    /// Topics of the application whose processed records are deleted, and where their partitions begin.
+    /// The repartition topics, which are purged, and the start offsets of their partitions.
     repartitions: Vec<String>,
     purged: BTreeMap<TopicPartition, i64>,
     /// The highest offsets that were committed while no record was held and no timer due. None: neither can happen.
@@ -48,7 +48,7 @@ pub(super) struct Checker {
 
 pub(super) struct Watched {
     pub(super) topic: Arc<str>,
-    /// What has been seen of each partition, in order.
+    /// The records read from each partition, in order.
     pub(super) seen: Vec<Vec<SeenRecord>>,
     watches: Vec<Watch>,
 }
@@ -91,7 +91,7 @@ impl Checker {
         })
     }
 
-    /// The new partitions of a topic are read, too.
+    /// Starts reading the new partitions of a topic.
     pub(super) fn has_grown(&mut self, topic: &str, partitions: i32) -> Check {
         for watched in self.watched.iter_mut().filter(|watched| *watched.topic == *topic) {
             for partition in (0..partitions).skip(watched.seen.len()) {
@@ -103,7 +103,7 @@ impl Checker {
         Ok(())
     }
 
-    /// At any time: committed offsets only grow, and what readers see pleases whoever watches.
+    /// Checks that committed offsets never decrease and that the visible records satisfy the watchers.
     pub(super) fn look(&mut self) -> Check {
         self.offsets_only_grow()?;
         self.nothing_is_deleted_too_early()?;
@@ -123,14 +123,16 @@ impl Checker {
         Ok(())
     }
 
-    /// Exactly once, committed offsets only grow. Called whenever some may have changed, to know the highest ones.
+    /// Checks that committed offsets never decrease under exactly-once. Called after every possible change, to track
+    /// the highest offsets.
     pub(super) fn offsets_only_grow(&mut self) -> Check {
         for committed in self.cluster.committed_offsets(&self.application_id) {
             let end = self.bounds(&committed.partition, Isolation::ReadUncommitted)?.1;
             let before = self.committed.get(&committed.partition).copied();
             let place = || format!("{}-{}", committed.partition.topic, committed.partition.partition);
             if let Some(before) = before.filter(|before| *before > committed.offset) {
-                // At least once, a commit that was given up and made again may arrive late. What is done twice then, may be.
+                // Under at-least-once, a timed-out commit may arrive after its retry. The resulting duplicates are
+                // allowed.
                 if self.isolation == Isolation::ReadUncommitted {
                     continue;
                 }
@@ -176,7 +178,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Of a repartition topic only records below a committed offset may be gone.
+    /// Checks that repartition topics are purged only below their committed offsets.
     fn nothing_is_deleted_too_early(&mut self) -> Check {
         for topic in self.repartitions.clone() {
             for partition in self.partitions(&topic)? {
@@ -209,8 +211,8 @@ impl Checker {
         self.admin.partitions(&[topic.to_owned()], NO_WAIT).map_err(text)
     }
 
-    /// What is still to be processed, or still open; `None`: nothing. `to_the_end`: control records behind the last record must
-    /// count as read, too.
+    /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also cover
+    /// trailing control records.
     pub(super) fn left_over(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
         let open = self.cluster.open_transactions();
         if let Some(id) = open.first() {
@@ -283,7 +285,7 @@ fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Cons
     cluster.consumer(&config, Arc::new(Awake)).map_err(text)
 }
 
-/// What a reader sees of a partition from this offset on.
+/// Returns the visible records of a partition, starting at an offset.
 pub(super) fn read(
     cluster: &MemoryCluster,
     partition: &TopicPartition,
@@ -291,7 +293,7 @@ pub(super) fn read(
     from: i64,
 ) -> Check<Vec<SeenRecord>> {
     let mut reader = consumer(cluster, isolation)?;
-    // What was forgotten is not asked for.
+    // Skip deleted records.
     let from = if from == 0 {
         StartOffset::Earliest
     } else {
@@ -303,7 +305,7 @@ pub(super) fn read(
     Ok(records)
 }
 
-/// Appends what is visible by now.
+/// Appends the records that have become visible.
 fn drain(reader: &mut dyn Consumer, partition: &TopicPartition, records: &mut Vec<SeenRecord>) -> Check {
     while let Fetched::Records(batch) = reader.fetch(partition, 10_000).map_err(text)? {
         for index in 0..batch.len() {

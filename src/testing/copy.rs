@@ -1,8 +1,8 @@
-//! Is a store what its changelog says?
+//! Compares a store with its changelog.
 //!
-//! Exactly once: row by row. At least once two instances may have a task for a while, one of which has not heard yet that it is not
-//! its any more; both write to the changelog, and neither reads what the other writes. Kafka Streams does the same. Then a row may
-//! be older than the changelog, if it was another producer that wrote last.
+//! Under exactly-once they must match row by row. Under at-least-once, as in Kafka Streams, two instances may run a
+//! task until one learns that it has lost it. Both write to the changelog and neither reads the other's writes, so a
+//! row may be older than the changelog if another producer wrote last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use super::rest::Logged;
 
 type Row = (Box<[u8]>, Box<[u8]>);
 
-/// Where other producers may have written meanwhile.
+/// A changelog to which other producers may have written concurrently.
 pub(super) struct Rivals<'a> {
-    /// The changelog up to what the store stands for.
+    /// The changelog up to the store's checkpoint.
     pub(super) below: &'a [Logged],
-    /// What was overwritten is not in the changelog any more.
+    /// Whether compaction may have removed overwritten records.
     pub(super) compacted: bool,
 }
 
-/// The first row that is wrong, if one is.
+/// Describes the first wrong row, if any.
 pub(super) fn difference(rows: &[Row], expected: &[Row], rivals: Option<&Rivals<'_>>) -> Option<String> {
     let (found, wanted) = (by_key(rows), by_key(expected));
     let keys: BTreeSet<&[u8]> = found.keys().chain(wanted.keys()).copied().collect();
@@ -45,14 +45,14 @@ fn by_key(rows: &[Row]) -> BTreeMap<&[u8], &[u8]> {
 }
 
 impl Rivals<'_> {
-    /// Whether the row is what it was before somebody else wrote.
+    /// Returns whether the row has the value from before another producer's write.
     fn explain(&self, key: &[u8], row: Option<&[u8]>) -> bool {
         let owner = self.below.last().map(|l| l.writer);
         let mut of_key = self.below.iter().rev().filter(|l| l.record.key.as_deref() == Some(key));
         if of_key.next().is_none_or(|last| Some(last.writer) == owner) {
             return false;
         }
-        // A row may begin with the time of its record.
+        // A row may start with the timestamp of its record.
         let is_row = |logged: &Logged| match (logged.record.value.as_deref(), row) {
             (Some(value), Some(row)) => row.ends_with(value),
             (None, None) => true,

@@ -1,4 +1,4 @@
-//! Which faults a simulation may draw.
+//! The kinds of faults that a simulation can inject.
 
 use super::random::Random;
 
@@ -93,7 +93,7 @@ impl Faults {
         }
     }
 
-    /// The kinds one seed uses: each allowed one with a chance of two thirds.
+    /// Selects the kinds for one seed. Each enabled kind has a probability of two thirds.
     pub(super) fn draw(self, random: &mut Random) -> Self {
         let mut keep = |allowed: bool| {
             let drawn = random.chance(667);

@@ -1,4 +1,4 @@
-//! One instance of the application: started, stepped, killed, started again on what its disk still has.
+//! A simulated application instance, which can be started, stepped, killed and restarted on its disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,19 +39,19 @@ pub(super) struct Instance {
     /// An operator has stopped it, so it is not restarted.
     pub(super) held: bool,
     pub(super) disk: MemoryDisk,
-    /// What the disk once was.
+    /// An earlier snapshot of the disk, for rollbacks.
     pub(super) old_disk: Option<DiskCopy>,
     cluster: MemoryCluster,
     world: SharedWorld,
     pub(super) life: Life,
     pub(super) paused_until_us: u64,
-    /// From then on a pause was longer than its session: it wakes up as a zombie.
+    /// The time at which a pause exceeds the session timeout, so that the instance resumes as a zombie.
     pub(super) zombie_from_us: u64,
-    /// What its wall clock shows too much.
+    /// The offset of its wall clock.
     pub(super) skew_ms: i64,
-    /// When it starts again, while it is down.
+    /// The time of the next start, while the instance is down.
     pub(super) start_at_us: u64,
-    /// Counters of the incarnations that are gone.
+    /// Counters of previous incarnations.
     past: Counts,
 }
 
@@ -74,12 +74,12 @@ pub(super) struct Machines {
     services_told: bool,
 }
 
-/// What a step led to.
+/// The result of a step.
 pub(super) enum Stepped {
     Went,
-    /// The instance has stopped in order.
+    /// The instance has shut down cleanly.
     Stopped,
-    /// The instance has stopped because of this.
+    /// The instance has failed with this error.
     Failed(Error),
 }
 
@@ -132,12 +132,12 @@ impl Instance {
         matches!(&self.life, Life::Up(m) if m.assembly.b.state.state() == State::Running)
     }
 
-    /// Whether it goes on after a pause that was longer than its session.
+    /// Returns whether the instance resumes from a pause longer than its session timeout.
     pub(super) fn wakes_as_zombie(&mut self, now_us: u64) -> bool {
         std::mem::replace(&mut self.zombie_from_us, u64::MAX) <= now_us
     }
 
-    /// When something of it can be stepped.
+    /// Returns the earliest time at which one of its actors can be stepped.
     pub(super) fn ready_us(&self) -> u64 {
         let ready = match &self.life {
             Life::Down if self.held => u64::MAX,
@@ -148,7 +148,7 @@ impl Instance {
         ready.max(self.paused_until_us)
     }
 
-    /// How many of its parts can be stepped now.
+    /// Returns the number of actors that can be stepped now.
     pub(super) fn count_ready(&self, now_us: u64) -> usize {
         if now_us < self.paused_until_us {
             return 0;
@@ -159,7 +159,7 @@ impl Instance {
         }
     }
 
-    /// Steps the part of this number among those that are ready. Gives its name, too.
+    /// Steps the ready actor with this index. Returns its name and the result.
     pub(super) fn step(
         &mut self,
         nth_ready: usize,
@@ -312,7 +312,7 @@ impl Instance {
         }
     }
 
-    /// Nothing of it runs any more; nothing was flushed, nobody was told.
+    /// Stops the instance without flushing or leaving the group.
     pub(super) fn kill(&mut self, start_at_us: u64) {
         self.go_down();
         self.start_at_us = start_at_us;
@@ -328,7 +328,7 @@ impl Instance {
         self.start_at_us = u64::MAX;
     }
 
-    /// Asks it to stop in order. `stays`: it remains a member of the group.
+    /// Requests a graceful shutdown. If `stays` is set, the instance remains in the group.
     pub(super) fn request_stop(&mut self, stays: bool) {
         if let Life::Up(machines) = &self.life {
             machines.assembly.b.state.become_(State::PendingShutdown);
@@ -359,7 +359,7 @@ impl Instance {
         .unwrap_or_else(|| format!("{}", self.index))
     }
 
-    /// The part of this number stands still until then.
+    /// Stalls the actor with this index until `until_us`.
     pub(super) fn keep_busy(&mut self, number: usize, until_us: u64) {
         match &mut self.life {
             Life::Up(machines) => {
@@ -373,7 +373,7 @@ impl Instance {
     }
 }
 
-/// Those of the simulated cluster, with the mistake that is planted.
+/// Returns the simulated cluster's clients, with the injected bug if there is one.
 fn clients(cluster: &MemoryCluster) -> Arc<dyn Cluster> {
     #[cfg(feature = "mutants")]
     return Arc::new(super::mistakes::Mistaken::new(cluster.clone()));
@@ -389,7 +389,7 @@ impl Machines {
         }
     }
 
-    /// Steps one actor and does what the supervisor of a real instance does.
+    /// Steps one actor and reacts as the supervisor of a real instance would.
     fn step(&mut self, nth_ready: usize, now: Now, now_us: u64) -> (usize, Stepped) {
         let mut ready = self
             .actors

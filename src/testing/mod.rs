@@ -1,5 +1,5 @@
-//! Testing without Kafka: [`TopologyTestDriver`] pipes single records through a topology, [`Simulator`] runs many instances of an
-//! application on one simulated cluster and lets them crash. Kafka Streams: `kafka-streams-test-utils`.
+//! Testing without Kafka, like `kafka-streams-test-utils`. [`TopologyTestDriver`] pipes single records through a
+//! topology. [`Simulator`] runs several instances of an application on a simulated cluster and injects faults.
 //!
 //! # Testing under faults
 //!

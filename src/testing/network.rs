@@ -1,4 +1,4 @@
-//! The network of one instance: decides when, and whether, its requests and the answers arrive.
+//! The simulated network of one instance, which delays and drops requests and responses.
 
 use super::{
     changes::is_denied,
@@ -15,19 +15,19 @@ use crate::{
     mutants::{Mutant, planted},
 };
 
-/// How long a client waits for an answer.
+/// The client's request timeout.
 const REQUEST_TIMEOUT_US: u64 = 3_000_000;
-/// How late a request may still arrive after its sender has given up.
+/// The maximum delay of a request that arrives after its sender has timed out.
 const LATEST_US: u64 = 20_000_000;
 
-/// One incarnation of an instance as the network sees it.
+/// The network endpoint of one incarnation of an instance.
 pub(super) struct InstanceNetwork {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,
 }
 
 impl InstanceNetwork {
-    /// The legs of a request, first one first.
+    /// Returns the legs of a request in chronological order.
     fn route(&self, world: &mut World, connection: Connection, kind: RequestKind) -> Vec<(u64, Leg)> {
         let now = world.now_us;
         if kind == RequestKind::EndTransaction {
@@ -56,7 +56,7 @@ impl InstanceNetwork {
         vec![(arrival, Leg::Arrive), (answer, Leg::Answer)]
     }
 
-    /// Why the broker says no, and its code.
+    /// Returns the reason and error code if the broker rejects the request.
     fn refuses(&self, world: &mut World, kind: RequestKind) -> Option<(&'static str, i32)> {
         if world.is_away(kind) {
             return Some(("refused: coordinator or leader has moved", refusal(world, kind)));
@@ -73,7 +73,7 @@ impl InstanceNetwork {
     }
 }
 
-/// What goes wrong with a request: these are the cases a client cannot tell apart.
+/// Picks one of the request failures that a client cannot distinguish.
 fn trouble(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec<(u64, Leg)> {
     let now = world.now_us;
     let broken = world.random.chance(500);
@@ -109,7 +109,7 @@ fn trouble(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec
     }
 }
 
-/// NOT_COORDINATOR and its like, by what was asked.
+/// Picks a retriable error code for the request kind, such as NOT_COORDINATOR.
 fn refusal(world: &mut World, kind: RequestKind) -> i32 {
     let codes: &[i32] = match kind {
         RequestKind::Heartbeat
@@ -123,7 +123,7 @@ fn refusal(world: &mut World, kind: RequestKind) -> i32 {
     world.random.pick(codes).copied().unwrap_or(16)
 }
 
-/// UNKNOWN_MEMBER_ID, PRODUCER_FENCED and their like: what only somebody hears who was replaced, or whom the coordinator forgot.
+/// Returns the code that a fenced or expired client would receive, such as UNKNOWN_MEMBER_ID or PRODUCER_FENCED.
 fn fencing(kind: RequestKind) -> Option<i32> {
     match kind {
         RequestKind::Heartbeat => Some(25),

@@ -1,4 +1,4 @@
-//! What somebody who watched a simulation from outside would have written down.
+//! The externally visible events of a simulation.
 
 use std::sync::Arc;
 

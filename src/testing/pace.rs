@@ -1,15 +1,15 @@
-//! Functions of the topology that take long: time passes in the middle of a step.
+//! Simulates slow user functions by advancing time within a step.
 
 use std::time::Duration;
 
 use super::world::{SharedWorld, lock};
 use crate::runtime::pace::Pace;
 
-/// What the stream threads of one incarnation of an instance ask for the time.
+/// The clock of the stream threads of one incarnation of an instance.
 pub(super) struct SlowFunctions {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,
-    /// When the clock of the incarnation began.
+    /// The origin of the incarnation's clock.
     pub(super) started_us: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Chance that repeats itself: everything a simulation leaves to chance comes from one seed.
+//! The seeded random number generator behind every choice in a simulation.
 
 /// SplitMix64: small, fast, and the same on every machine.
 #[derive(Clone, Debug)]
@@ -9,7 +9,7 @@ pub(super) struct Random {
 impl Random {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Self { state: seed };
-        // Neighbouring seeds must not begin alike.
+        // Decorrelate the first values of adjacent seeds.
         random.next();
         random
     }
@@ -22,18 +22,18 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// 0 up to `end`, exclusive; 0 if `end` is 0.
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub(super) fn below(&mut self, end: usize) -> usize {
-        // The bias of the remainder is far below what a simulation could notice.
+        // The modulo bias is negligible for a simulation.
         usize::try_from(self.next() % (end.max(1) as u64)).unwrap_or(0)
     }
 
-    /// Both ends included.
+    /// Returns a number in `low..=high`.
     pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next() % (high.saturating_sub(low) + 1)
     }
 
-    /// From `low` to `high`, small ones as likely as large ones: every order of magnitude gets its share.
+    /// Returns a number from `low` to `high`, with each order of magnitude equally likely.
     pub(super) fn spread(&mut self, low: u64, high: u64) -> u64 {
         let low = low.max(1);
         let magnitudes = (high / low).max(1).ilog2();

@@ -1,4 +1,4 @@
-//! What a simulation gives back: what was committed, how often what happened, or what was violated.
+//! Simulation results: committed records, event counts and violations.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -65,7 +65,7 @@ impl Run {
     /// `Processing` if a key or value cannot be deserialized.
     pub fn read<K, V>(&self, topic: &str, key: impl IntoSerde<K>, value: impl IntoSerde<V>) -> Result<Vec<(K, V)>> {
         let (key, value) = (key.into_serde(), value.into_serde());
-        // What a run keeps of records has no headers.
+        // A run does not keep record headers.
         let none = Headers::new();
         let (of_key, of_value) = (SerdeContext::key(topic, &none), SerdeContext::value(topic, &none));
         self.records(topic)
@@ -161,7 +161,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a test shows that unwraps it: the sentence, and how to see more. What was observed may be thousands of records.
+/// Shows the violation and how to trace it when a test unwraps the failure. Omits the observations, which can be
+/// thousands of records.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}; `Simulator::trace({})` shows each step", self.seed)

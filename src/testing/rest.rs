@@ -1,5 +1,5 @@
-//! What must hold when a simulation has come to rest: nothing is open, what was seen is still there, state is what its
-//! changelog says.
+//! End-state checks of a simulation: no transaction is open, visible records persist, and stores equal their
+//! changelogs.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,8 +31,8 @@ pub(super) struct Logged {
 }
 
 impl Checker {
-    /// When everything has stopped. Gives the committed records of all topics, and how many rows of state were compared.
-    /// `compacted`: changelogs do not hold what has been overwritten.
+    /// Runs the checks after all instances have stopped. Returns the committed records of all topics and the number of
+    /// compared rows. `compacted` means that changelogs may lack overwritten records.
     pub(super) fn finish<'a>(
         &mut self,
         plan: &Plan,
@@ -115,7 +115,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Every key-value store on a disk equals its changelog up to the offset it claims to stand for. Gives the rows compared.
+    /// Checks that every key-value store on disk equals its changelog up to its checkpoint. Returns the number of
+    /// compared rows.
     fn state_is_its_changelog(
         &mut self,
         plan: &Plan,
@@ -132,7 +133,7 @@ impl Checker {
             let specs: Vec<StoreSpec> = subtopology.stores.iter().map(|s| s.spec.clone()).collect();
             let database = match engine.open_task(&task, &specs) {
                 Ok(database) => database,
-                // Damaged, and never asked for again.
+                // The store is corrupt and was never reopened.
                 Err(error) if error.is_damage() => continue,
                 Err(error) => return Err(text(error)),
             };
@@ -163,7 +164,7 @@ impl Checker {
         Ok(compared)
     }
 
-    /// Of all stores that are compared, also of those nobody has any more.
+    /// Reads the changelogs of all comparable stores, including those that no instance holds any more.
     fn changelogs(&mut self, plan: &Plan) -> Check<Changelogs> {
         let mut changelogs = Changelogs::new();
         let stores = plan.topology.subtopologies().iter().flat_map(|s| &s.stores);
@@ -229,13 +230,15 @@ impl Checker {
     }
 }
 
-/// Producer id and epoch of the batch that has an offset, of all batches of a partition in order; -1: there is none.
+/// Returns the producer ID and epoch of the batch that contains `offset`, or -1 if there is none. `batches` is in
+/// offset order.
 fn writer_of(batches: &[(i64, i64, i16)], offset: i64) -> (i64, i16) {
     let batch = batches.partition_point(|(last, ..)| *last < offset);
     batches.get(batch).map_or((-1, -1), |(_, id, epoch)| (*id, *epoch))
 }
 
-/// The changelog of a store that must equal it row by row. Rows of other kinds expire on one side earlier than on the other.
+/// Returns the changelog of a store that must match it row by row. Other kinds of stores expire rows at different times
+/// than their changelogs.
 fn comparable(store: &StoreDefinition) -> Option<&InternalTopic> {
     let on_disk = store.spec.backend == StoreBackend::Persistent;
     let is_plain = matches!(store.spec.kind, StoreKind::KeyValue { .. });

@@ -1,4 +1,4 @@
-//! Which fault strikes next, and whom.
+//! Selects and injects the next fault.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,16 +15,16 @@ const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR_MS: u64 = 3_600_000;
 
-/// What a fault needs to be done outside.
+/// Follow-up work that a fault requires from the simulation loop.
 pub(super) enum Consequence {
     None,
-    /// Time goes on while everything stands still.
+    /// Time advances while all instances are paused.
     Leap(u64),
     /// Topics were compacted.
     Compacted,
 }
 
-/// The kinds of strikes a seed uses, each as often in the list as it is likely.
+/// Returns the fault kinds of a seed, each repeated in proportion to its probability.
 pub(super) fn kinds(faults: Faults) -> Vec<Strike> {
     let weighted = [
         (faults.kills, Strike::Kill, 4),
@@ -65,7 +65,7 @@ pub(super) enum Strike {
     SlowFunctions,
     Storm,
     CutOff,
-    /// Somebody else has its tasks when it comes back.
+    /// Lasts long enough for the instance's tasks to be reassigned.
     CutOffForLong,
     Move,
     ClockJump,
@@ -79,7 +79,7 @@ pub(super) enum Strike {
     Compact,
 }
 
-/// Lets one fault happen.
+/// Injects one fault.
 pub(super) fn strike(
     world: &mut World,
     instances: &mut [Instance],
@@ -151,7 +151,7 @@ pub(super) fn strike(
     Consequence::None
 }
 
-/// Faults of the network and the brokers.
+/// Injects a network or broker fault.
 fn disturb(world: &mut World, victim: usize, strike: Strike) {
     let now = world.now_us;
     match strike {
@@ -182,7 +182,7 @@ fn disturb(world: &mut World, victim: usize, strike: Strike) {
     }
 }
 
-/// Whoever had the transactional id is fenced, in the middle of what it did.
+/// Takes over a transactional ID, which fences its current producer.
 fn stranger(world: &mut World, cluster: &MemoryCluster) {
     let ids: Vec<String> = cluster
         .transactional_ids()
@@ -229,7 +229,7 @@ fn stall(world: &mut World, instance: &mut Instance) {
     }
 }
 
-/// From a fifth of a millisecond to two seconds for a record.
+/// Makes each record take between 0.2 ms and 2 s.
 fn slow_functions(world: &mut World, victim: usize) {
     let cost_us = world.random.spread(200, 2 * SECOND);
     let until_us = world.now_us + world.random.spread(100 * MS, 20 * SECOND);

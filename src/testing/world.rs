@@ -1,4 +1,4 @@
-//! What all parts of a simulation share: time, chance, messages under way, the trace, and what has happened so far.
+//! The shared state of a simulation: time, randomness, in-flight messages, the trace and event counts.
 
 use std::{
     collections::BTreeMap,
@@ -16,10 +16,10 @@ use crate::cluster::memory::{
     transport::{Connection, Message, NetworkError},
 };
 
-/// How often each kind of event has happened: a fault that never strikes proves nothing.
+/// The count of each kind of event, which shows whether a fault was exercised.
 pub(super) type Happened = BTreeMap<&'static str, u64>;
 
-/// A station of a message.
+/// A stage in the delivery of a message.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Leg {
     Arrive,
@@ -28,13 +28,13 @@ pub(super) enum Leg {
     Lose(NetworkError),
 }
 
-/// A message with what is still ahead of it, the next leg last.
+/// An in-flight message with its remaining legs, in reverse order.
 pub(super) struct Parcel {
     pub(super) instance: usize,
     pub(super) connection: Connection,
     pub(super) message: Box<dyn Message>,
     pub(super) legs: Vec<(u64, Leg)>,
-    /// The client has stopped waiting.
+    /// Whether the client has timed out.
     pub(super) given_up: bool,
 }
 
@@ -47,29 +47,29 @@ impl Parcel {
 /// The state of the network.
 #[derive(Debug, Default)]
 pub(super) struct Weather {
-    /// Chance of a request to meet trouble, per mille.
+    /// The probability that a request fails, per mille.
     pub(super) trouble_per_mille: u32,
-    /// Until then everything is worse.
+    /// Fault rates are elevated until this time.
     pub(super) storm_until_us: u64,
-    /// Chance of a message to take long, per mille.
+    /// The probability that a message is slow, per mille.
     pub(super) slow_per_mille: u32,
-    /// No answer to anything about groups until then; the same for transactions, and for writes.
+    /// The group coordinator is unavailable until this time. The next fields do the same for transactions and writes.
     pub(super) group_away_until_us: u64,
     pub(super) transactions_away_until_us: u64,
     pub(super) leaders_away_until_us: u64,
-    /// By instance: unreachable until then.
+    /// The time until which each instance is unreachable.
     pub(super) cut_off_until_us: Vec<u64>,
-    /// By instance: how long it is unreachable from its next commit on.
+    /// How long each instance is unreachable after its next commit begins.
     pub(super) cut_off_commits: Vec<Option<u64>>,
-    /// By instance: until when functions of the topology are slow, and what they take for a record.
+    /// For each instance, the time until which user functions are slow, and their cost per record.
     pub(super) slow_functions: Vec<(u64, u64)>,
-    /// Chance of a request to be refused as if its sender had been replaced, per mille.
+    /// The probability of a spurious fencing error, per mille.
     pub(super) fenced_per_mille: u32,
-    /// Until when nobody has this right.
+    /// A permission that is denied to all clients, and until when.
     pub(super) denied: Option<(Right, u64)>,
-    /// Fetches bring few records at a time.
+    /// Whether fetches return only a few records.
     pub(super) small_fetches: bool,
-    /// Fetches find a former end of their partition.
+    /// Whether fetches see a stale end offset.
     pub(super) former_ends: bool,
 }
 
@@ -80,15 +80,15 @@ pub(super) struct World {
     pub(super) weather: Weather,
     pub(super) trace: Trace,
     pub(super) observed: Vec<Observed>,
-    /// By instance: when it was last refused something for want of a right.
+    /// The time of each instance's last authorization failure.
     denied_at_us: Vec<Option<u64>>,
-    /// Time the request that is being waited for has cost.
+    /// The time spent on the current blocking request.
     pub(super) blocked_us: u64,
-    /// Producers repeat requests that end a transaction by themselves, as librdkafka does.
+    /// Whether producers retry EndTxn internally, as librdkafka does.
     pub(super) clients_ask_again: bool,
     parcels: BTreeMap<(u64, u64), Parcel>,
     sent: u64,
-    /// By connection: when its last request arrives, and its last answer. They do not overtake each other.
+    /// The arrival times of each connection's last request and last response, which keep messages in order.
     order: BTreeMap<Connection, (u64, u64)>,
 }
 
@@ -125,7 +125,7 @@ impl World {
         *self.happened.entry(what).or_default() += 1;
     }
 
-    /// A fault: counted, and written down.
+    /// Counts and records a fault.
     pub(super) fn befalls(&mut self, instance: Option<usize>, what: &'static str) {
         self.happens(what);
         self.observe(Observation::Fault { instance, what });
@@ -143,7 +143,7 @@ impl World {
             .is_some_and(|until| self.now_us < *until)
     }
 
-    /// What the functions of the topology take for a record, in microseconds; 0: nothing worth mentioning.
+    /// Returns the microseconds that user functions take per record, or 0 if that is negligible.
     pub(super) fn cost_of_a_record(&self, instance: usize) -> u64 {
         let slow = self.weather.slow_functions.get(instance);
         slow.map_or(
@@ -152,7 +152,7 @@ impl World {
         )
     }
 
-    /// When the next leg of some message is due.
+    /// Returns when the next leg of any message is due.
     pub(super) fn next_parcel_us(&self) -> u64 {
         self.parcels.keys().next().map_or(u64::MAX, |(at, _)| *at)
     }
@@ -168,7 +168,7 @@ impl World {
             .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_under_way());
     }
 
-    /// The message whose next leg is due.
+    /// Removes the message whose next leg is due.
     pub(super) fn take_due(&mut self) -> Option<(Parcel, Leg)> {
         let first = self.parcels.first_entry().filter(|e| e.key().0 <= self.now_us)?;
         let mut parcel = first.remove();
@@ -183,14 +183,14 @@ impl World {
         }
     }
 
-    /// A time for the next request of a connection to arrive, not before those sent earlier.
+    /// Returns the arrival time of a connection's next request, which never overtakes an earlier one.
     pub(super) fn arrival(&mut self, connection: Connection, latency_us: u64) -> u64 {
         let order = self.order.entry(connection).or_default();
         order.0 = order.0.max(self.now_us + latency_us);
         order.0
     }
 
-    /// The same for an answer on its way back.
+    /// Like `arrival`, for a response.
     pub(super) fn return_(&mut self, connection: Connection, from_us: u64, latency_us: u64) -> u64 {
         let order = self.order.entry(connection).or_default();
         order.1 = order.1.max(from_us + latency_us);
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    /// Whether the part of the cluster that answers such requests is away.
+    /// Returns whether the coordinator or leader for this kind of request is unavailable.
     pub(super) fn is_away(&self, kind: RequestKind) -> bool {
         let weather = &self.weather;
         let until = match kind {
@@ -225,7 +225,7 @@ impl World {
         self.now_us < until
     }
 
-    /// The error code of a request that nobody may make.
+    /// Returns the error code if the request needs a denied permission.
     pub(super) fn denial(&mut self, instance: usize, kind: RequestKind) -> Option<i32> {
         let (right, until_us) = self.weather.denied?;
         let code = right.refusal(kind).filter(|_| self.now_us < until_us)?;
@@ -235,14 +235,14 @@ impl World {
         Some(code)
     }
 
-    /// Many attempts may have failed for it before an instance ends, the last one for another reason.
+    /// An instance may fail only after many denied attempts, and the last one may fail for another reason.
     pub(super) fn has_just_been_denied(&self, instance: usize) -> bool {
         const REMEMBERED_US: u64 = 10_000_000;
         let at = self.denied_at_us.get(instance).copied().flatten();
         at.is_some_and(|at| self.now_us < at + REMEMBERED_US)
     }
 
-    /// The instance ends a transaction, and may be cut off while it does.
+    /// Called when the instance ends a transaction, which may trigger a scheduled network partition.
     pub(super) fn is_committing(&mut self, instance: usize) {
         let planned = self.weather.cut_off_commits.get_mut(instance).and_then(Option::take);
         if let (Some(for_us), Some(slot)) = (planned, self.weather.cut_off_until_us.get_mut(instance)) {
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    /// All faults of the network end; what is under way stays so.
+    /// Ends all network faults. In-flight messages are unaffected.
     pub(super) fn calm(&mut self) {
         let instances = self.weather.cut_off_until_us.len();
         self.weather = Weather {
@@ -267,7 +267,7 @@ impl World {
     }
 }
 
-/// Everything that happened, in order: as text, or as a fingerprint of it.
+/// The ordered events of a run, as text or as a fingerprint.
 pub(super) struct Trace {
     text: Option<String>,
     fingerprint: u64,

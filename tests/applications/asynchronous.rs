@@ -156,7 +156,7 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
     assert_eq!(values(&cluster, "out"), [199 * 100]);
 }
 
-/// Appends so many characters to its state.
+/// Appends the given number of characters to its state.
 struct Append;
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! State directories that are in use, closed to us, or damaged: by whom nobody knows, at the start or in the middle of the work.
+//! State directories that are locked, inaccessible or corrupt, at start-up or during processing.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -61,7 +61,7 @@ async fn in_use_by_another_instance_of_this_process() {
     drop(app(dir.path()).start_on(cluster, word_count()).await.unwrap());
 }
 
-/// `flock` of util-linux, which every Debian has.
+/// Holds a lock with `flock` from util-linux, which every Debian system has.
 struct OtherProcess(Child);
 
 impl OtherProcess {
@@ -110,7 +110,7 @@ async fn closed_to_us() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a-file");
     fs::write(&file, "").unwrap();
-    // Nobody makes directories there, not even root.
+    // Even root cannot create directories there.
     for place in [file.as_path(), Path::new("/sys/kernel")] {
         let error = refused(place).await;
         let path = place.join("word-count").to_string_lossy().into_owned();
@@ -159,7 +159,7 @@ async fn a_damaged_identity_is_named_and_left_alone() {
     assert_eq!(fs::read(&file).unwrap(), b"{");
 }
 
-/// Files of all tasks with state whose names match.
+/// Returns the files of all stateful tasks whose names match.
 fn files(dir: &Path, matching: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for task in 0..support::PARTITIONS {
@@ -174,11 +174,11 @@ fn files(dir: &Path, matching: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     found
 }
 
-/// Every byte between the first and the last few is turned over.
+/// Inverts all bytes of a file except the first and last few.
 fn corrupt(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     bytes.iter_mut().for_each(|b| *b = !*b);
-    // In place: a process that has the file open sees it.
+    // Write in place, so that a process with the file open sees the change.
     use std::io::Write;
     fs::OpenOptions::new()
         .write(true)
@@ -188,7 +188,7 @@ fn corrupt(file: &Path) {
         .unwrap();
 }
 
-/// Starts an application, has it count, and closes it, so that its rows are in files.
+/// Runs an application and closes it, so that its rows are flushed to files.
 async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     for _ in 0..2 {
         let app = app(dir).start_on(cluster.clone(), word_count()).await.unwrap();
@@ -199,7 +199,7 @@ async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     }
 }
 
-/// What is done to a file.
+/// A way to corrupt a file.
 type Deed = fn(&Path);
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn damage_that_shows_in_the_middle_of_the_work_is_made_good_from_the_chang
     let tables = files(dir.path(), |name| name.ends_with(".sst"));
     assert!(!tables.is_empty());
     tables.iter().for_each(|file| corrupt(file));
-    // No word has been read since the start: the first read of each meets the damage.
+    // No word has been read since start-up, so each first read hits the corrupt file.
     lines.send_many(100);
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     let metrics = app.metrics();

@@ -1,4 +1,4 @@
-//! Records written and read from outside of an application, and how far it is: what its neighbours and its tests do.
+//! Producing and consuming from outside an application, and waiting for it to catch up.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::{
     collections::BTreeMap,
@@ -55,7 +55,7 @@ fn keys_go_where_kafka_streams_puts_them_and_nulls_everywhere() {
         let key = format!("key {n}");
         writer.send_with_headers(key, n, Some(1_000 + n), &headers).unwrap();
     }
-    // More than what goes to one partition in a row.
+    // More records than the sticky partitioner sends to one partition in a row.
     for _ in 0..10_000 {
         writer.send(None, 0).unwrap();
     }
@@ -128,7 +128,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let cluster = cluster(&["lines", "counts"]);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let folder = tempfile::tempdir().unwrap();
-    // At least once: commits are 30 s apart, unless somebody waits for them.
+    // Under at-least-once, commits are 30 s apart unless a caller waits for one.
     let app = KafkaStreams::builder("word-count").state_dir(folder.path());
     let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
     let start = Instant::now();
@@ -150,7 +150,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// A record in a transaction that is still open: what a topic looks like while the coordinator has yet to mark the end there.
+/// Writes a record in an open transaction, like a topic in which the coordinator has not written the marker yet.
 fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     let config = ProducerConfig {
         client_id: "coordinator".into(),
@@ -181,7 +181,7 @@ fn mark(mut producer: Box<dyn Producer>) {
     ) {}
 }
 
-/// The offsets of a commit may be seen before its results are.
+/// The offsets of a commit can become visible before its results.
 #[tokio::test]
 async fn results_are_waited_for_until_they_can_be_read() {
     let cluster = cluster(&["lines", "counts", "of-b"]);

@@ -1,4 +1,4 @@
-//! Closing, dropping and restarting an instance: nobody's thread is held up, and whoever goes on does so at once.
+//! Closing, dropping and restarting an instance. No executor thread blocks, and a successor takes over immediately.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, Mutex, mpsc};
@@ -63,7 +63,7 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
     first.until_running(PATIENCE).await.unwrap();
     let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
     second.until_running(PATIENCE).await.unwrap();
-    // Long enough that nobody is in a hurry any more.
+    // Wait until the members have returned to the normal heartbeat interval.
     tokio::time::sleep(Duration::from_secs(7)).await;
     first.close(CloseOptions::default()).await.unwrap();
     let mut lines = Lines::new(&cluster);
@@ -72,7 +72,7 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
     second.close(CloseOptions::default()).await.unwrap();
 }
 
-/// On a runtime with one thread, which is this one: nothing else would run while it is held up.
+/// Uses a single-threaded runtime, so a blocking drop would stall every other task.
 #[tokio::test]
 async fn dropping_holds_up_no_thread_of_the_executor_and_commits_all_the_same() {
     let cluster = cluster();
@@ -117,7 +117,7 @@ async fn a_function_that_does_not_return_does_not_hold_up_closing_for_longer_tha
     assert!(error.to_string().contains("function of the topology"), "{error}");
 }
 
-/// A restart: the tasks of the instance wait for it instead of moving, with all their state, to the others and back.
+/// During a restart the tasks wait for the instance, instead of moving with their state to the others and back.
 #[tokio::test]
 async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let cluster = cluster();
@@ -127,7 +127,7 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     copied(&cluster, 30).await;
-    // Until the tasks are shared out.
+    // Wait for the tasks to be assigned.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = second.metrics().tasks_restored;
     first.close(CloseOptions::default().remain_in_group()).await.unwrap();
@@ -138,7 +138,7 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let waiting = 60 - records_in(&cluster, "counts", Isolation::ReadCommitted);
     assert!(waiting > 0, "they wait for it");
     if cfg!(feature = "rocksdb") {
-        // Its directory knows who it is.
+        // The state directory stores the instance's identity.
         let again = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
         copied(&cluster, 60).await;
         assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");

@@ -1,4 +1,4 @@
-//! What goes wrong in a running application, and what it does about it.
+//! Error handling in a running application.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

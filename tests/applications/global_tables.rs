@@ -1,4 +1,4 @@
-//! Tables that every instance holds whole: filled before the first record is processed, kept up to date, kept on disk.
+//! Global tables, which are restored before processing starts, updated continuously and persisted on disk.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -41,7 +41,7 @@ fn visits(materialized: Materialized<String, String>) -> Topology {
     builder.build().unwrap()
 }
 
-/// Every visit is an error.
+/// A topology that fails on every visit.
 fn failing() -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table::<String, String>("cities");
@@ -98,7 +98,7 @@ impl World {
         while matches!(self.producer.poll_flush().unwrap(), Step::Pending) {}
     }
 
-    /// A city, in the partition that the last letter of its code says.
+    /// Writes a city to the partition given by the last character of its code.
     fn city(&mut self, code: &str, name: Option<&str>) {
         let partition = i32::from(code.ends_with(['1', '3', '5', '7', '9']));
         self.send("cities", partition, code, name.map(str::as_bytes));
@@ -120,7 +120,7 @@ impl World {
         out
     }
 
-    /// What the visitor has seen, once there is so much of it.
+    /// Waits until the visitor has `count` results and returns them.
     async fn seen(&self, visitor: &str, count: usize) -> Vec<String> {
         let start = Instant::now();
         loop {
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    /// Sends the visitor again and again until it sees this: there is no order between a table and a stream.
+    /// Repeats the visit until it joins with `name`, because global table updates are not ordered with the stream.
     async fn sees(&mut self, visitor: &str, city: &str, name: &str) {
         let start = Instant::now();
         loop {
@@ -148,7 +148,7 @@ impl World {
     }
 }
 
-/// The error the application stops with.
+/// Waits for the application to fail and returns its error.
 async fn ended(app: &KafkaStreams) -> Error {
     let start = Instant::now();
     while !app.state().is_final() {
@@ -171,7 +171,7 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
                     Some(format!("city {code}").as_bytes()),
                 );
             }
-            // Visitors of every partition, and with them tasks of both threads.
+            // These visitors cover every partition, and therefore both threads.
             for (visitor, city) in [("a", "c0"), ("bb", "c2999"), ("ccc", "c1500"), ("dddd", "nowhere")] {
                 world.visit(visitor, city);
             }
@@ -201,7 +201,7 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
     }
 }
 
-/// Its application is killed, and one without a state directory would wait for its tasks as long as the group does.
+/// The application is killed. Without a state directory, its successor would have to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn a_restart_reads_only_what_is_new_from_disk_and_everything_into_memory() {
@@ -224,7 +224,7 @@ async fn a_restart_reads_only_what_is_new_from_disk_and_everything_into_memory()
             .unwrap();
         world.sees("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
-        // Killed: nothing is flushed, nobody is told.
+        // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
         world.city("c7", Some("new"));
         let second = app(ProcessingGuarantee::ExactlyOnce, dir.path())
@@ -251,7 +251,7 @@ async fn rows_that_do_not_fit_their_topic_are_filled_anew() {
             .start_on(world.cluster.clone(), visits(Materialized::named("names")))
     };
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
-    // What was read is gone, and more than was read.
+    // Delete records beyond the checkpointed offset.
     world.city("c6", Some("gone"));
     world.city("c8", Some("new"));
     let partition = TopicPartition {
@@ -297,7 +297,7 @@ async fn a_damaged_directory_is_filled_again() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// In place: a process that has the file open sees it.
+/// Writes in place, so that a process with the file open sees the change.
 #[cfg(feature = "rocksdb")]
 fn corrupt_tables(dir: &Path) -> usize {
     use std::io::Write;
@@ -363,7 +363,7 @@ async fn whoever_hears_of_the_last_state_may_start_again() {
     }
 }
 
-/// Numbers by city: not every value is one.
+/// A global table of numbers by city, in which some values cannot be deserialized.
 fn counted() -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table::<String, i64>("cities");
@@ -376,7 +376,7 @@ fn counted() -> Topology {
 
 #[tokio::test]
 async fn bytes_that_are_no_row_stop_the_instance_or_are_left_out() {
-    // Before the start, so that `start` fails; or while it runs.
+    // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
     for before in [true, false] {
         let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
         world.send("cities", 1, "c1", Some(&7i64.to_be_bytes()));
@@ -440,7 +440,7 @@ async fn a_global_topic_that_is_not_there_is_named() {
     assert!(error.message().ends_with("missing: cities"), "{error}");
 }
 
-/// Keeps the longest name of each city; writes only what its own topic says.
+/// Keeps the longest name of each city, using only the records of its own topic.
 struct Longest(Option<KeyValueStore<String, String>>);
 
 impl Processor<String, String, (), ()> for Longest {

@@ -1,4 +1,4 @@
-//! An application over HTTP: probes, rows from whichever instance has them, and who may ask.
+//! The HTTP interface: probes, queries routed between instances, and authorization.
 #![cfg(feature = "http")]
 #![allow(
     clippy::unwrap_used,
@@ -119,7 +119,7 @@ async fn any_instance_answers_for_any_key_while_one_is_killed() {
     let (status, _) = get(ports[0], "/tables/counts/none", "").await;
     assert_eq!(status, 404);
 
-    // Where it stands: the group hears nothing of it.
+    // Kill the instance without leaving the group.
     let killed = apps.pop().unwrap();
     killed
         .close(CloseOptions::default().timeout(Duration::ZERO))
@@ -220,7 +220,7 @@ async fn questions_that_make_no_sense_get_a_clear_answer() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// Nobody is harmed by those who hold connections, ask and never read.
+/// Clients that hold connections open or never read their responses do not affect others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_idle_clients_and_one_that_never_reads_hold_nothing_up() {
     let (topology, counts) = counting();

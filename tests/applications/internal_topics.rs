@@ -1,4 +1,4 @@
-//! The topics an application makes for itself: what they keep, and what is remembered with committed offsets.
+//! Internal topics: purging, and the changelog metadata stored with committed offsets.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ async fn what_was_processed_does_not_fill_the_disk_of_the_broker() {
         assert!(start.elapsed() < PATIENCE, "{:?}", kept("word-count-words-repartition"));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Of topics that are the user's nothing goes.
+    // User topics are never purged.
     assert!(kept("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
     lines.send_many(300);
     let counts = counted(&cluster, &lines.words).await;
@@ -100,7 +100,7 @@ async fn a_task_may_have_any_number_of_stores() {
     };
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    // The second run knows again of which changelogs there are records.
+    // The second run must recover which changelogs have records.
     for round in 1..=2 {
         let app = KafkaStreams::builder("stores").commit_interval(Duration::from_millis(20));
         let app = app.record_cache_bytes(0).state_dir(dir.path());

@@ -1,4 +1,4 @@
-//! What a test may expect of the cluster in memory.
+//! Guarantees of the in-memory cluster that tests rely on.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::support::plain_producer;

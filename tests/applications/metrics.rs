@@ -1,4 +1,4 @@
-//! What a report says is what the cluster knows: lag against offsets, restored records against the changelog.
+//! Metrics agree with the cluster: lag with the offsets, and restored records with the changelog.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -21,7 +21,7 @@ use millstream::{
     prelude::*,
 };
 
-/// The first report that is as it should be.
+/// Returns the first report that satisfies the condition.
 async fn report_when(app: &MetricsHandle, what: &str, is_so: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
     let start = Instant::now();
     loop {
@@ -34,7 +34,7 @@ async fn report_when(app: &MetricsHandle, what: &str, is_so: impl Fn(&MetricsRep
     }
 }
 
-/// Offsets that wait in a topic.
+/// Returns the total lag of a topic.
 fn lag(report: &MetricsReport, topic: &str) -> u64 {
     let partitions = report.tasks.iter().flat_map(|task| &task.partitions);
     let lags = partitions
@@ -43,7 +43,7 @@ fn lag(report: &MetricsReport, topic: &str) -> u64 {
     lags.sum()
 }
 
-/// A task with two partitions waits until both have something: what is in one of them is lag until then.
+/// A task with two partitions waits until both have records. Until then, the records of one count as lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_is_what_waits_in_the_partitions() {
     let cluster = MemoryCluster::new();
@@ -64,7 +64,7 @@ async fn lag_is_what_waits_in_the_partitions() {
     app.until_running(PATIENCE).await.unwrap();
     let metrics = app.metrics_handle();
 
-    // Without keys they go to all partitions in turn.
+    // Records without keys are distributed round-robin.
     let records = |n: i32| (0..n).map(|n| (n.to_string(), "record"));
     cluster.write("left", StringSerde, StringSerde, records(100)).unwrap();
     let waiting = report_when(&metrics, "waiting", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
@@ -151,7 +151,7 @@ async fn copies_are_told_apart_from_the_state_of_tasks() {
         let app = support::app(dir.path()).standby_replicas(1);
         apps.push(app.start_on(cluster.clone(), word_count()).await.unwrap());
     }
-    // Each has a copy of what the other one runs, and so all stores.
+    // Each instance has standby replicas of the other's tasks, and therefore every store.
     let copies = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
     let shared = |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&copies(r));
     for app in &apps {
@@ -172,7 +172,7 @@ async fn copies_are_told_apart_from_the_state_of_tasks() {
         copied += copies.map(|copy| copy.restored_records).sum::<u64>();
         assert!(report.openmetrics().contains(r#"role="standby"} "#));
     }
-    // What an instance has processed itself before a task went elsewhere is in its copy already.
+    // A standby replica already contains what its instance processed before the task moved.
     assert!((1..=changes).contains(&copied), "{copied} of {changes} changes");
     for app in apps {
         app.close(CloseOptions::default()).await.unwrap();

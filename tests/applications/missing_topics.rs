@@ -1,4 +1,4 @@
-//! Source topics that go away while they are read.
+//! Source topics that are deleted while they are being read.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ async fn a_topic_that_is_made_anew_is_read_again() {
     delete_lines(&cluster);
     tokio::time::sleep(Duration::from_millis(300)).await;
     cluster.create_topic("lines", PARTITIONS, &[]).unwrap();
-    // Fewer than have been read: the committed offsets do not exist, and the reset policy decides.
+    // The new topic is shorter than the committed offsets, so the reset policy applies.
     lines.send_many(6);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);

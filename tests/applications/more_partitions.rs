@@ -154,7 +154,7 @@ async fn state_that_is_spread_over_fewer_partitions_than_its_input_has_a_way_out
     assert!(text.contains(".partitions(2)"), "{text}");
     assert!(!text.contains("joined"), "nothing is joined: {text}");
 
-    // What the error says: the counts go on.
+    // Following the advice in the error preserves the counts.
     let running = clicks_app().start_on(cluster.clone(), counting(Some(2))).await.unwrap();
     click(4);
     while counts(2) < 4 {

@@ -1,4 +1,4 @@
-//! Where an application without committed offsets begins.
+//! The start position of an application without committed offsets.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{
@@ -20,7 +20,7 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// Writes a record of an age to the only partition.
+/// Writes a record of the given age to the only partition.
 fn send(producer: &mut dyn Producer, value: &str, age: Duration) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let record = ProducerRecord {
@@ -86,11 +86,11 @@ async fn a_reset_by_duration_leaves_out_what_is_older() {
     }
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
-    // The first young one decides; what comes behind it is read whatever its time is.
+    // Reading starts at the first recent record. Later records are read regardless of their timestamps.
     until_seen(&cluster, &["young", "late"]).await;
     app.close(CloseOptions::default()).await.unwrap();
 
-    // A committed offset counts for more than any duration.
+    // A committed offset takes precedence over the reset policy.
     send(&mut *producer, "very late", hours(4));
     let app = start(&cluster, dir.path()).await;
     until_seen(&cluster, &["young", "late", "very late"]).await;
@@ -108,7 +108,7 @@ async fn where_all_is_older_it_begins_with_the_next_record() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// The cluster, one of whose leaders refuses an offset that is there: once, after some records.
+/// A cluster in which a leader rejects a valid offset once, after some records.
 struct Mistaken(MemoryCluster, Arc<AtomicBool>);
 
 struct MistakenConsumer {
@@ -190,7 +190,7 @@ async fn an_offset_that_is_there_is_not_given_up_because_a_broker_refuses_it() {
         .unwrap();
     until_seen(&cluster, &["one", "two"]).await;
     send(&mut *producer, "three", Duration::ZERO);
-    // Reset to the beginning, all of them would come again.
+    // A reset to the beginning would deliver these records again.
     until_seen(&cluster, &["one", "two", "three"]).await;
     assert!(refused.load(SeqCst));
     app.close(CloseOptions::default()).await.unwrap();

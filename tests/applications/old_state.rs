@@ -1,4 +1,4 @@
-//! A row that was deleted is not found, whichever instance looks for it, and however old its disk is.
+//! A deleted row stays deleted on every instance, however old its local state is.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -31,10 +31,10 @@ fn name_of(name: Option<&String>) -> String {
     name.cloned().unwrap_or_else(|| "nobody".to_owned())
 }
 
-/// Customers in a table of the task.
+/// Stores customers in a partitioned table.
 fn table() -> Topology {
     let builder = StreamsBuilder::new();
-    // What a topic keeps for a day by default, it keeps for a millisecond here.
+    // Shorten tombstone retention from a day to a millisecond.
     let kept = Materialized::<String, String>::named("customers").topic_config("delete.retention.ms", "1");
     let customers = builder.table_with("customers", kept);
     let calls = builder.stream::<String, String>("calls");
@@ -42,7 +42,7 @@ fn table() -> Topology {
     builder.build().unwrap()
 }
 
-/// Customers in a table every instance has.
+/// Stores customers in a global table.
 fn global_table() -> Topology {
     let builder = StreamsBuilder::new();
     let customers = builder.global_table::<String, String>("customers");
@@ -53,7 +53,7 @@ fn global_table() -> Topology {
     builder.build().unwrap()
 }
 
-/// Starts an instance, writes rows, and asks for the customer `ann`. `read`: whether the tasks process the rows.
+/// Starts an instance, writes rows, and looks up the customer `ann`. `read` is whether tasks process the rows.
 async fn ask(
     cluster: &MemoryCluster,
     topology: Topology,
@@ -81,7 +81,7 @@ async fn ask(
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     if !read {
-        // Nobody says how far the global table is.
+        // There is no way to wait for the global table to catch up.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     write(cluster, "calls", "ann", Some("a call"));
@@ -109,7 +109,7 @@ async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology,
     let rows = [("ann", None), ("cid", Some("Cid Fox"))];
     let answer = ask(&cluster, topology(), read, second.path(), &rows).await;
     assert_eq!(answer, "nobody");
-    // A day passes, and the changelog forgets row and deletion.
+    // Simulate a day passing, in which compaction removes the row and its tombstone.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.clean_logs();

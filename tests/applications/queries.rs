@@ -1,4 +1,4 @@
-//! Questions to a running application: committed rows of every kind of store, from any thread, where they are.
+//! Interactive queries return committed rows from every kind of store, on any thread.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -41,7 +41,7 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
         .state_dir(dir)
 }
 
-/// Runs the topology until it has seen everything.
+/// Runs the topology until it has processed all input.
 async fn caught_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
     let topology = builder.build().unwrap();
     let app = app("kinds", dir).start_on(cluster, topology).await.unwrap();
@@ -147,7 +147,7 @@ async fn windows_sessions_and_versions_answer_for_a_time() {
     assert_eq!(unknown.kind(), ErrorKind::Topology);
 }
 
-/// Nobody ever sees a sum that was not committed: each transaction adds to both keys.
+/// Each transaction adds to both keys, so an uncommitted sum would be detected.
 #[tokio::test]
 async fn readers_beside_the_processing_see_only_what_has_been_committed() {
     let builder = StreamsBuilder::new();

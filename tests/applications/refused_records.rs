@@ -1,4 +1,4 @@
-//! Records that the client or the brokers refuse: the production handler leaves them out, or the error names their input.
+//! Records that the client or the broker rejects. The production handler skips them, or the error names their input.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -13,16 +13,17 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// Who refuses the large document.
+/// The component that rejects the large document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RefusedBy {
-    /// It has 2 MiB.
+    /// The document has 2 MiB.
     Client,
-    /// The topic takes 1,000 bytes; the document is in a batch with others.
+    /// The topic's limit is 1,000 bytes, and the document shares a batch with others.
     Brokers,
 }
 
-/// Five orders, of which the third becomes a large document. Gives the number of documents written, and the error.
+/// Processes five orders, of which the third becomes a large document. Returns the number of documents written and the
+/// error.
 async fn print_documents(by: RefusedBy, guarantee: ProcessingGuarantee, handlers: Handlers) -> (usize, Option<Error>) {
     let cluster = MemoryCluster::new();
     cluster.create_topic("orders", 1, &[]).unwrap();
@@ -46,7 +47,7 @@ async fn print_documents(by: RefusedBy, guarantee: ProcessingGuarantee, handlers
         .start_on(cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    // Now: an instance that fails while it starts is none.
+    // Write only after start-up, because `start` returns no instance if it fails.
     let mut producer = plain_producer(&cluster);
     let topic = producer.topic("orders").unwrap();
     for pages in [b"1", b"2", b"9", b"1", b"2"] {
@@ -94,7 +95,7 @@ async fn what_brokers_refuse_can_be_left_out_and_its_neighbours_stay() {
     for guarantee in GUARANTEES {
         let (written, error) = print_documents(RefusedBy::Brokers, guarantee, lenient()).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
-        // At least once: what was written before the refusal may be there twice.
+        // Under at-least-once, records written before the rejection may be duplicated.
         let twice = guarantee == ProcessingGuarantee::AtLeastOnce;
         assert!(
             written == 4 || twice && written > 4,

@@ -1,5 +1,5 @@
-//! Functions of a topology may take long for a record: they ask a service, or resize a photo. Commits, a stop and the tasks beside
-//! do not wait for a whole batch of such records.
+//! Slow user functions, such as service calls. Commits, shutdown and other tasks do not wait for a whole batch of slow
+//! records.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// A cluster whose topic `in` has so many records in each of its partitions, and an empty topic `out`.
+/// Returns a cluster with `records` records in each partition of `in`, and an empty topic `out`.
 fn cluster(partitions: i32, records: usize) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topic("in", partitions, &[]).unwrap();
@@ -33,7 +33,7 @@ fn cluster(partitions: i32, records: usize) -> MemoryCluster {
     cluster
 }
 
-/// Each record takes this long. Results are large enough to be sent, and so to begin a transaction, long before a commit.
+/// Each record takes `each`. Results are large enough to be sent, which begins a transaction, long before a commit.
 fn slow(each: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder
@@ -54,7 +54,7 @@ fn committed(cluster: &MemoryCluster) -> Vec<i64> {
 async fn a_backlog_of_slow_records_is_committed_bit_by_bit() {
     let cluster = cluster(1, 3_000);
     let dir = tempfile::tempdir().unwrap();
-    // 1000 records take twice as long as a transaction may.
+    // 1000 records take twice the transaction timeout.
     let app = KafkaStreams::builder("slow")
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .transaction_timeout(Duration::from_secs(1))

@@ -1,4 +1,4 @@
-//! Sources that read topics by a pattern, also those that appear while the application runs.
+//! Pattern subscriptions, including topics created while the application runs.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::support::{self, PATIENCE};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
-/// Each value with the topic it comes from.
+/// Tags each value with its source topic.
 fn gathering() -> Topology {
     let builder = StreamsBuilder::new();
     builder

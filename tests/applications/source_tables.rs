@@ -40,7 +40,7 @@ fn app(dir: &TempDir) -> KafkaStreamsBuilder {
     })
 }
 
-/// Answers each record of `asks` with its price, or -1. A price is also its own timestamp, so a negative one is dropped.
+/// Joins each record of `asks` with its price, or -1. A price is also its own timestamp, so a negative one is dropped.
 fn prices_in(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
     let builder = StreamsBuilder::with_config(TopologyConfig {
         optimizations,

@@ -1,4 +1,4 @@
-//! Copies of the state of tasks that run elsewhere: kept up to date, and used when their turn comes.
+//! Standby replicas follow their changelogs and are promoted on failover.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -59,7 +59,7 @@ async fn a_task_whose_copy_was_kept_is_taken_over_without_restoring_it() {
 
 #[tokio::test]
 async fn so_it_is_in_a_classic_group() {
-    // The shortest that brokers allow.
+    // The minimum session timeout that brokers allow.
     taken_over_in(GroupProtocol::Classic, Duration::from_secs(6)).await;
 }
 
@@ -84,7 +84,7 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
     }
     send(&mut lines, 20_000);
     counted(&cluster, &lines.words).await;
-    // Both together have seen every change: one by making it, the other by keeping the copy, or by restoring a task that has moved before.
+    // Each change was processed by one instance and either replicated or restored by the other.
     let changes = records_in(&cluster, CHANGELOG, Isolation::ReadCommitted) as u64;
     assert!(changes >= 20_000);
     until("the copies are complete", || {
@@ -94,7 +94,7 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
     .await;
     let before = second.metrics();
     assert!(before.standby_records > 1_000, "{before:?}");
-    // Gone without a word: the group notices after its session has timed out.
+    // Stop without leaving the group, which notices only after the session timeout.
     first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     send(&mut lines, 300);
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
@@ -107,7 +107,7 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
         before.standby_records
     );
 
-    // And back: what the survivor kept on disk serves the one that returns.
+    // Fail back: the returning instance reuses its local state.
     let third = app(dirs[0].path())
         .start_on(cluster.clone(), word_count())
         .await

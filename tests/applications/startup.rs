@@ -1,4 +1,4 @@
-//! A set-up that cannot work is a typed error of `start`, soon, and its message says what to do.
+//! An invalid setup makes `start` fail quickly with a typed, actionable error.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -14,7 +14,7 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// However bad the set-up, `start` knows by then.
+/// `start` must detect any invalid setup within this time.
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
@@ -45,7 +45,7 @@ async fn refused_by(port: u16, guarantee: ProcessingGuarantee, patience: Duratio
 
 #[tokio::test]
 async fn a_broker_that_is_not_there() {
-    // Bound and closed again: nobody listens there.
+    // Bind and release a port, so that nothing listens on it.
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -136,7 +136,7 @@ async fn joined_topics_with_different_partition_counts() {
     );
 }
 
-/// What only the group coordinator sees: the count of a repartition topic was given, and it is another one.
+/// The repartition topic has an explicit, different partition count, which only the group coordinator can detect.
 #[tokio::test]
 async fn a_repartition_topic_joined_with_a_topic_of_another_partition_count() {
     let dir = tempfile::tempdir().unwrap();

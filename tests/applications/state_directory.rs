@@ -1,4 +1,4 @@
-//! What an instance keeps in its state directory, for how long, and who can do without one.
+//! The contents and cleanup of the state directory, and applications that need none.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
@@ -38,7 +38,7 @@ async fn shout(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Erro
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_application_without_stores_runs_where_nothing_can_be_written() {
     let dir = tempfile::tempdir().unwrap();
-    // Below a file nobody makes a directory, not even root.
+    // Even root cannot create a directory under a file.
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
     if let Err(error) = shout(&words(), &file.join("state")).await {
@@ -57,7 +57,7 @@ async fn two_copies_of_an_application_without_stores_run_side_by_side() {
     assert_ne!(first.process_id(), second.process_id());
 }
 
-/// Visits of a page, counted.
+/// Counts visits per page.
 fn visits(dir: &Path) -> (KafkaStreamsBuilder, Topology) {
     let builder = StreamsBuilder::new();
     builder
@@ -135,7 +135,7 @@ async fn the_disk_of_an_instance_holds_what_it_works_on() {
         })
         .await;
     }
-    // What is left is what it works on: none has to be restored again.
+    // Only the state of assigned tasks remains, and none of it needs to be restored.
     let restored = first.metrics().tasks_restored;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(first.metrics().tasks_restored, restored);

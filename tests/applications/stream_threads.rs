@@ -1,4 +1,4 @@
-//! More and fewer stream threads while an application runs: nothing is lost or counted twice.
+//! Adding and removing stream threads at runtime loses and duplicates nothing.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::support::{self, Lines, PARTITIONS, PATIENCE, assert_exactly_once, counted, word_count};
 use millstream::prelude::*;
 
-/// Until the instance has so many threads that are at work, and all tasks run.
+/// Waits until the instance has this many active threads and all tasks are running.
 async fn until_there_are(app: &KafkaStreams, threads: usize) {
     let start = Instant::now();
     loop {

@@ -62,7 +62,7 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
     assert_exactly_once(&values, &lines.words);
     second.close(CloseOptions::default()).await.unwrap();
 
-    // What was closed cleanly on a disk restores nothing.
+    // After a clean shutdown, persistent state needs no restoration.
     let third = app(guarantee, dirs[1].path())
         .start_on(cluster.clone(), word_count())
         .await
@@ -113,7 +113,7 @@ async fn an_application_goes_on_in_a_group_of_the_other_kind() {
     }
 }
 
-/// Without a state directory an instance that was killed is another one, and waits for its tasks as long as the group does.
+/// Without a state directory, a killed instance restarts with a new identity and has to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
@@ -143,7 +143,7 @@ async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         processed += app.metrics().records_processed;
-        // No time for anything: the threads stop where they are, with their transactions open.
+        // A zero timeout stops the threads immediately and leaves their transactions open.
         app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     }
     let last = app(ProcessingGuarantee::ExactlyOnce, dir.path())
@@ -161,7 +161,7 @@ async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
     last.close(CloseOptions::default()).await.unwrap();
 }
 
-/// With the record cache several updates of a word become one, so counts skip, but they only rise and end right.
+/// The record cache merges updates, so counts may skip values, but they must increase and end at the right total.
 fn assert_rising(values: &BTreeMap<String, Vec<i64>>, words: &BTreeMap<String, i64>) {
     for (word, n) in words {
         assert!(values[word].is_sorted_by(|a, b| a < b), "{word}: {:?}", values[word]);
@@ -175,7 +175,7 @@ async fn a_lost_disk_is_restored_from_the_changelog() {
     let mut lines = Lines::new(&cluster);
     let mut restored = 0;
     for _ in 0..3 {
-        // A new directory each time: nothing is left of the state but its changelog.
+        // Use a new directory each time, so that the state must come from the changelog.
         let dir = tempfile::tempdir().unwrap();
         let app = KafkaStreams::builder("word-count")
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)

@@ -1,4 +1,4 @@
-//! What the library has logged: no payload may ever be in it.
+//! Captures the library's log, so that tests can check that it contains no payload.
 use std::{
     io::{self, Write},
     sync::{Mutex, MutexGuard, Once, PoisonError},
@@ -33,7 +33,7 @@ impl MakeWriter<'_> for Keeper {
     }
 }
 
-/// Keeps everything that is logged from now on, at every level.
+/// Starts capturing log output at every level.
 pub fn keep() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -45,7 +45,7 @@ pub fn keep() {
     });
 }
 
-/// What was kept.
+/// Returns the captured output.
 pub fn kept() -> String {
     String::from_utf8_lossy(&log()).into_owned()
 }

@@ -1,4 +1,4 @@
-//! What the scenarios share: lines in, counts out, on the cluster in memory.
+//! Shared helpers for word count tests on the in-memory cluster.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -29,12 +29,12 @@ use millstream::dsl::{
 };
 use millstream::{KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
 
-/// Lines to words to counts; the word `poison` cannot be processed.
+/// Counts the words in each line. Processing fails for the word `poison`.
 pub fn word_count() -> Topology {
     counting(|word| if word == "poison" { Err("poison") } else { Ok(()) })
 }
 
-/// The same in five lines, with the record cache between the table and its readers.
+/// A minimal word count with a record cache on its table.
 pub fn cached_word_count() -> Topology {
     let builder = StreamsBuilder::new();
     builder
@@ -47,7 +47,7 @@ pub fn cached_word_count() -> Topology {
     builder.build().unwrap()
 }
 
-/// The word `flaky` fails that often before it is counted.
+/// A word count that fails `times` times on the word `flaky` before counting it.
 pub fn word_count_failing(times: u32) -> Topology {
     let left = AtomicU32::new(times);
     counting(move |word| {
@@ -95,7 +95,7 @@ impl Processor<String, i64, String, i64> for Count {
 pub const PARTITIONS: i32 = 3;
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The word count, exactly once, that commits all the time.
+/// Returns a builder for an exactly-once word count with a short commit interval.
 pub fn app(dir: &Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder("word-count")
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
@@ -113,7 +113,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until it has stopped, in order or with an error.
+/// Waits until the application has stopped, with or without an error.
 pub async fn ended(app: &KafkaStreams) {
     let start = Instant::now();
     while !app.state().is_final() {
@@ -127,7 +127,7 @@ impl Waker for NoWaker {
     fn wake(&self) {}
 }
 
-/// Shows the log of the library when a scenario is to be looked at: `RUST_LOG=millstream=debug`.
+/// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`.
 pub fn logging() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     tracing_subscriber::fmt()
@@ -191,7 +191,7 @@ impl Lines {
         }
     }
 
-    /// `n` lines of three words out of seven.
+    /// Sends `n` lines of three words each, from a vocabulary of seven.
     pub fn send_many(&mut self, n: i32) {
         const WORDS: [&str; 7] = ["ash", "beech", "cedar", "elm", "fir", "larch", "oak"];
         for _ in 0..n {
@@ -201,20 +201,20 @@ impl Lines {
         self.flush();
     }
 
-    /// Everything sent is in the topic.
+    /// Waits until all sent lines are in the topic.
     pub fn flush(&mut self) {
         while matches!(self.producer.poll_flush().unwrap(), Step::Pending) {}
     }
 }
 
-/// Calls `f` with key and value of every record a reader sees now.
+/// Calls `f` with the key and value of every visible record.
 pub fn visit(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: impl FnMut(&[u8], &[u8])) {
     visit_records(cluster, topic, isolation, |r| {
         f(r.key.unwrap_or_default(), r.value.unwrap_or_default());
     });
 }
 
-/// Calls `f` with every record a reader sees now.
+/// Calls `f` with every visible record.
 pub fn visit_records(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: impl FnMut(RawRecord<'_>)) {
     let config = ConsumerConfig {
         client_id: "check".into(),
@@ -241,7 +241,7 @@ pub fn visit_records(cluster: &dyn Cluster, topic: &str, isolation: Isolation, m
     }
 }
 
-/// Number of records a reader sees.
+/// Returns the number of visible records.
 pub fn records_in(cluster: &dyn Cluster, topic: &str, isolation: Isolation) -> usize {
     let mut n = 0;
     visit(cluster, topic, isolation, |_, _| n += 1);
@@ -261,7 +261,7 @@ pub fn committed(cluster: &dyn Cluster, topic: &str) -> BTreeMap<String, Vec<i64
     values
 }
 
-/// Waits until the highest count of every word is what was sent.
+/// Waits until the highest count of every word equals the number sent.
 pub async fn counted(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BTreeMap<String, Vec<i64>> {
     let start = Instant::now();
     loop {
@@ -278,7 +278,7 @@ pub async fn counted(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BT
     }
 }
 
-/// Each word counted 1, 2, 3 ... without a gap or a repetition.
+/// Asserts that the counts of each word are 1, 2, 3 ... without gaps or duplicates.
 pub fn assert_exactly_once(values: &BTreeMap<String, Vec<i64>>, words: &BTreeMap<String, i64>) {
     assert_eq!(values.keys().collect::<Vec<_>>(), words.keys().collect::<Vec<_>>());
     for (word, n) in words {

@@ -1,4 +1,4 @@
-//! Brokers that are no help: one from before streams groups, and one that never answers.
+//! Mock brokers: one that predates streams groups, and one that never responds.
 use std::{
     io::{self, Read, Write},
     net::{TcpListener, TcpStream},
@@ -18,13 +18,13 @@ use kafka_protocol::{
 
 const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
-/// A broker with the topics `lines` and `counts` that has no streams groups. `early_access`: it has the API, as Kafka 4.1 has,
-/// without the feature being finalized. Gives its port.
+/// Starts a broker with the topics `lines` and `counts` and no streams groups, and returns its port. With
+/// `early_access` it offers the API without finalizing the feature, like Kafka 4.1.
 pub fn start(early_access: bool) -> u16 {
     serve_all(move |stream, port| while answer(stream, early_access, port).is_ok() {})
 }
 
-/// A broker that takes connections and says nothing.
+/// Starts a broker that accepts connections and never responds.
 pub fn start_silent() -> u16 {
     serve_all(|stream, _| {
         let mut nothing = [0; 1024];
@@ -44,7 +44,7 @@ fn serve_all(serve: impl Fn(&mut TcpStream, u16) + Clone + Send + 'static) -> u1
     port
 }
 
-/// Reads one request and answers it; an API it does not have ends the connection.
+/// Handles one request. An unsupported API closes the connection.
 fn answer(stream: &mut TcpStream, early_access: bool, port: u16) -> io::Result<()> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;

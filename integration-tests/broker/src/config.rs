@@ -1,4 +1,4 @@
-//! How a test's cluster is to be: size and broker settings.
+//! Test cluster configuration: size and broker settings.
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use super::version::Version;
 /// Settings of a cluster. `ServerConfig::new(1)` is right for most tests.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// From 1 to 3.
+    /// The number of brokers, from 1 to 3.
     pub brokers: usize,
-    /// Of Apache Kafka.
+    /// The Apache Kafka version.
     pub version: Version,
-    /// Heap of each.
+    /// The heap size of each broker.
     pub heap_mib: u32,
     pub(crate) short_lived: bool,
-    /// Of the first broker; the others follow. `None`: free ones.
+    /// The port of the first broker; the others use the following ports. `None` picks free ports.
     pub first_port: Option<u16>,
-    /// Beside the first one of each broker.
+    /// Listeners in addition to each broker's default listener.
     pub listeners: Vec<Listener>,
     pub(crate) properties: Vec<(String, String)>,
     /// Index of the broker, name and value.
@@ -27,23 +27,24 @@ pub struct ServerConfig {
     pub(crate) format: Vec<String>,
 }
 
-/// A further port of a broker for clients.
+/// An additional client listener of a broker.
 #[derive(Clone, Debug)]
 pub struct Listener {
-    /// From 0.
+    /// The zero-based broker index.
     pub broker: usize,
-    /// As in `listener.name.NAME.` of its settings.
+    /// The listener name, as in `listener.name.NAME.` settings.
     pub name: String,
-    /// Kafka's name of how it is spoken to.
+    /// The security protocol, such as `SASL_SSL`.
     pub protocol: &'static str,
-    /// On 127.0.0.1.
+    /// The port on 127.0.0.1.
     pub port: u16,
-    /// `host:port` that clients are told.
+    /// The `host:port` advertised to clients.
     pub advertised: String,
 }
 
 impl ServerConfig {
-    /// A cluster of 1 to 3 brokers, each a controller as well. Of two, only the first is one, so that the second may fail.
+    /// Configures a cluster of 1 to 3 brokers, each also a controller. With two brokers only the first is a controller,
+    /// so that the second can fail.
     pub fn new(brokers: usize) -> Self {
         Self {
             brokers,
@@ -60,7 +61,7 @@ impl ServerConfig {
         }
     }
 
-    /// Another version of Apache Kafka than [`KAFKA_VERSION`](crate::KAFKA_VERSION).
+    /// Overrides the default Apache Kafka version, [`KAFKA_VERSION`](crate::KAFKA_VERSION).
     #[must_use]
     pub fn version(mut self, version: Version) -> Self {
         self.version = version;
@@ -74,8 +75,7 @@ impl ServerConfig {
         self
     }
 
-    /// A cluster to measure with: the JVM compiles fully and the broker has its usual number of threads.
-    /// Tests start sooner without.
+    /// Enables full JIT compilation and the default broker thread counts, for benchmarks. This slows start-up.
     #[must_use]
     pub fn for_measuring(mut self) -> Self {
         self.short_lived = false;
@@ -90,8 +90,8 @@ impl ServerConfig {
         self
     }
 
-    /// The next broker listens on `port` as well, and tells clients that come this way to use `advertised` instead: a proxy.
-    /// Brokers among themselves use the first port. Once for each broker, or not at all.
+    /// Adds a listener on `port` to the next broker and advertises the proxy port `advertised` for it. Inter-broker
+    /// traffic uses the default listener. Call this once per broker or not at all.
     #[must_use]
     pub fn second_listener(mut self, port: u16, advertised: u16) -> Self {
         let broker = self.listeners.iter().filter(|l| l.name == "SECOND").count();
@@ -105,28 +105,28 @@ impl ServerConfig {
         self
     }
 
-    /// A further port of a broker.
+    /// Adds a listener to a broker.
     #[must_use]
     pub fn listener(mut self, listener: Listener) -> Self {
         self.listeners.push(listener);
         self
     }
 
-    /// A further option of each broker's Java.
+    /// Adds a JVM option for every broker.
     #[must_use]
     pub fn jvm_option(mut self, option: String) -> Self {
         self.jvm_options.push(option);
         self
     }
 
-    /// A further argument for `StorageTool format`, which makes users.
+    /// Adds an argument for `StorageTool format`, for example to create users.
     #[must_use]
     pub fn format_argument(mut self, argument: String) -> Self {
         self.format.push(argument);
         self
     }
 
-    /// The first broker speaks TLS on `port`, too, and shows this certificate (a PEM file with its key).
+    /// Adds a TLS listener on `port` to the first broker. `certificate` is a PEM file that includes the key.
     #[must_use]
     pub fn tls_listener(mut self, port: u16, certificate: &Path) -> Self {
         let name = format!("TLS{port}");
@@ -142,7 +142,7 @@ impl ServerConfig {
             .property(&format!("{prefix}.location"), certificate.display())
     }
 
-    /// A broker setting; wins over the harness's own.
+    /// Sets a broker property, overriding the harness default.
     #[must_use]
     pub fn property(mut self, name: &str, value: impl ToString) -> Self {
         self.properties.push((name.to_owned(), value.to_string()));
@@ -164,8 +164,8 @@ impl ServerConfig {
         self
     }
 
-    /// How long a member of a streams group may be silent. Kafka's lower bound of 45 s is moved out of the way.
-    /// Heartbeats are asked for every third of it.
+    /// Sets the session timeout of streams groups and lowers Kafka's 45 s minimum. The heartbeat interval is a third of
+    /// the timeout.
     #[must_use]
     pub fn streams_session_timeout(self, timeout: Duration) -> Self {
         let session_ms = timeout.as_millis();

@@ -1,4 +1,4 @@
-//! A broker for a person: started by one command, stopped by another.
+//! Background brokers for manual use, started and stopped by separate commands.
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use super::ports::is_free;
 use super::process::{Signal, send_signal};
 
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// Where the process id of ZooKeeper is, which ends behind the brokers.
+/// The file with the process ID of ZooKeeper, which is stopped after the brokers.
 const ZOOKEEPER: &str = "zookeeper-pid";
 
-/// A cluster that goes on when we end.
+/// A cluster that outlives this process.
 #[derive(Debug)]
 pub struct DetachedCluster {
     /// `host:port,...`
@@ -84,7 +84,7 @@ pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
 }
 
 impl NodeSpec {
-    /// In a process group of its own: an interrupt of the terminal does not reach it.
+    /// Spawns the process in its own process group, so that Ctrl-C in the terminal does not reach it.
     fn spawn_detached(&self) -> Result<std::process::Child> {
         self.command()?
             .process_group(0)
@@ -98,7 +98,7 @@ pub fn stop_detached() -> Result<usize> {
     let dir = home()?;
     let pids = running(&dir);
     for pid in &pids {
-        // Gone in between is as good.
+        // The process may have exited already.
         let _ = send_signal(*pid, Signal::Terminate);
     }
     let start = Instant::now();
@@ -121,7 +121,7 @@ pub fn stop_detached() -> Result<usize> {
     Ok(pids.len())
 }
 
-/// Brokers of the directory that are alive. A number that now belongs to another program does not count.
+/// Returns the live brokers of the directory, ignoring process IDs that another program has reused.
 fn running(dir: &Path) -> Vec<u32> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();

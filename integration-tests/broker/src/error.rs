@@ -1,4 +1,4 @@
-//! What can go wrong while a test's cluster is started or watched.
+//! Errors from starting or observing a test cluster.
 use std::path::PathBuf;
 
 /// Result of the harness.
@@ -8,49 +8,49 @@ pub type Result<T> = std::result::Result<T, HarnessError>;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HarnessError {
-    /// Something the machine needs is missing; the text says what and how to get it.
+    /// A prerequisite is missing. The message explains how to install it.
     #[error("{0}")]
     Missing(String),
-    /// A broker did not come up.
+    /// A broker failed to start.
     #[error("broker {node} did not start: {reason}; its log is {log}")]
     Broker {
         /// Node id, from 1.
         node: usize,
-        /// What was seen.
+        /// The observed failure.
         reason: String,
         /// Log of the broker.
         log: PathBuf,
     },
-    /// A server beside the brokers did not come up.
+    /// An auxiliary server failed to start.
     #[error("{server} did not start: {reason}")]
     Server {
-        /// Its name.
+        /// The name of the server.
         server: &'static str,
-        /// What was seen.
+        /// The observed failure.
         reason: String,
     },
-    /// The cluster was asked for something that its kind cannot do.
+    /// This kind of cluster does not support the operation.
     #[error("{0}")]
     Unsupported(String),
-    /// Something did not happen in time.
+    /// A wait timed out.
     #[error("{what} within {seconds} s")]
     TimeOut {
-        /// What was waited for, as "no ...".
+        /// The awaited event, phrased as "no ...".
         what: String,
-        /// How long.
+        /// The timeout.
         seconds: u64,
     },
-    /// The system, or a client that looks at the cluster, said no.
+    /// A system call or an observer request failed.
     #[error("{what}: {source}")]
     Failed {
-        /// What was tried.
+        /// The attempted operation.
         what: String,
-        /// The answer.
+        /// The underlying error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// Adds what was tried to somebody else's error.
+/// Adds the attempted operation to an error from another library.
 pub trait Context<T> {
     /// `what` is a phrase such as "creating a directory".
     fn context(self, what: impl FnOnce() -> String) -> Result<T>;

@@ -1,4 +1,4 @@
-//! Where the broker's jars come from: Maven Central, once, into a cache directory.
+//! Downloads broker jars from Maven Central into a cache directory.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,15 +6,15 @@ use std::process::{Command, Stdio};
 use super::error::{Context, HarnessError, Result};
 use super::version::{KAFKA_VERSION, Version};
 
-/// The logging that Kafka's own distribution adds; without it a broker says nothing about why it stopped.
+/// The logging backend of Kafka's own distribution. Without it a broker does not log why it stopped.
 const LOG4J_VERSION: &str = "2.25.4";
-/// For brokers before 4.0, which cannot do with log4j 2.
+/// For brokers before 4.0, which do not support log4j 2.
 const SLF4J_VERSION: &str = "1.7.36";
 
-/// The last one that Maven Central has as a program of its own.
+/// The last version that Maven Central has as a standalone program.
 const REGISTRY_VERSION: &str = "2.3.1.Final";
 
-/// Written last, so that an interrupted download is not taken for a whole one.
+/// A marker file, written last so that an interrupted download is not mistaken for a complete one.
 const COMPLETE: &str = "complete";
 
 /// `${XDG_CACHE_HOME:-~/.cache}/millstream`.
@@ -38,7 +38,7 @@ pub fn kafka_libs() -> Result<PathBuf> {
     kafka_libs_of(Version::default())
 }
 
-/// As [`kafka_libs`], of any version.
+/// Like [`kafka_libs`], for the given version.
 pub fn kafka_libs_of(version: Version) -> Result<PathBuf> {
     let text = version.to_string();
     let mut wanted = vec![(KAFKA, "kafka_2.13", text.as_str())];
@@ -73,12 +73,12 @@ type Artifact<'a> = (&'a str, &'a str, &'a str);
 const KAFKA: &str = "org.apache.kafka";
 const SLF4J: Artifact<'static> = ("org.slf4j", "slf4j-simple", SLF4J_VERSION);
 
-/// Artifacts with all that they need, in a directory of this name.
+/// Returns the cache directory `name`, which holds the artifacts and their dependencies.
 fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
     once(name, |dir| download(wanted, dir))
 }
 
-/// What `fetch` puts into the folder `libs` of a directory, kept in the cache under this name.
+/// Returns the cache entry `name`. On a miss, `fetch` fills the `libs` folder of the directory that it is given.
 pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     let cache = cache_dir()?;
     let target = cache.join(name);
@@ -86,7 +86,7 @@ pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<Pa
         return Ok(target);
     }
     fs::create_dir_all(&cache).context(|| format!("creating {}", cache.display()))?;
-    // Several test processes may be here at once: each downloads into a directory of its own and the first rename wins.
+    // Test processes may race here. Each downloads into its own directory, and the first rename wins.
     let scratch = tempfile::Builder::new()
         .prefix("kafka-download-")
         .tempdir_in(&cache)

@@ -18,16 +18,16 @@ use super::version::Version;
 use super::zookeeper::ZooKeeperSpec;
 
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Another process may take a port between our look and the broker's.
+/// Another process may take a port between the check and the broker's bind.
 const ATTEMPTS: usize = 3;
 
-/// What is to be started, ZooKeeper first.
+/// The processes to start. ZooKeeper starts first.
 pub(crate) struct Prepared {
     pub(crate) zookeeper: Option<ZooKeeperSpec>,
     pub(crate) brokers: Vec<NodeSpec>,
 }
 
-/// Settings and directories of a cluster whose data directories are formatted.
+/// Writes the settings of a cluster and formats its data directories.
 pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
     if !matches!(config.brokers, 1..=3) {
         return Err(HarnessError::Unsupported(format!(
@@ -119,14 +119,14 @@ pub(crate) fn bootstrap(specs: &[NodeSpec]) -> String {
 
 /// Brokers of a test, ended on drop. Logs are kept when the test fails.
 pub struct JvmCluster {
-    /// In front of it: brokers end first.
+    /// Declared first, so that the brokers stop before the other fields are dropped.
     nodes: Vec<Node>,
     _zookeeper: Option<Server>,
     dir: Option<TempDir>,
 }
 
 impl JvmCluster {
-    /// As described; returns when every broker takes connections.
+    /// Starts the cluster and waits until every broker accepts connections.
     pub fn start(config: &ServerConfig) -> Result<Self> {
         // A starting JVM fills a core. Many at the same time would expire the group sessions of running tests.
         static STARTING: Mutex<()> = Mutex::new(());
@@ -188,17 +188,17 @@ impl JvmCluster {
             .ok_or_else(|| HarnessError::Unsupported(format!("no broker {index} of {size}")))
     }
 
-    /// Process ids of those that run.
+    /// Returns the process IDs of the running brokers.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(Node::pid).collect()
     }
 
-    /// A file for each.
+    /// Returns the log file of each broker.
     pub fn logs(&self) -> Vec<PathBuf> {
         self.nodes.iter().map(|n| n.spec.log()).collect()
     }
 
-    /// Starts one that was stopped or killed, on its old port and data.
+    /// Restarts a stopped or killed broker with its previous port and data.
     pub fn start_broker(&mut self, index: usize) -> Result<()> {
         let node = self.node(index)?;
         node.launch()?;
@@ -221,28 +221,28 @@ impl JvmCluster {
         Ok(log_dirs(&spec.data(), spec.disks))
     }
 
-    /// All that do not run, at once: alone none of them has a quorum.
+    /// Starts all stopped brokers together, because a single one has no quorum.
     pub fn start_all(&mut self) -> Result<()> {
         self.launch_all()
     }
 
-    /// Stops it in an orderly way; returns when it is gone.
+    /// Shuts a broker down gracefully and waits for it to exit.
     pub fn stop_broker(&mut self, index: usize) -> Result<()> {
         self.node(index)?.stop(STOP_LIMIT)
     }
 
-    /// `kill -9`.
+    /// Kills a broker with SIGKILL.
     pub fn kill_broker(&mut self, index: usize) -> Result<()> {
         self.node(index)?.kill();
         Ok(())
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to a broker.
     pub fn signal_broker(&mut self, index: usize, signal: Signal) -> Result<()> {
         self.node(index)?.signal(signal)
     }
 
-    /// Ends the brokers, leaves their logs and says where they are. Data goes: it can be large.
+    /// Stops the brokers and returns the directory with their logs. The data is deleted, because it can be large.
     pub fn keep_logs(&mut self) -> Option<PathBuf> {
         for node in &mut self.nodes {
             node.kill();

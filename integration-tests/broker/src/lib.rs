@@ -1,6 +1,6 @@
-//! Apache Kafka as processes on loopback: its jars, settings, ports, and an end when it is no longer wanted.
+//! Runs Apache Kafka on loopback: downloads the jars, configures brokers and ports, and stops the processes on drop.
 //!
-//! It has no client and compiles nothing but Rust, so that a person has a broker within seconds.
+//! The crate has no Kafka client and no native dependencies, so it builds in seconds.
 mod config;
 mod connect;
 mod detached;

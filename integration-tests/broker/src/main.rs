@@ -1,4 +1,4 @@
-//! A Kafka cluster for a person or a benchmark: `start`, `stop`. `cargo xtask broker` calls it.
+//! Starts and stops a Kafka cluster for manual use and benchmarks. Invoked by `cargo xtask broker`.
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};

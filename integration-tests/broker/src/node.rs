@@ -30,19 +30,19 @@ pub(crate) const QUICK_START: [&str; 3] = [
 
 const START_LIMIT: Duration = Duration::from_secs(180);
 
-/// What a JVM broker is started with.
+/// The launch parameters of a JVM broker.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeSpec {
-    /// From 1.
+    /// The node ID, starting at 1.
     pub(crate) id: usize,
     pub(crate) libs: PathBuf,
-    /// Properties, log and data lie here.
+    /// The directory for properties, log and data.
     pub(crate) dir: PathBuf,
     pub(crate) port: u16,
     pub(crate) jvm_options: Vec<String>,
     /// More arguments for `StorageTool format`.
     pub(crate) format: Vec<String>,
-    /// Its directory is not formatted.
+    /// In ZooKeeper mode the data directory is not formatted.
     pub(crate) has_zookeeper: bool,
     pub(crate) disks: usize,
 }
@@ -106,7 +106,7 @@ impl NodeSpec {
         }
     }
 
-    /// Overrides settings from the next start on: the last line with a name counts.
+    /// Appends settings for the next start. The last line with a given name takes precedence.
     pub(crate) fn set(&self, properties: &[(&str, &str)]) -> Result<()> {
         let what = || "changing server.properties".to_owned();
         let mut text = fs::read_to_string(self.properties()).context(what)?;
@@ -114,14 +114,14 @@ impl NodeSpec {
         fs::write(self.properties(), text).context(what)
     }
 
-    /// What runs the broker.
+    /// Returns the command that runs the broker.
     pub(crate) fn command(&self) -> Result<Command> {
         let mut java = self.java(&self.jvm_options)?;
         java.arg("kafka.Kafka").arg(self.properties());
         Ok(java)
     }
 
-    /// Waits until the broker takes connections.
+    /// Waits until the broker accepts connections.
     pub(crate) fn wait_for_port(&self, child: &mut Child) -> Result<()> {
         until_open(self.port, Some(child), START_LIMIT).map_err(|reason| self.failure(reason))
     }
@@ -148,7 +148,7 @@ struct Running {
     _watchdog: Watchdog,
 }
 
-/// A broker of a test: it ends when this value is dropped, or when the test's process is gone.
+/// A test broker. It stops when this value is dropped or the test process exits.
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     running: Option<Running>,
@@ -159,7 +159,7 @@ impl Node {
         Self { spec, running: None }
     }
 
-    /// Starts the process without waiting for it; nothing if it runs.
+    /// Starts the process without waiting for it. Does nothing if it is running.
     pub(crate) fn launch(&mut self) -> Result<()> {
         if self.running.is_none() {
             let child = self
@@ -194,7 +194,7 @@ impl Node {
         send_signal(pid, signal).context(|| format!("signalling broker {}", self.spec.id))
     }
 
-    /// SIGKILL, also to a paused broker; returns when the process is gone.
+    /// Sends SIGKILL, which also ends a paused broker, and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         if let Some(mut running) = self.running.take() {
             let _ = running.child.kill();
@@ -202,7 +202,7 @@ impl Node {
         }
     }
 
-    /// SIGTERM and waiting; SIGKILL after the limit.
+    /// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after `limit`.
     pub(crate) fn stop(&mut self, limit: Duration) -> Result<()> {
         self.signal(Signal::Terminate)?;
         let Some(running) = &mut self.running else {

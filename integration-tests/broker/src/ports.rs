@@ -1,7 +1,7 @@
 //! Ports for brokers that may be stopped and started again.
 //!
-//! They lie below the range the system takes for outgoing connections: otherwise a client's connection could take a
-//! stopped broker's port, and the broker could not come back.
+//! The ports are below the ephemeral range. Otherwise an outgoing connection could take the port of a stopped broker
+//! and prevent its restart.
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Child;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,12 +12,12 @@ use super::error::{HarnessError, Result};
 
 const LOWEST: u32 = 15_000;
 const COUNT: u32 = 16_000;
-/// A step coprime to `COUNT`: neighbours in time are far apart in ports.
+/// A step coprime to `COUNT`, so that consecutive allocations are far apart.
 const STRIDE: u32 = 4_799;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// `count` ports on which nobody listens now. Two processes start at different places of the range.
+/// Returns `count` ports that are currently unused. Each process starts at a different position in the range.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let mut found = Vec::with_capacity(count);
     for _ in 0..COUNT {
@@ -39,15 +39,15 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     )))
 }
 
-/// Whether nobody listens on the port now.
+/// Returns whether the port is currently unused.
 pub(crate) fn is_free(port: u16) -> bool {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// Waits until a server that was just started takes connections; one that is no child of ours may end unseen.
+/// Waits until a newly started server accepts connections. An early exit is detected only if `server` is given.
 ///
 /// # Errors
-/// What happened instead.
+/// Returns a description of the failure if the server exits or the wait times out.
 pub(crate) fn until_open(port: u16, server: Option<&mut Child>, limit: Duration) -> std::result::Result<(), String> {
     let (address, start) = (SocketAddr::from((Ipv4Addr::LOCALHOST, port)), Instant::now());
     let mut server = server;

@@ -1,15 +1,15 @@
-//! Processes of the harness: signals, and a watchdog that ends a broker whose test process was killed.
+//! Process signals, and a watchdog that kills a broker whose test process was killed.
 use std::io;
 use std::process::{Child, Command, Stdio};
 
 /// A signal that a test sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM: stop in an orderly way.
+    /// SIGTERM: graceful shutdown.
     Terminate,
-    /// SIGKILL: gone at once.
+    /// SIGKILL: immediate termination.
     Kill,
-    /// SIGSTOP: frozen, sockets stay open.
+    /// SIGSTOP: freezes the process and leaves its sockets open.
     Pause,
     /// SIGCONT.
     Resume,
@@ -23,7 +23,7 @@ pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
         Signal::Pause => "STOP",
         Signal::Resume => "CONT",
     };
-    // The shell's own `kill`: small images have no such program.
+    // Use the shell builtin, because minimal images have no `kill` binary.
     let status = Command::new("sh")
         .arg("-c")
         .arg(format!("kill -{name} {pid}"))
@@ -36,14 +36,14 @@ pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     }
 }
 
-/// Kills a process when this one is gone without having said so, for example after `kill -9` of the test.
+/// Kills a process if the current one exits without dropping the watchdog, for example after `kill -9`.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     shell: Child,
 }
 
 impl Watchdog {
-    /// The watcher reads a pipe that only we can write to; its end means that we are gone.
+    /// The watcher reads a pipe that only this process can write to, so EOF means that this process has exited.
     pub(crate) fn watch(pid: u32) -> io::Result<Self> {
         let shell = Command::new("sh")
             .arg("-c")
@@ -57,7 +57,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// The watcher goes first, then the pipe: it never sees the end of a pipe that was closed on purpose.
+    /// Kills the watcher before closing the pipe, so that it never sees a deliberate EOF.
     fn drop(&mut self) {
         let _ = self.shell.kill();
         let _ = self.shell.wait();

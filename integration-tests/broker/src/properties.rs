@@ -11,15 +11,15 @@ pub(crate) struct NodePorts {
     pub(crate) controller: u16,
 }
 
-/// What does not depend on how and where the broker runs.
+/// Returns the settings that do not depend on how and where the broker runs.
 pub fn common(config: &ServerConfig) -> BTreeMap<String, String> {
     let size = config.brokers.to_string();
-    // With one broker of two or three gone, commits still go through: that is what such tests want to see.
+    // Fault tests need commits to succeed while one broker of two or three is down.
     let in_sync = config.brokers.div_ceil(2).to_string();
     let mut all: BTreeMap<String, String> = [
         ("process.roles", "broker,controller"),
         ("controller.listener.names", "CONTROLLER"),
-        // A missing topic must be an error, not a topic.
+        // Tests expect an error for a missing topic.
         ("auto.create.topics.enable", "false"),
         ("offsets.topic.num.partitions", "4"),
         ("transaction.state.log.num.partitions", "4"),
@@ -33,7 +33,7 @@ pub fn common(config: &ServerConfig) -> BTreeMap<String, String> {
         ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
         // Tests use timestamps far in the past; the broker would delete such records by age.
         ("log.retention.ms", "-1"),
-        // 128 MiB of heap otherwise.
+        // The default takes 128 MiB of heap.
         ("log.cleaner.dedupe.buffer.size", "4194304"),
     ]
     .into_iter()
@@ -54,7 +54,7 @@ pub fn common(config: &ServerConfig) -> BTreeMap<String, String> {
     all
 }
 
-/// `server.properties` of node `index` (from 0) on loopback. `zookeeper`: its port, for versions that have it.
+/// Returns the `server.properties` of the zero-based node `index`. `zookeeper` is the ZooKeeper port, if there is one.
 pub(crate) fn for_loopback(
     config: &ServerConfig,
     index: usize,
@@ -116,7 +116,7 @@ pub(crate) fn log_dirs(data: &Path, disks: usize) -> Vec<PathBuf> {
     }
 }
 
-/// There are no controllers among the brokers.
+/// Adds the settings for ZooKeeper mode, which has no KRaft controllers.
 fn keep_with(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
     all.retain(|name, _| !matches!(&**name, "process.roles" | "node.id") && !name.starts_with("controller."));
     for (name, value) in [

@@ -1,4 +1,4 @@
-//! A Kerberos realm on loopback: a server that hands out tickets, and the keys of whoever asks for them.
+//! A Kerberos realm on loopback: a KDC and keytabs for its principals.
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,15 +15,15 @@ use super::server::Server;
 const REALM: &str = "MILLSTREAM.TEST";
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// It ends when this value is dropped, or when the test's process is gone.
+/// A Kerberos realm. Its KDC stops when this value is dropped or the test process exits.
 pub struct Realm {
-    /// In front of its files: it ends first.
+    /// Declared first, so that the KDC stops before its files are deleted.
     _server: Server,
     dir: TempDir,
 }
 
 impl Realm {
-    /// Makes a realm without principals and starts its server.
+    /// Creates a realm without principals and starts its KDC.
     ///
     /// # Errors
     /// When MIT Kerberos is missing, or its server does not start.
@@ -34,7 +34,7 @@ impl Realm {
             .context(|| "creating the realm's directory".to_owned())?;
         let port = free_ports(1)?.first().copied().unwrap_or_default();
         let home = dir.path().display();
-        // By name and address alone: nothing is asked of anybody's DNS.
+        // Disable all DNS lookups.
         let clients = format!(
             "[libdefaults]\n default_realm = {REALM}\n dns_lookup_kdc = false\n dns_lookup_realm = false\n \
              dns_canonicalize_hostname = false\n rdns = false\n udp_preference_limit = 1\n\
@@ -56,15 +56,15 @@ impl Realm {
         Ok(Self { _server, dir })
     }
 
-    /// Where Kerberos' libraries find the realm: the value of `KRB5_CONFIG`.
+    /// Returns the value of `KRB5_CONFIG` for clients of this realm.
     pub fn config(&self) -> PathBuf {
         self.dir.path().join("krb5.conf")
     }
 
-    /// Makes a principal, and gives the file with its key.
+    /// Creates a principal and returns the path of its keytab.
     ///
     /// # Errors
-    /// When the realm refuses it.
+    /// When the principal cannot be created.
     pub fn keytab(&self, principal: &str) -> Result<PathBuf> {
         let file = self
             .dir
@@ -78,10 +78,10 @@ impl Realm {
         Ok(file)
     }
 
-    /// A further port of the first broker, `localhost:port`, where tickets of this realm are taken.
+    /// Adds a GSSAPI listener for this realm to the first broker, at `localhost:port`.
     ///
     /// # Errors
-    /// When the realm refuses the broker.
+    /// When the broker's principal cannot be created.
     pub fn secure(&self, config: ServerConfig, port: u16) -> Result<ServerConfig> {
         let keytab = self.keytab("kafka/localhost")?;
         let login = format!(
@@ -105,7 +105,7 @@ impl Realm {
     }
 }
 
-/// A program of MIT Kerberos; systems keep them where only administrators look.
+/// Returns a command for an MIT Kerberos tool. These are usually installed outside an ordinary user's `PATH`.
 fn tool(name: &str, dir: &Path) -> Command {
     let known = env::var_os("PATH").unwrap_or_default();
     let places = env::split_paths(&known).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);

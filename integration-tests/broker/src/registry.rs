@@ -1,4 +1,4 @@
-//! A real schema registry on loopback: Apicurio's, which also speaks the interface of Confluent's.
+//! Apicurio Registry on loopback. It also implements the Confluent Schema Registry API.
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use super::jars::registry_libs;
 use super::ports::free_ports;
 use super::server::Server;
 
-/// It is up within three seconds on an idle machine.
+/// Start-up takes three seconds on an idle machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// A registry that keeps schemas in memory. It ends when this value is dropped, or when the test's process is gone.
+/// An in-memory schema registry. It stops when this value is dropped or the test process exits.
 pub struct RegistryServer {
     _server: Server,
     port: u16,
 }
 
 impl RegistryServer {
-    /// Starts it and waits until it takes connections. The first time it is downloaded, about 100 MB.
+    /// Starts the registry and waits until it accepts connections. The first call downloads about 100 MB.
     ///
     /// # Errors
     /// When Java or Maven is missing, or it does not start.
@@ -45,7 +45,7 @@ impl RegistryServer {
         Ok(Self { _server, port })
     }
 
-    /// Where clients of Confluent's registry find it.
+    /// Returns the URL of the Confluent-compatible API.
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}/apis/ccompat/v6", self.port)
     }

@@ -1,4 +1,4 @@
-//! A server beside the brokers.
+//! Auxiliary server processes.
 use std::process::Child;
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use super::error::{Context, HarnessError, Result};
 use super::ports::until_open;
 use super::process::Watchdog;
 
-/// It ends when this value is dropped, or when the test's process is gone.
+/// A server process that stops when this value is dropped or the test process exits.
 pub(crate) struct Server {
     child: Child,
     _watchdog: Watchdog,
 }
 
 impl Server {
-    /// Takes charge of a server that was just started, and waits until it takes connections.
+    /// Takes ownership of a newly started server and waits until it accepts connections.
     ///
     /// # Errors
-    /// When it ends, or does not answer in time.
+    /// When the server exits or does not accept connections in time.
     pub(crate) fn attend(name: &'static str, child: Child, port: u16, limit: Duration) -> Result<Self> {
         let _watchdog = Watchdog::watch(child.id()).context(|| format!("starting the watchdog of {name}"))?;
         let mut server = Self { child, _watchdog };

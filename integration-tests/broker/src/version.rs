@@ -1,11 +1,11 @@
-//! Versions of Apache Kafka, and what sets them apart for who starts a broker.
+//! Apache Kafka versions and the differences in how their brokers are started.
 use std::fmt;
 use std::str::FromStr;
 
 /// Version of the Apache Kafka that is tested against.
 pub const KAFKA_VERSION: &str = "4.3.1";
 
-/// A release, from 2.8 on.
+/// An Apache Kafka release, 2.8 or newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version([u16; 3]);
 
@@ -17,7 +17,7 @@ impl Version {
         self >= Self([4, 2, 0])
     }
 
-    /// From 3.0 on brokers do without in earnest.
+    /// Returns whether this version runs with ZooKeeper. Versions from 3.0 run in KRaft mode.
     pub fn has_zookeeper(self) -> bool {
         self < Self([3, 0, 0])
     }

@@ -1,4 +1,4 @@
-//! What brokers before 3.0 keep their settings in: they have groups and records without it, but no producers with an id.
+//! ZooKeeper for brokers before 3.0. Their KRaft mode supports groups and records, but not producer IDs.
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use super::server::Server;
 const NAME: &str = "ZooKeeper";
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// How it is started.
+/// The launch parameters of ZooKeeper.
 #[derive(Clone, Debug)]
 pub(crate) struct ZooKeeperSpec {
     pub(crate) libs: PathBuf,
@@ -38,13 +38,13 @@ impl ZooKeeperSpec {
         Ok(java)
     }
 
-    /// That of a test.
+    /// Starts a ZooKeeper that stops with the test.
     pub(crate) fn start(&self) -> Result<Server> {
         let child = self.command()?.spawn().context(|| "starting ZooKeeper".to_owned())?;
         Server::attend(NAME, child, self.port, START_LIMIT)
     }
 
-    /// For who has started it to outlive this process.
+    /// Waits until a detached ZooKeeper accepts connections.
     pub(crate) fn wait_for_port(&self) -> Result<()> {
         until_open(self.port, None, START_LIMIT).map_err(|reason| HarnessError::Server { server: NAME, reason })
     }

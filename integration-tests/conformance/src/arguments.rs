@@ -42,7 +42,7 @@ impl<'a> Args<'a> {
         self.get(field).map(Args)
     }
 
-    /// A list of texts, or one text as a list of one.
+    /// Reads a list of strings. A single string counts as a list of one.
     pub(crate) fn list(self, field: &str) -> Vec<&'a str> {
         match self.get(field) {
             Some(Json::Array(items)) => items.iter().filter_map(Json::as_str).collect(),
@@ -51,7 +51,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Refuses fields that nobody would read.
+    /// Rejects unknown fields.
     pub(crate) fn only(self, known: &[&str]) -> Result<(), String> {
         match self
             .0

@@ -1,4 +1,4 @@
-//! Does a result equal what was recorded? One rule per section of the case format, section 7.
+//! Compares a result with the recording, using one rule per result section (case format, section 7).
 use serde_json::Value as Json;
 
 pub(crate) const SECTIONS: [&str; 11] = [

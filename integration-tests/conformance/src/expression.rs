@@ -1,7 +1,7 @@
 //! The function language of cases: steps joined by `|`, evaluated for one record.
 use crate::value::{Dyn, FunctionFailed};
 
-/// What the steps of an expression pass on.
+/// The value passed between the steps of an expression.
 #[derive(Clone, Debug, PartialEq)]
 enum Current {
     Value(Dyn),
@@ -44,7 +44,7 @@ enum Step {
     OnValue(OnValue),
 }
 
-/// Steps that give null for null.
+/// Steps that map null to null.
 #[derive(Clone, Debug)]
 enum OnValue {
     Identity,
@@ -73,7 +73,7 @@ pub(crate) struct Expr {
 }
 
 impl Expr {
-    /// Refuses unknown steps.
+    /// Parses an expression, rejecting unknown steps.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let steps = text.split('|').map(parse_step).collect::<Result<_, _>>()?;
         Ok(Self { steps })
@@ -211,7 +211,7 @@ impl Step {
     }
 }
 
-/// As Java's `split(" ")`: empty parts at the end are left out.
+/// Splits like Java's `split(" ")`, which drops trailing empty strings.
 fn words(cur: &Dyn) -> Vec<Dyn> {
     let text = cur.text();
     if cur.is_null() || text.is_empty() {

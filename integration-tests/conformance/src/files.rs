@@ -1,4 +1,4 @@
-//! Which cases are there? Files, folders and files with one case a line.
+//! Loads cases from files, directories and JSON Lines files.
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -95,7 +95,7 @@ impl Fold {
         })
     }
 
-    /// The running result and the next value to the new result.
+    /// Combines the current aggregate with the next value.
     pub(crate) fn apply(&self, agg: &Dyn, next: &Dyn) -> Result<Dyn, FunctionFailed> {
         let concat = |between: &str| Dyn::Text(format!("{}{between}{}", agg.text(), next.text()));
         Ok(match self {

@@ -17,7 +17,7 @@ use crate::{
 /// A type that a key or value can have.
 pub(crate) trait Like: Clone + Send + Sync + Sized + 'static {
     fn to_dyn(&self) -> Dyn;
-    /// None: the value is of another type, as after a wrong cast in Java.
+    /// Returns `None` for a value of another type, where Java would fail a cast.
     fn from_dyn(value: Dyn) -> Option<Self>;
 }
 
@@ -30,7 +30,7 @@ impl Like for Dyn {
     }
 }
 
-/// A value of a stream: null, as the streams of tables have it, is none.
+/// A stream value. `None` is null, as in the changelog stream of a table.
 pub(crate) type Nullable = Option<Dyn>;
 
 pub(crate) fn nullable(value: Dyn) -> Nullable {

@@ -1,9 +1,9 @@
 //! Runs recorded behaviour of Kafka Streams against Millstream: `conformance [--print] PATH...`.
 //!
-//! A path is a case, a folder of cases, or a `.jsonl` file with one case a line. Without `--print`: one line for each
-//! failing case and section, then `N passed, M failed`; exit status 0 only when all pass. Cases that Kafka Streams itself
-//! gets wrong, and whose reason to deviate stands in `docs/from-kafka-streams.md`, are counted apart: `K deviating quirks`. With `--print`: the results
-//! themselves (section 9 of the case format).
+//! A path is a case, a folder of cases, or a `.jsonl` file with one case per line. Without `--print`, the output is one
+//! line for each failing case and section, then `N passed, M failed`; the exit status is 0 only if all pass. Cases that
+//! Kafka Streams gets wrong, and that `docs/from-kafka-streams.md` lists as deliberate deviations, are counted
+//! separately as `K deviating quirks`. With `--print`, the output is the results (section 9 of the case format).
 #![expect(clippy::print_stdout, reason = "a command that reports on standard output")]
 use std::{path::PathBuf, process::ExitCode};
 

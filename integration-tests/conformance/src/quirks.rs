@@ -1,4 +1,4 @@
-//! Which cases may differ? Quirks of Kafka Streams for which `docs/from-kafka-streams.md` says why Millstream does otherwise.
+//! Cases in which Millstream deliberately deviates from Kafka Streams, as listed in `docs/from-kafka-streams.md`.
 use serde_json::Value as Json;
 
 const CORRECTIONS: &str = include_str!("../corrections.jsonl");

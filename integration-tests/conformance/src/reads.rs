@@ -44,7 +44,7 @@ fn decoded(serde: &SerdeKind, bytes: &[u8]) -> Result<Json, String> {
     Ok(serde.lenient().decode(bytes).map_err(|e| e.to_string())?.to_json())
 }
 
-/// A row; the timestamp is left out where the store has none.
+/// Formats a row, omitting the timestamp if the store has none.
 fn row(cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
     let mut cells = cells;
     if timestamped {
@@ -133,7 +133,7 @@ fn definitions(topology: &Topology) -> impl Iterator<Item = &StoreDefinition> {
         .chain(topology.global_stores())
 }
 
-/// The contents of all stores of which results speak.
+/// Returns the contents of all stores that results include.
 pub(crate) fn stores(driver: &TopologyTestDriver, topology: &Topology, catalogue: &Catalogue) -> Result<Json, String> {
     let mut out = Map::new();
     for definition in definitions(topology) {
@@ -335,7 +335,7 @@ fn read_versioned(state: &TaskState, name: &str, view: &View<'_>, op: &str, quer
                 Some(time) => store.get_as_of(key, time),
                 None => store.get(key),
             };
-            // One version read alone does not say when it ended in Kafka Streams; ours does.
+            // Unlike Millstream, Kafka Streams does not report `valid_to` for a single-version lookup.
             let alone = found.map_err(failed)?.map(|row| VersionedRow { valid_to: None, ..row });
             alone.map_or(Ok(Json::Null), |row| view.version(&row))
         }

@@ -1,4 +1,4 @@
-//! What a run shows besides its records: calls of `peek` and `foreach`, branches, and the number of the event under way.
+//! Records the side effects of a run: `peek` and `foreach` calls, branches, and the index of the current event.
 use std::sync::{
     Mutex, PoisonError,
     atomic::{AtomicI64, Ordering},

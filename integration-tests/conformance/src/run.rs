@@ -1,4 +1,4 @@
-//! Runs one case through the driver and gives its result object: case format, sections 6 and 7.
+//! Runs one case through the test driver and returns its result object (case format, sections 6 and 7).
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use millstream_dsl::{
@@ -228,7 +228,7 @@ fn decode(case: &Json, topic: &str, part: &str, bytes: &Json) -> Json {
     }
 }
 
-/// Sorts the records into those of users' topics and those of internal ones.
+/// Separates the records of user topics from those of internal topics.
 fn finish(
     out: &mut Map<String, Json>,
     produced: Vec<Json>,

@@ -9,16 +9,16 @@ pub(crate) enum SerdeKind {
     Int,
     Double,
     Bytes,
-    /// Text, failing on `poison` in both directions.
+    /// A string serde that fails to serialize and deserialize `poison`.
     Picky,
     TimeWindowed(Box<SerdeKind>, i64),
     SessionWindowed(Box<SerdeKind>),
 }
 
-/// Why a serde refuses.
+/// A serialization or deserialization error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    /// The bytes or the text cannot be.
+    /// The bytes or the text are malformed.
     #[error("{0}")]
     Bytes(&'static str),
     /// The serde is for another type.
@@ -53,7 +53,7 @@ impl SerdeKind {
         })
     }
 
-    /// The same, but reading and writing everything; events and reports use it.
+    /// Returns the variant of this serde that accepts every value, for events and reports.
     pub(crate) fn lenient(&self) -> Self {
         if *self == Self::Picky { Self::Text } else { self.clone() }
     }

@@ -20,7 +20,7 @@ fn config(topic: &InternalTopic) -> Json {
 pub(crate) fn subtopologies(topology: &Topology, application_id: &str) -> Json {
     let mut out = Map::new();
     for part in topology.subtopologies() {
-        // The recorder knows no topics of a pattern, and no sub-topology that reads nothing else.
+        // Recordings omit pattern subscriptions, and sub-topologies that read only from patterns.
         let known: Vec<TopicRef> = part.sources.iter().filter(|t| !t.is_pattern()).cloned().collect();
         if known.is_empty() {
             continue;
@@ -72,7 +72,7 @@ pub(crate) fn copartition(topology: &Topology, application_id: &str) -> Json {
     json!(groups)
 }
 
-/// The topics that count as internal: those that stand in the result as topics of a sub-topology.
+/// Returns the internal topics, which are those that the result lists under a sub-topology.
 pub(crate) fn internal(subtopologies: &Json) -> BTreeSet<String> {
     let parts = subtopologies.as_object().into_iter().flat_map(Map::values);
     let topics = parts.flat_map(|part| ["repartition", "changelogs"].map(|kind| part[kind].as_object()));

@@ -14,7 +14,7 @@ pub(crate) enum Dyn {
     Windowed { key: Box<Dyn>, start: i64, end: i64 },
 }
 
-/// A function of a case that failed, as one of a user may.
+/// The error of a case's function, which stands in for a failing user function.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct FunctionFailed(pub String);

@@ -1,7 +1,7 @@
 //! Application processes of a scenario: started, killed with `kill -9`, restarted on the same state directory.
 //!
-//! The process is the binary `counting-app` of this crate, an ordinary Millstream application. It tells what it does in
-//! JSON lines on standard output; [`AppProcess`] collects them.
+//! The process is this crate's `counting-app`, an ordinary Millstream application. It reports events as JSON lines on
+//! standard output, which [`AppProcess`] collects.
 
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -24,22 +24,22 @@ pub enum AppEvent {
         state: String,
         /// Milliseconds since the process began.
         after_ms: u64,
-        /// Changelog records read back so far.
+        /// Changelog records restored so far.
         restored_records: u64,
         /// Records processed so far.
         processed_records: u64,
     },
-    /// The application ended by itself.
+    /// The application terminated.
     Ended {
-        /// The error, if that was the reason.
+        /// The error that caused the termination, if any.
         error: Option<String>,
     },
 }
 
-/// How the application is started.
+/// The launch options of an application process.
 #[derive(Clone, Debug, Default)]
 pub struct AppOptions {
-    /// Its cluster.
+    /// The connection settings for the cluster.
     pub access: Access,
     /// `application.id`.
     pub application_id: String,
@@ -51,7 +51,7 @@ pub struct AppOptions {
     pub input: String,
     /// Sink topic.
     pub output: String,
-    /// Record cache; 0 forwards every update.
+    /// The record cache size. 0 forwards every update.
     pub cache_bytes: usize,
     /// Memory of the persistent stores.
     pub state_memory_bytes: usize,
@@ -59,7 +59,7 @@ pub struct AppOptions {
     pub arguments: Vec<String>,
     /// Environment of the process, for instance a failpoint.
     pub environment: Vec<(String, String)>,
-    /// A program that runs the application, with its arguments; empty: none.
+    /// A wrapper program and its arguments. Empty to run the application directly.
     pub runner: Vec<String>,
 }
 
@@ -115,12 +115,12 @@ impl AppProcess {
         Ok(Self { child, events })
     }
 
-    /// What the instance has told so far.
+    /// Returns the events reported so far.
     pub fn events(&self) -> Vec<AppEvent> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The first time it was RUNNING: (milliseconds since its start, changelog records restored by then).
+    /// Returns the milliseconds since start and the changelog records restored when the instance first reached RUNNING.
     pub fn first_running(&self) -> Option<(u64, u64)> {
         self.events().iter().find_map(|event| match event {
             AppEvent::State {
@@ -133,7 +133,7 @@ impl AppProcess {
         })
     }
 
-    /// Waits until it has been RUNNING.
+    /// Waits until the instance has reached RUNNING.
     pub fn wait_until_running(&self, limit: Duration) -> Option<(u64, u64)> {
         let deadline = Instant::now() + limit;
         loop {
@@ -145,10 +145,10 @@ impl AppProcess {
         }
     }
 
-    /// The most memory it had resident so far, as Linux counts.
+    /// Returns the peak resident set size, as reported by Linux.
     ///
     /// # Errors
-    /// Where the system does not tell.
+    /// When the system does not report it.
     pub fn peak_memory_bytes(&self) -> io::Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
         status
@@ -170,12 +170,12 @@ impl AppProcess {
         self.child.id()
     }
 
-    /// Whether the process is gone.
+    /// Returns whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits until the process is gone by itself; false if it is not.
+    /// Waits for the process to exit. Returns `false` on timeout.
     pub fn wait_until_ended(&mut self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         while !self.has_ended() {
@@ -187,7 +187,7 @@ impl AppProcess {
         true
     }
 
-    /// The error it ended with, if it said one.
+    /// Returns the error that the process reported on exit, if any.
     pub fn error(&self) -> Option<String> {
         self.events().into_iter().find_map(|event| match event {
             AppEvent::Ended { error } => error,
@@ -195,11 +195,11 @@ impl AppProcess {
         })
     }
 
-    /// Records it had processed when it stopped, once it has said so; of a process that has ended.
+    /// Waits for the final report of an exited process and returns the number of records that it processed.
     pub fn processed_at_its_end(&self, limit: Duration) -> Option<u64> {
         let deadline = Instant::now() + limit;
         loop {
-            // What it said last is still being read when it is gone.
+            // The last output lines may still be unread after the process has exited.
             let ended = self.events().iter().any(|e| matches!(e, AppEvent::Ended { .. }));
             if ended || Instant::now() >= deadline {
                 return self.events().iter().rev().find_map(|event| match event {
@@ -215,18 +215,18 @@ impl AppProcess {
         }
     }
 
-    /// SIGSTOP, SIGCONT or SIGTERM.
+    /// Sends a signal to the process.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// When the process has exited.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         send_signal(self.child.id(), signal)
     }
 
-    /// `kill -9`: nothing of the process runs any more when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// When the process is already gone: then the fault was not injected.
+    /// When the process had already exited, so that no fault was injected.
     pub fn kill(mut self) -> io::Result<()> {
         if let Some(status) = self.child.try_wait()? {
             return Err(io::Error::other(format!("the instance had already ended: {status}")));
@@ -235,7 +235,7 @@ impl AppProcess {
         self.child.wait().map(drop)
     }
 
-    /// SIGTERM, then waits; gives whether it ended well in time.
+    /// Sends SIGTERM and returns whether the process exited successfully within `limit`.
     ///
     /// # Errors
     /// When the signal cannot be sent.
@@ -254,7 +254,7 @@ impl AppProcess {
 
 impl Drop for AppProcess {
     fn drop(&mut self) {
-        // A process that has already ended cannot be killed: nothing to do then.
+        // Fails only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

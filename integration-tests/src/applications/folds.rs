@@ -1,4 +1,4 @@
-//! The reference folds: what the output must be, from the input alone, and without anything of Millstream.
+//! Reference folds, which compute the expected output from the input without using Millstream.
 
 use std::collections::BTreeMap;
 
@@ -12,38 +12,37 @@ pub type Inputs<'a> = BTreeMap<&'a str, BTreeMap<i32, Vec<&'a Record>>>;
 type Key = Vec<u8>;
 type Value = Vec<u8>;
 
-/// What the output must look like.
+/// The expected output, and how to compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// Each partition, element by element.
     Partitions(BTreeMap<i32, Vec<(Key, Option<Value>)>>),
     /// Each key's values, element by element.
     Keys(BTreeMap<Key, Vec<Value>>),
-    /// Each key's values in any order, each as often as it is here.
+    /// Each key's values as a multiset.
     Sets(BTreeMap<Key, Vec<Value>>),
-    /// The last value of each key; `None`: a deletion, or nothing at all.
+    /// The last value of each key. `None` matches a tombstone or no record.
     Last(BTreeMap<Key, Option<Value>>),
-    /// Each key's values, element by element: what comes before the `|` is given, what comes after is a version of the second
-    /// list.
+    /// Each key's values in order. The part before `|` is fixed; the part after it is any version from the second list.
     Versioned {
         /// The values and the versions of each key.
         sequences: BTreeMap<Key, (Vec<Value>, Vec<Value>)>,
-        /// Whether versions never go back.
+        /// Whether versions must be monotonic.
         ordered: bool,
     },
-    /// At least once: each value is there, and first occurrences are in order where that is said.
+    /// At-least-once: every value is present, and first occurrences are in order if `ordered` is set.
     Contains {
         /// The values of each key.
         values: BTreeMap<Key, Vec<Value>>,
         /// Whether they come in this order.
         ordered: bool,
     },
-    /// At least once: the last count of each key is at least this.
+    /// At-least-once: a lower bound for the last count of each key.
     CountsAtLeast(BTreeMap<Key, i64>),
 }
 
 impl Shape {
-    /// The same results where a key may be in several partitions.
+    /// Drops the ordering requirement, for runs in which a key may be in several partitions.
     pub fn in_any_order(self) -> Self {
         match self {
             Self::Partitions(partitions) => {
@@ -59,7 +58,7 @@ impl Shape {
     }
 }
 
-/// What an application must have made of its input.
+/// The expected output and state of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// The output.
@@ -92,7 +91,7 @@ pub fn fold(application: Application, exactly_once: bool, inputs: &Inputs<'_>) -
         Application::TableJoin => tables(inputs),
         Application::StreamJoin => (stream_join(inputs, exactly_once), BTreeMap::new()),
     };
-    // At least once, state may be ahead of what was committed.
+    // Under at-least-once, state may be ahead of the committed offsets.
     let stores = if exactly_once { stores } else { BTreeMap::new() };
     Expected { shape, stores }
 }
@@ -136,7 +135,7 @@ fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
     Shape::Partitions(partitions.into_iter().map(|(p, r)| (p, elements(r))).collect())
 }
 
-/// How many records there are of each key.
+/// Counts the records of each key.
 fn keyed(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BTreeMap<Key, i64> {
     let mut counts = BTreeMap::new();
     for record in records(inputs, "in").filter_map(key) {
@@ -159,7 +158,7 @@ fn counts(of: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (Shape
     (shape, BTreeMap::from([("counts", rows)]))
 }
 
-/// A window's count comes once: when a later record of its partition is at or behind its end.
+/// A window's count is emitted once, when a later record of its partition reaches the window's end.
 fn suppressed(inputs: &Inputs<'_>) -> Shape {
     let mut results = BTreeMap::new();
     for records in inputs.get("in").into_iter().flat_map(BTreeMap::values) {
@@ -180,7 +179,7 @@ fn suppressed(inputs: &Inputs<'_>) -> Shape {
     Shape::Keys(results)
 }
 
-/// Every session a record touches is deleted (counts nothing any more), and what they are together counts one more.
+/// A record deletes every session that it touches, and emits the merged session with their total count plus one.
 fn sessions(inputs: &Inputs<'_>) -> Shape {
     let mut open = BTreeMap::<Key, Vec<(i64, i64, i64)>>::new();
     let mut results = BTreeMap::<Key, Vec<Value>>::new();
@@ -238,7 +237,7 @@ fn stream_table(inputs: &Inputs<'_>, ordered: bool) -> (Shape, Stores) {
         let values = &mut sequences.entry(key(record)).or_default().0;
         values.push(value(record).unwrap_or_default());
     }
-    // Before the first row there is none.
+    // The table has no value before its first row.
     for (_, versions) in sequences.values_mut() {
         versions.push(b"-".to_vec());
     }

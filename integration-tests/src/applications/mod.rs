@@ -1,4 +1,4 @@
-//! The applications that are put under faults, simulated or real, and what the output of each must be.
+//! The applications that run under simulated and real faults, and their expected output.
 //!
 //! Topic names are fixed, so that a history needs only the name of the application to be checked.
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// Topic every application writes.
 pub const OUTPUT: &str = "out";
 
-/// What runs.
+/// An application under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Application {
@@ -23,7 +23,7 @@ pub enum Application {
     Relay,
     /// Running counts per key.
     Count,
-    /// The same with a record cache: counts in between may be missing.
+    /// Running counts with a record cache, which may skip intermediate counts.
     CachedCount,
     /// Counts by a part of the value: two sub-topologies with a repartition topic between them.
     RekeyedCount,
@@ -31,15 +31,15 @@ pub enum Application {
     WindowedCount,
     /// Final counts per key and window of ten seconds.
     SuppressedCount,
-    /// Running counts per key and session, with records out of order; sessions grow together.
+    /// Running counts per key and session, with out-of-order records that merge sessions.
     SessionCount,
-    /// Numbers as text; what cannot be read is left out by the handler.
+    /// Parses numbers from text. The handler skips records that cannot be deserialized.
     Numbers,
     /// Records of `in` with the row of `table` for their key, if there is one.
     StreamTableJoin,
-    /// The same with a versioned table: the row there was at the time of the record.
+    /// A join with a versioned table, which uses the row that was valid at the record's timestamp.
     VersionedJoin,
-    /// The same with a global table: every instance has all rows, some have newer ones than others.
+    /// A join with a global table. Every instance has all rows, but some may have newer versions than others.
     GlobalTableJoin,
     /// Rows of `left` and `right` with the same key; both tables have deletions.
     TableJoin,
@@ -48,7 +48,7 @@ pub enum Application {
 }
 
 impl Application {
-    /// All of them.
+    /// All applications.
     pub const ALL: [Self; 13] = [
         Self::Relay,
         Self::Count,
@@ -65,7 +65,7 @@ impl Application {
         Self::StreamJoin,
     ];
 
-    /// As in histories and on command lines.
+    /// Returns the name used in histories and on command lines.
     pub fn name(self) -> &'static str {
         match self {
             Self::Relay => "relay",
@@ -84,7 +84,7 @@ impl Application {
         }
     }
 
-    /// Topics it reads.
+    /// Returns the source topics.
     pub fn inputs(self) -> &'static [&'static str] {
         match self {
             Self::StreamTableJoin | Self::VersionedJoin | Self::GlobalTableJoin => &["in", "table"],
@@ -93,23 +93,23 @@ impl Application {
         }
     }
 
-    /// Topics that may get more partitions while it runs: their records need not be where others of their key are.
+    /// Returns the topics that may gain partitions during a run, because their records need not be partitioned by key.
     pub fn growing_topics(self) -> &'static [&'static str] {
         match self {
             Self::Relay => &["in", OUTPUT],
-            // What it counts is spread anew behind the input.
+            // The input is repartitioned before it is counted.
             Self::RekeyedCount => &["in"],
             Self::StreamJoin => &[OUTPUT],
             _ => &[],
         }
     }
 
-    /// Whether its results hold at least once, even if a process that was replaced goes on for a while.
+    /// Returns whether the at-least-once results stay valid while a zombie process keeps running.
     pub fn stands_zombies(self) -> bool {
         matches!(self, Self::Relay | Self::StreamJoin)
     }
 
-    /// Whether it makes sense at least once: repetitions can be told from mistakes.
+    /// Returns whether duplicates can be distinguished from bugs, which at-least-once checks require.
     pub fn tells_repetitions(self) -> bool {
         matches!(
             self,

@@ -11,20 +11,20 @@ use super::{Application, OUTPUT};
 pub const TABLE_KEYS: u64 = 7;
 const WINDOW: Duration = Duration::from_secs(10);
 const WINDOW_MS: i64 = 10_000;
-/// Records of a key that are no further apart are of one session.
+/// The inactivity gap of session windows.
 pub const SESSION_GAP_MS: i64 = 6_000;
-/// Longer than any run: nothing is ever late.
+/// Longer than any run, so that no record is late.
 const GRACE: Duration = Duration::from_secs(7_200);
 
 /// The topology of an application.
 ///
 /// # Errors
-/// Never, for these.
+/// Never, because these topologies are valid.
 pub fn topology(application: Application) -> Result<Topology, millstream::dsl::topology::BuildError> {
     topology_with(application, OptionSerde::new(Number))
 }
 
-/// The same with another serde of numbers.
+/// Like `topology`, with a custom serde for numbers.
 pub(crate) fn topology_with(
     application: Application,
     number: impl Serde<Option<i64>> + 'static,
@@ -114,7 +114,7 @@ fn named(window: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
     (name, count.unwrap_or_default())
 }
 
-/// A session that was merged into another one is deleted: it counts nothing.
+/// A session that was merged into another is deleted and has a count of zero.
 fn named_session(session: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
     let Window { start, end } = session.window;
     (format!("{}@{start}-{end}", session.key), count.unwrap_or_default())
@@ -140,7 +140,7 @@ pub fn rekeyed(value: &str) -> String {
     format!("r{}", value.parse::<u64>().unwrap_or_default() % TABLE_KEYS)
 }
 
-/// The window of a time, by its start.
+/// Returns the start of the window that contains the timestamp.
 pub fn window_of(timestamp: i64) -> i64 {
     timestamp - timestamp.rem_euclid(WINDOW_MS)
 }

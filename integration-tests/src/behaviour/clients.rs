@@ -1,4 +1,4 @@
-//! Clients as scenarios use them: every polled step driven to its end, every wait with a limit.
+//! Blocking client helpers for scenarios. Every wait has a timeout.
 use std::{
     sync::{
         Arc,
@@ -19,7 +19,7 @@ use millstream::{
 /// Long enough for a loaded machine; a scenario that works never waits this long.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
-/// Counts how often it was woken.
+/// Counts wake-ups.
 #[derive(Default)]
 pub(super) struct Wakes(AtomicU64);
 
@@ -35,7 +35,7 @@ impl Wakes {
     }
 }
 
-/// A time-out of the scenario itself.
+/// Returns the error for a timeout in the scenario.
 pub(super) fn too_late(what: &str) -> ClusterError {
     ClusterError {
         class: ErrorClass::Fatal,
@@ -45,7 +45,7 @@ pub(super) fn too_late(what: &str) -> ClusterError {
     }
 }
 
-/// Asks until there is an answer.
+/// Polls until there is a result.
 pub(super) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -59,7 +59,7 @@ pub(super) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Result<Option<T
     }
 }
 
-/// Drives a polled step to its end; `Retry` means what it says.
+/// Polls a step to completion, retrying on `Retry`.
 pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -> Result<T> {
     eventually(what, || match step() {
         Ok(Step::Done(value)) => Ok(Some(value)),
@@ -78,7 +78,7 @@ pub(super) fn admin(cluster: &dyn Cluster) -> Result<Box<dyn Admin>> {
     cluster.admin("behaviour")
 }
 
-/// Creates topics and waits until everybody can see them.
+/// Creates topics and waits until they are visible to clients.
 pub(super) fn create(cluster: &dyn Cluster, topics: &[(String, i32)]) -> Result<()> {
     let info = |(name, partitions): &(String, i32)| TopicInfo {
         name: name.clone(),
@@ -215,7 +215,7 @@ fn copy(batch: &dyn RecordBatch, into: &mut Vec<Seen>) {
     }
 }
 
-/// Everything from the position of an assigned partition to its end, and that end.
+/// Reads an assigned partition to its end. Returns the records and the end offset.
 pub(super) fn drain(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<(Vec<Seen>, i64)> {
     let mut seen = Vec::new();
     let end = eventually("the end of a partition", || {
@@ -231,7 +231,7 @@ pub(super) fn drain(consumer: &mut dyn Consumer, partition: &TopicPartition) -> 
     Ok((seen, end))
 }
 
-/// Everything an isolation level may see of a partition, and where that ends.
+/// Reads a whole partition at an isolation level. Returns the records and the end offset.
 pub(super) fn read_all(
     cluster: &dyn Cluster,
     isolation: Isolation,
@@ -246,7 +246,7 @@ pub(super) fn texts(seen: &[Seen]) -> Vec<String> {
     seen.iter().map(Seen::text).collect()
 }
 
-/// Start and both ends of a partition: (first, last stable, high watermark).
+/// Returns the log start offset, last stable offset and high watermark.
 pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<(i64, i64, i64)> {
     let mut admin = admin(cluster)?;
     let of = |admin: &mut dyn Admin, isolation| -> Result<(i64, i64)> {
@@ -261,7 +261,7 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
     Ok((start, stable, end))
 }
 
-/// Waits until the partition ends at `end` with no transaction open: markers are written after the answer.
+/// Waits until the partition ends at `end` with no open transaction. Brokers write markers after the EndTxn response.
 pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i64) -> Result<()> {
     eventually(
         &format!("{}-{} to end at {end}", partition.topic, partition.partition),
@@ -272,7 +272,7 @@ pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i6
     )
 }
 
-/// One request and its answer, whatever it is.
+/// Sends one request and returns its response, without retries.
 pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     eventually("an answer of the coordinator", || {
@@ -281,7 +281,7 @@ pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> R
     .1
 }
 
-/// One request, repeated while the answer is `Retry` (the coordinator is being found, or is loading).
+/// Sends a request, retrying on `Retry` while the coordinator is unknown or loading.
 pub(super) fn ask(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
     retried("a response that is not Retry", || ask_once(client, request.clone()))
 }

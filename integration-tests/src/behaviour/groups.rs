@@ -1,4 +1,4 @@
-//! Joining a streams group: tasks, internal topics, and what the coordinator says when something is missing.
+//! Joining a streams group: task assignment, internal topics, and coordinator statuses.
 use millstream::cluster::{
     Cluster, ClusterError, CopartitionGroup, ErrorClass, HeartbeatResponse, OffsetToCommit, SubtopologyDescription,
     TaskId, TopicInfo, TopicPartition, TopologyDescription,
@@ -19,7 +19,7 @@ fn status(answer: &HeartbeatResponse, code: i8) -> Option<&str> {
     found.next().map(|(_, detail)| detail.as_str())
 }
 
-/// Complete lists, sent once: when they have been acknowledged no more come.
+/// The assignment is sent in full, and is not repeated once it has been acknowledged.
 pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 4)?;
@@ -34,7 +34,7 @@ pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &Test
     Ok(())
 }
 
-/// The group waits for the topic and says so by name; it needs no new join.
+/// The status names the missing topic. The member need not rejoin once the topic exists.
 pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
     let mut member = Member::new(cluster, names, "m", &reading(std::slice::from_ref(&topic)))?;
@@ -63,7 +63,7 @@ fn internal(name: String, policy: &str) -> TopicInfo {
     }
 }
 
-/// A repartition topic has as many partitions as what is written into it is read from; a changelog one per task.
+/// A repartition topic has as many partitions as its upstream source topics. A changelog has one per task.
 pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 3), (names.topic("u"), 5)])?;
     let repartition = names.topic("by-name-repartition");
@@ -117,7 +117,7 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
     Ok(())
 }
 
-/// The first member fixes the topology of the group, even after everybody has left.
+/// The first member determines the group's topology, which persists after all members have left.
 pub fn another_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("u"), 1)])?;
     let mut first = joined(cluster, names, "a", &reading(&[names.topic("t")]), 1)?;
@@ -136,8 +136,8 @@ pub fn another_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> 
     Ok(())
 }
 
-/// How a version with another topology takes over: offsets out, group deleted, offsets in. While there are members nothing of it
-/// is allowed.
+/// A topology upgrade reads the offsets, deletes the group and writes the offsets back. This is rejected while the
+/// group has members.
 pub fn an_empty_group_is_made_anew_for_another_topology_and_keeps_its_offsets(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -181,7 +181,7 @@ pub fn an_empty_group_is_made_anew_for_another_topology_and_keeps_its_offsets(
     Ok(())
 }
 
-/// Lists are compared as they are written: the same topics in another order are another topology.
+/// Topic lists are compared in order, so a permutation is a different topology.
 pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topics = [names.topic("t"), names.topic("u")];
     create(cluster, &topics.clone().map(|t| (t, 1)))?;
@@ -201,7 +201,7 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
     Ok(())
 }
 
-/// One member asks the application to stop: everybody is told, nobody loses tasks.
+/// A shutdown request of one member is reported to all members, and none of them loses tasks.
 pub fn a_shutdown_is_told_to_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
@@ -219,7 +219,7 @@ pub fn a_shutdown_is_told_to_every_member(cluster: &dyn Cluster, names: &TestNam
     Ok(())
 }
 
-/// A join says everything; what is not said is an error of the caller.
+/// A join request must be complete. A missing field is a caller error.
 pub fn a_join_without_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let mut member = Member::new(cluster, names, "m", &reading(&[names.topic("t")]))?;
@@ -245,7 +245,7 @@ pub fn a_join_without_topology_is_refused(cluster: &dyn Cluster, names: &TestNam
     Ok(())
 }
 
-/// Somebody the group does not know must drop everything and join.
+/// An unknown member must drop its tasks and rejoin.
 pub fn a_heartbeat_of_a_stranger_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let topology = reading(&[names.topic("t")]);

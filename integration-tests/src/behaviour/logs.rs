@@ -1,4 +1,4 @@
-//! What a client knows about the log behind a partition. These methods have default bodies, which would switch the runtime's checks off.
+//! Log metadata in the clients. These methods have default bodies, which would disable the runtime's checks.
 use std::{sync::Arc, time::Instant};
 
 use millstream::cluster::{
@@ -40,7 +40,7 @@ pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, 
     Ok(())
 }
 
-/// The old position exists in the new topic, so only the ID can tell.
+/// The old position exists in the new topic, so only the topic ID reveals the change.
 pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     create(cluster, &[(names.topic("t"), 1)])?;

@@ -1,4 +1,4 @@
-//! A member of a streams group as a scenario drives it: one heartbeat at a time, acknowledging what it is told.
+//! A streams group member that a scenario drives one heartbeat at a time, acknowledging each assignment.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -23,12 +23,12 @@ pub(super) struct Member {
     pub(super) owned: TaskLists,
     pub(super) rebalance_timeout_ms: i32,
     endpoint_epoch: i32,
-    /// Lists have come that were not acknowledged yet.
+    /// Whether the last assignment still has to be acknowledged.
     unacknowledged: bool,
 }
 
 impl Member {
-    /// Not joined yet. Every member is a process of its own.
+    /// Creates a member that has not joined yet. Each member has its own process ID.
     pub(super) fn new(
         cluster: &dyn Cluster,
         names: &TestNames,
@@ -65,7 +65,7 @@ impl Member {
         }
     }
 
-    /// The first heartbeat, or the one after all was lost: everything is said, nothing is owned.
+    /// Returns a heartbeat that joins or rejoins the group: it has every field and no owned tasks.
     pub(super) fn join_request(&self) -> HeartbeatRequest {
         HeartbeatRequest {
             member_id: self.identity.member_id.clone(),
@@ -87,7 +87,7 @@ impl Member {
         self.heartbeat(request)
     }
 
-    /// A plain heartbeat, with the lists if they are to be acknowledged.
+    /// Sends a heartbeat, with the owned tasks if an assignment has to be acknowledged.
     pub(super) fn beat(&mut self) -> Result<HeartbeatResponse> {
         let owned = self.unacknowledged.then(|| self.owned.clone());
         self.unacknowledged = false;
@@ -104,7 +104,7 @@ impl Member {
         self.heartbeat(request)
     }
 
-    /// What the group believes of it.
+    /// Returns the coordinator's description of this member.
     pub(super) fn described(&mut self) -> Result<Option<MemberDescription>> {
         let member_id = self.identity.member_id.clone();
         match ask(&mut *self.client, &GroupRequest::DescribeMember { member_id })? {
@@ -113,7 +113,7 @@ impl Member {
         }
     }
 
-    /// Nothing new, everything unchanged.
+    /// Returns a heartbeat that reports no changes.
     fn plain(&self) -> HeartbeatRequest {
         HeartbeatRequest {
             member_id: self.identity.member_id.clone(),
@@ -144,7 +144,7 @@ fn sorted(mut lists: TaskLists) -> TaskLists {
     lists
 }
 
-/// Members beat in turn until `done`; gives what each was answered last.
+/// Sends heartbeats for each member in turn until `done`. Returns the last response of each.
 pub(super) fn beat_until(
     members: &mut [&mut Member],
     what: &str,
@@ -166,7 +166,7 @@ pub(super) fn beat_until(
     }
 }
 
-/// Joins and beats until the member owns `count` active tasks and has acknowledged them.
+/// Joins and heartbeats until the member has acknowledged `count` active tasks.
 pub(super) fn joined(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -180,7 +180,7 @@ pub(super) fn joined(
     Ok(member)
 }
 
-/// Beats until each member owns as many active tasks as given and all is acknowledged.
+/// Heartbeats until each member has acknowledged the given number of active tasks.
 pub(super) fn settle(members: &mut [&mut Member], counts: &[usize]) -> Result<()> {
     beat_until(members, "tasks to be spread", |members, _| {
         let owns = |(m, count): (&&mut Member, &usize)| m.owned.active.len() == *count && !m.unacknowledged;

@@ -1,8 +1,8 @@
-//! One behaviour, several clusters: what every implementation of `millstream::cluster` must do, one scenario per
-//! function. They run against the cluster in memory and against real Kafka; a difference is a bug in the former.
+//! The contract of `millstream::cluster`, with one scenario per function. The scenarios run against the in-memory
+//! cluster and against Kafka; any difference is a bug in the in-memory cluster.
 //!
-//! A scenario knows nothing about the cluster it runs on but the traits. It makes its own topics, groups and ids
-//! through [`TestNames`], so that all of them can share one cluster at the same time.
+//! A scenario uses only the cluster traits. It takes its topic, group and transactional names from [`TestNames`], so
+//! that all scenarios can run concurrently on one cluster.
 pub mod admin;
 mod clients;
 pub mod groups;
@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use millstream::cluster::{Cluster, TopicPartition};
 
-/// What a scenario returns: an error names what the cluster refused; assertions are panics.
+/// The result of a scenario. Cluster errors are returned, and failed assertions panic.
 pub type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 /// One scenario.
 pub type Scenario = fn(&dyn Cluster, &TestNames) -> Outcome;
 
-/// Names of one run of one scenario, and the time-outs of the cluster it runs on.
+/// The resource names of one scenario run, and the timeouts of its cluster.
 #[derive(Clone, Debug)]
 pub struct TestNames {
     prefix: String,
@@ -31,7 +31,7 @@ pub struct TestNames {
 }
 
 impl TestNames {
-    /// `prefix` must be used by nobody else on the cluster; `session_timeout` is that of its streams groups.
+    /// `prefix` must be unique on the cluster. `session_timeout` is the cluster's session timeout for streams groups.
     pub fn new(prefix: impl Into<String>, session_timeout: Duration) -> Self {
         TestNames {
             prefix: prefix.into(),
@@ -62,7 +62,7 @@ impl TestNames {
         format!("{}-{name}", self.prefix)
     }
 
-    /// After how much silence the cluster removes a member.
+    /// Returns the session timeout of streams groups.
     pub fn session_timeout(&self) -> Duration {
         self.session_timeout
     }

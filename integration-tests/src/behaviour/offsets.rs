@@ -1,4 +1,4 @@
-//! Committed offsets: who may commit, when they count, and what a transaction does to them.
+//! Offset commits: fencing, visibility and transactions.
 use std::sync::Arc;
 
 use millstream::cluster::{
@@ -55,7 +55,7 @@ fn end(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &Group
     finish("commit", || producer.poll_commit(offsets, identity))
 }
 
-/// What was committed comes back with its metadata, to the member and to anybody; the rest is absent.
+/// Members and non-members can fetch committed offsets with their metadata. Other partitions have no offset.
 pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let (p0, p1) = (names.partition("t", 0), names.partition("t", 1));
@@ -77,7 +77,7 @@ pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &
     Ok(())
 }
 
-/// Offsets live and die with the transaction they were added to.
+/// Offsets are committed or aborted with their transaction.
 pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -104,7 +104,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
         [(0, 6, "six".to_owned())]
     );
 
-    // A commit that is refused and then aborted leaves the offset where it was.
+    // A rejected and then aborted commit leaves the offset unchanged.
     producer.begin_transaction()?;
     send(&mut *producer, &out, "k", "w")?;
     let wrong = GroupIdentity {
@@ -121,8 +121,8 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
     Ok(())
 }
 
-/// While transactions with offsets come and go a stable read gives the last settled offset or `Retry`, never an
-/// offset of an open transaction; right after a commit it gives that offset.
+/// A stable offset fetch returns the last committed offset or `Retry`, never an offset of an open transaction.
+/// Immediately after a commit it returns that offset.
 pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
@@ -159,7 +159,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
     Ok(())
 }
 
-/// An epoch from the future, or older than the task: the offsets stay as they were.
+/// A commit has no effect if its epoch is in the future or predates the task's assignment.
 pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
@@ -176,7 +176,7 @@ pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -
     Ok(())
 }
 
-/// Nor does somebody who is not in the group.
+/// A client that is not a group member cannot commit.
 pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
@@ -196,7 +196,7 @@ pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestName
     Ok(())
 }
 
-/// Both ways of committing under the identity end in `Migrated`.
+/// Asserts that transactional and plain commits with this identity both fail with `Migrated`.
 fn refused(cluster: &dyn Cluster, names: &TestNames, member: &mut Member, identity: &GroupIdentity) -> Outcome {
     let source = names.partition("t", 0);
     let plain = commit(&mut *member.client, identity, &[offset(&source, 9, "")]);
@@ -212,7 +212,7 @@ fn refused(cluster: &dyn Cluster, names: &TestNames, member: &mut Member, identi
     Ok(())
 }
 
-/// A member that has not heard of the new epoch yet still commits what it keeps, and nothing else.
+/// A member that has not received the new epoch yet can commit offsets only for the tasks that it keeps.
 pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
@@ -240,7 +240,7 @@ pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNam
     Ok(())
 }
 
-/// Who has left is a stranger, whatever he still wants to commit.
+/// A member that has left the group can no longer commit.
 pub fn a_member_that_left_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let topology = reading(&[names.topic("t")]);

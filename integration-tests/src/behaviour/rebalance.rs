@@ -1,4 +1,4 @@
-//! Tasks that move: given back before they are given on, and taken from who is silent.
+//! Task movement: revocation precedes reassignment, and expired members lose their tasks.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription};
@@ -9,14 +9,14 @@ use super::{
     member::{Member, beat_until, joined, reading, settle, tasks},
 };
 
-/// No task is ever given to the second before the first has said that it let go.
+/// A task is assigned to the second member only after the first has acknowledged its revocation.
 pub fn a_second_member_takes_half_after_the_first_gave_it_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 4)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
-    // The first learns what it keeps, but does not acknowledge.
+    // The first member receives its reduced assignment but does not acknowledge it.
     let start = Instant::now();
     while first.owned.active.len() == 4 && start.elapsed() < LIMIT {
         first.beat_silently()?;
@@ -38,7 +38,7 @@ pub fn a_second_member_takes_half_after_the_first_gave_it_back(cluster: &dyn Clu
     Ok(())
 }
 
-/// A clean end: the others have the tasks at their next heartbeats.
+/// After a member leaves, the others receive its tasks with their next heartbeats.
 pub fn a_member_that_leaves_gives_its_tasks_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = reading(&[names.topic("t")]);
@@ -56,7 +56,7 @@ pub fn a_member_that_leaves_gives_its_tasks_back(cluster: &dyn Cluster, names: &
     Ok(())
 }
 
-/// Silence for longer than the session time-out: the tasks go to the others, the member is a stranger when it wakes.
+/// After the session timeout the tasks are reassigned, and the coordinator no longer knows the member.
 pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
@@ -74,7 +74,7 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
         );
         std::thread::sleep(Duration::from_millis(50));
     }
-    // The clocks of both sides may differ by a little.
+    // Allow for a small difference between the client and broker clocks.
     assert!(
         last_beat.elapsed() + Duration::from_millis(200) > names.session_timeout(),
         "not before the time-out"
@@ -89,13 +89,13 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
     Ok(())
 }
 
-/// An epoch that does not fit is refused; the same member may begin anew and finds its tasks.
+/// A wrong epoch is fenced. The same member can rejoin and receives its tasks again.
 pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "m", &topology, 2)?;
     let epoch = member.identity.member_epoch;
-    // The epoch before is accepted with the lists only, as a sign that an answer was missed.
+    // The previous epoch is accepted only with the owned tasks, as evidence of a lost response.
     for wrong in [epoch + 1, epoch + 100, epoch - 1].into_iter().filter(|e| *e > 0) {
         member.identity.member_epoch = wrong;
         let outcome = member.beat();
@@ -115,7 +115,7 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
     Ok(())
 }
 
-/// Who does not give back in time is put out of the group, however often it beats.
+/// A member that does not revoke its tasks in time is removed, even if it keeps sending heartbeats.
 pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
@@ -145,8 +145,8 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
     Ok(())
 }
 
-/// A heartbeat of an earlier incarnation arrives late and takes the answer. The member learns of it from no heartbeat, plain or
-/// complete, but from the description of the group, and by joining again.
+/// A delayed heartbeat of an earlier incarnation consumes the new assignment. No later heartbeat, even a full one,
+/// repeats it: the member can learn it only by describing the group or by rejoining.
 pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -161,7 +161,7 @@ pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
     };
     assert_eq!(believed(&mut member)?, (epoch, tasks(0..4)));
 
-    // To be given back.
+    // Tasks to revoke.
     let mut other = Member::new(cluster, names, "b", &topology)?;
     assert_eq!(other.described()?, None, "not a member yet");
     other.join()?;
@@ -174,7 +174,7 @@ pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
     assert_eq!(member.owned.active, late.owned.active, "a join is told everything");
     settle(&mut [&mut member, &mut other], &[2, 2])?;
 
-    // To be taken.
+    // Tasks to acquire.
     other.leave()?;
     late = late_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
     let answer = member.beat_with(Some(member.owned.clone()))?;
@@ -188,7 +188,7 @@ pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
     Ok(())
 }
 
-/// Heartbeats of `member` over another connection until they are answered with so many tasks.
+/// Sends heartbeats for `member` over another connection until a response assigns the given number of tasks.
 fn late_beats(
     cluster: &dyn Cluster,
     names: &TestNames,

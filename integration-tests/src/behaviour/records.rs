@@ -1,4 +1,4 @@
-//! Records in, records out: order, offsets, contents, ends, positions.
+//! Producing and consuming: order, offsets, contents, end offsets and positions.
 use std::{
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -19,7 +19,7 @@ use super::{
 
 const READ: Isolation = Isolation::ReadUncommitted;
 
-/// Each partition counts for itself, from 0, without gaps.
+/// The offsets of each partition start at 0 and have no gaps.
 pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let (first, second) = (names.partition("t", 0), names.partition("t", 1));
@@ -45,7 +45,7 @@ pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: 
     Ok(())
 }
 
-/// The first record that is not older than a time, in the order of offsets; nothing where all are older.
+/// The lookup returns the first offset whose timestamp is at least the target, or nothing if all records are older.
 pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -73,7 +73,7 @@ pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) 
     Ok(())
 }
 
-/// Null and empty are different things, for keys, values and header values; headers keep order and repetition.
+/// Null and empty keys, values and header values stay distinct. Headers keep their order and duplicates.
 pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let mut producer = producer(cluster)?;
@@ -122,7 +122,7 @@ pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, 
     Ok(())
 }
 
-/// No timestamp given: the time of sending.
+/// A record without a timestamp gets the send time.
 pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let now = || {
@@ -155,7 +155,7 @@ pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster
     Ok(())
 }
 
-/// The end of an empty partition is told too; after more records it is told again.
+/// The end is reported for an empty partition, and again after new records.
 pub fn the_end_is_reported_again_after_more_records(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -170,7 +170,7 @@ pub fn the_end_is_reported_again_after_more_records(cluster: &dyn Cluster, names
     Ok(())
 }
 
-/// Reads until an end at or behind `end`.
+/// Reads until the consumer reports an end offset of at least `end`.
 fn drain_to(
     consumer: &mut dyn Consumer,
     partition: &TopicPartition,
@@ -186,8 +186,8 @@ fn drain_to(
     }
 }
 
-/// Whoever is told of an end sleeps until he is woken: what piled up while he was busy must not be cut at each end there was
-/// meanwhile, or he never catches up.
+/// A caller sleeps after an end of partition until it is woken. If a backlog were split at every former end offset, the
+/// caller would never catch up.
 pub fn what_piled_up_is_not_cut_at_former_ends(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     const PIECES: usize = 20;
     create(cluster, &[(names.topic("t"), 2)])?;
@@ -197,11 +197,11 @@ pub fn what_piled_up_is_not_cut_at_former_ends(cluster: &dyn Cluster, names: &Te
     consumer.assign(&other, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     let mut producer = producer(cluster)?;
-    // On a machine that is short of time most may come later than they are looked for, but not each time.
+    // On a loaded machine, records may arrive after the poll in some rounds, but not in all.
     let mut fewest = PIECES;
     for round in 1..=5 {
         for _ in 0..PIECES {
-            // The answer that brings the other's record says that this partition has no more.
+            // The fetch response with the other partition's record also reports the end of this one.
             for to in [&partition, &other] {
                 send(&mut *producer, to, "k", "v")?;
                 flush(&mut *producer)?;
@@ -223,7 +223,7 @@ pub fn what_piled_up_is_not_cut_at_former_ends(cluster: &dyn Cluster, names: &Te
         let (rest, at) = drain_to(&mut *consumer, &partition, end)?;
         assert_eq!((read, rest.len(), at), (PIECES, 0, end));
         fewest = fewest.min(batches);
-        // What a client had asked for before comes alone.
+        // Responses to earlier fetch requests arrive as separate batches.
         if fewest <= 3 {
             return Ok(());
         }
@@ -231,7 +231,7 @@ pub fn what_piled_up_is_not_cut_at_former_ends(cluster: &dyn Cluster, names: &Te
     Err(format!("{PIECES} records that had piled up came in {fewest} batches").into())
 }
 
-/// A position is moved back and forth; what was fetched ahead is forgotten.
+/// Seeking in either direction discards prefetched records.
 pub fn seek_reads_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -249,7 +249,7 @@ pub fn seek_reads_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     Ok(())
 }
 
-/// The first error of fetching from an offset.
+/// Returns the first error of a fetch from `offset`.
 fn refused(cluster: &dyn Cluster, partition: &TopicPartition, offset: i64) -> millstream::cluster::Result<ErrorClass> {
     let mut consumer = consumer(cluster, READ)?;
     consumer.assign(partition, StartOffset::At(offset))?;
@@ -270,7 +270,7 @@ fn refused(cluster: &dyn Cluster, partition: &TopicPartition, offset: i64) -> mi
     })
 }
 
-/// No silent reset: what to do is the caller's decision.
+/// The consumer does not reset the offset automatically; the caller decides.
 pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -279,7 +279,7 @@ pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: 
     Ok(())
 }
 
-/// Deleting records moves the start; offsets below it do not exist any more.
+/// Deleting records advances the log start offset, and lower offsets are out of range.
 pub fn deleted_records_are_gone(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -312,7 +312,7 @@ pub fn a_missing_topic_is_named(cluster: &dyn Cluster, names: &TestNames) -> Out
     Ok(())
 }
 
-/// The highest offset of every partition written, once.
+/// The highest acknowledged offset of each written partition is reported once.
 pub fn acknowledged_offsets_are_reported_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 3)])?;
     let mut producer = producer(cluster)?;
@@ -331,7 +331,7 @@ pub fn acknowledged_offsets_are_reported_once(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// Somebody who sleeps until he is woken gets the record.
+/// A new record wakes a waiting consumer.
 pub fn a_waiting_consumer_is_woken(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -339,7 +339,7 @@ pub fn a_waiting_consumer_is_woken(cluster: &dyn Cluster, names: &TestNames) -> 
     let mut consumer = consumer_waking(cluster, READ, Arc::clone(&wakes))?;
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
-    // What came late from the start has come by then.
+    // Wait for delayed wake-ups from start-up.
     std::thread::sleep(Duration::from_millis(100));
     while !matches!(consumer.fetch(&partition, 10)?, Fetched::Nothing) {}
     let before = wakes.count();

@@ -1,4 +1,4 @@
-//! Transactions as readers and rival producers see them.
+//! Transaction visibility and producer fencing.
 use std::time::Duration;
 
 use millstream::cluster::{Cluster, ErrorClass, GroupIdentity, Isolation, Producer, Result, StartOffset};
@@ -27,7 +27,7 @@ fn abort(producer: &mut dyn Producer) -> Result<()> {
     finish("abort", || producer.poll_abort())
 }
 
-/// The marker takes an offset: the end is one behind the last record, and it is reported.
+/// The commit marker takes an offset, which the reported end offset includes.
 pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -49,7 +49,7 @@ pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
     Ok(())
 }
 
-/// Only what was committed is read; who reads uncommitted gets everything, markers never.
+/// Aborted records are visible only with `read_uncommitted`. Markers are never visible.
 pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -79,7 +79,7 @@ pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -
     Ok(())
 }
 
-/// Nothing behind the first record of an open transaction is read, whoever wrote it, until the transaction ends.
+/// Records after the first record of an open transaction stay invisible until it ends, regardless of their producer.
 pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -108,7 +108,7 @@ pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// The second producer with the id ends what the first had open; the first can never commit again.
+/// A second producer with the same transactional ID aborts the open transaction and permanently fences the first.
 pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -137,7 +137,7 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
     Ok(())
 }
 
-/// A producer that went silent holds readers back no longer than its time-out (and the coordinator's check interval).
+/// An abandoned transaction blocks consumers for at most its timeout plus the coordinator's check interval.
 pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -166,7 +166,7 @@ pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNam
     Ok(())
 }
 
-/// Nothing sent: commit and abort succeed and leave no trace.
+/// Committing or aborting an empty transaction succeeds and writes nothing.
 pub fn an_empty_transaction_commits(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
@@ -178,7 +178,7 @@ pub fn an_empty_transaction_commits(cluster: &dyn Cluster, names: &TestNames) ->
     Ok(())
 }
 
-/// Two transactions whose records alternate, one kept and one not, then the other way round.
+/// Of two interleaved transactions, one commits and one aborts. Then the roles are swapped.
 pub fn interleaved_transactions_are_told_apart(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);

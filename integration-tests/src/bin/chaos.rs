@@ -1,4 +1,4 @@
-//! Real faults against three real brokers, row by row. `cargo xtask chaos` builds and runs this.
+//! Runs the chaos scenarios against three Kafka brokers. Built and run by `cargo xtask chaos`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 use std::fmt::Write as _;
@@ -51,14 +51,14 @@ struct Arguments {
     teeth: bool,
 }
 
-/// A mistake, the row that must notice it, and which injections of the row: from which variant on, and how many.
+/// An injected bug, the scenario that must detect it, and the first variant and number of faults to run.
 #[cfg(feature = "mutants")]
 struct Tooth {
     mutant: &'static str,
     row: &'static str,
     first: u64,
     count: u64,
-    /// The recovery bound: a row that has to fail need not be given long.
+    /// The recovery bound, which can be short because the scenario is expected to fail.
     within: Duration,
 }
 
@@ -73,18 +73,17 @@ const fn tooth(mutant: &'static str, row: &'static str, first: u64, count: u64) 
     }
 }
 
-/// By rows, so that each set of injections is seen to be harmless once without any mistake.
+/// Ordered by scenario, so that each set of faults runs only once without a bug as a control.
 #[cfg(feature = "mutants")]
 const TEETH: [Tooth; 15] = [
     tooth("OffsetTooHigh", "R01", 0, 3),
     tooth("OffsetTooLow", "R01", 0, 3),
-    // Dies after the offsets are sent, and after the answer.
+    // The process dies after sending the offsets, and after the response.
     tooth("StateBeforeTransaction", "R02", 4, 2),
     tooth("MarkTooHigh", "R02", 4, 2),
     tooth("NoCommitOnRevoke", "R03", 0, 1),
     tooth("NoLastCommit", "R05", 0, 1),
-    // The second process takes the transactional id.
-    // It comes back all the same, but only when the patience with a commit is over.
+    // The second process takes over the transactional ID. The first still recovers, but only after the commit timeout.
     Tooth {
         within: Duration::from_secs(8),
         ..tooth("FencedIsRetried", "R10", 1, 1)
@@ -94,7 +93,7 @@ const TEETH: [Tooth; 15] = [
     tooth("StateBeforeCommit", "R33", 0, 2),
     tooth("NoSeekBack", "R33", 0, 2),
     tooth("RestoredTooHigh", "R34", 0, 1),
-    // What was aborted last is not written again before it is read.
+    // The last aborted records are not overwritten before they are restored.
     tooth("RestoreUncommitted", "R35", 1, 1),
     tooth("LaterWritesCommitted", "R45", 0, 2),
     tooth("HeldOutputForgotten", "R45", 0, 2),
@@ -186,7 +185,7 @@ fn minutes(time: Duration) -> f64 {
     time.as_secs_f64() / 60.0
 }
 
-/// What a reader of the table wants to know, and what makes the run again.
+/// Collects the details needed to interpret and reproduce the run.
 fn facts(arguments: &Arguments, outcomes: &[Outcome], begin: Instant) -> RunFacts {
     let mut command = "cargo xtask chaos".to_owned();
     match arguments.count {
@@ -219,7 +218,7 @@ fn facts(arguments: &Arguments, outcomes: &[Outcome], begin: Instant) -> RunFact
     }
 }
 
-/// Each mistake must turn its row red; without one the same injections must do no harm.
+/// Checks that each injected bug fails its scenario, and that the same faults pass without it.
 #[cfg(feature = "mutants")]
 fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
     let begin = Instant::now();
@@ -270,7 +269,7 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
     Ok(all)
 }
 
-/// Row by row; what is left of the time is shared anew before each.
+/// Runs the scenarios in order, redistributing the remaining time before each.
 fn run_all(
     world: &mut World,
     rows: &[Row],
@@ -282,7 +281,7 @@ fn run_all(
     let mut outcomes: Vec<Outcome> = Vec::new();
     let (mut took, mut estimated) = (Duration::ZERO, Duration::ZERO);
     for (index, row) in rows.iter().enumerate() {
-        // How much slower it goes than the estimates say.
+        // The ratio of actual to estimated duration.
         let pace = if estimated.is_zero() {
             1.0
         } else {

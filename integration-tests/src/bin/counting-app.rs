@@ -1,8 +1,9 @@
-//! The application of the fault scenarios: counts records per key. Tells what it does in JSON lines on standard output.
+//! The application under test in the fault scenarios. It counts records per key and reports events as JSON lines on
+//! standard output.
 //!
-//! With `--sequenced` each value is the number of its record within its key, counted from 0, and the records go through a
-//! repartition topic first: a record that is lost, repeated or out of order spoils the count of its key for good. A value
-//! `!error`, `!panic` or `!hang` makes user code do that.
+//! With `--sequenced`, each value is the zero-based sequence number of the record within its key, and records pass
+//! through a repartition topic. A lost, duplicated or reordered record then permanently invalidates the count of its
+//! key. The values `!error`, `!panic` and `!hang` make user code fail in that way.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,40 +40,40 @@ struct Args {
     client_id: Option<String>,
     #[arg(long, default_value_t = 10_000)]
     transaction_timeout_ms: u64,
-    /// 0: the guarantee's own.
+    /// The commit interval. 0 uses the default of the processing guarantee.
     #[arg(long, default_value_t = 0)]
     commit_interval_ms: u64,
-    /// Go on without records that cannot be read or processed.
+    /// Skip records that cannot be deserialized or processed.
     #[arg(long)]
     skip_failed: bool,
-    /// What made user code hang or panic is an error in this version.
+    /// Return an error for values that would otherwise make user code hang or panic.
     #[arg(long)]
     patched: bool,
-    /// What user code takes for a record.
+    /// The processing time per record.
     #[arg(long, default_value_t = 0)]
     slow_ms: u64,
-    /// How often processed records of the repartition topic are deleted; 0: the default.
+    /// The interval at which repartition topics are purged. 0 uses the default.
     #[arg(long, default_value_t = 0)]
     purge_interval_ms: u64,
-    /// How often topics are looked at; 0: the default.
+    /// The metadata refresh interval. 0 uses the default.
     #[arg(long, default_value_t = 0)]
     metadata_max_age_ms: u64,
-    /// Where failed records go.
+    /// The dead letter topic.
     #[arg(long)]
     dead_letters: Option<String>,
-    /// Go on without records whose timestamp is negative.
+    /// Skip records with a negative timestamp.
     #[arg(long)]
     skip_timestamps: bool,
     /// Join a classic group instead of a streams group.
     #[arg(long)]
     classic_group: bool,
-    /// Records go through librdkafka.
+    /// Produce and consume with librdkafka.
     #[arg(long)]
     librdkafka: bool,
-    /// With members of a Kafka Streams application in it.
+    /// Allow Kafka Streams members in the group.
     #[arg(long)]
     join_kafka_streams: bool,
-    /// 0: the default.
+    /// The session timeout. 0 uses the default.
     #[arg(long, default_value_t = 0)]
     session_timeout_ms: u64,
     #[arg(long)]
@@ -84,7 +85,7 @@ struct Args {
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// The count so far, or a negative number for ever once a record came out of order.
+/// Returns the next count. After an out-of-order record the count stays negative.
 fn in_sequence(value: &str, count: i64) -> i64 {
     if value.parse() == Ok(count) {
         count + 1
@@ -162,7 +163,7 @@ fn handlers(args: &Args) -> Handlers {
     handlers
 }
 
-/// From the environment, so that one start of an instance may differ from the others.
+/// Read from the environment, so that it can differ for a single start of an instance.
 fn restore_batch() -> usize {
     let set = std::env::var("COUNTING_RESTORE_BATCH");
     set.ok().and_then(|n| n.parse().ok()).unwrap_or(1_000)
@@ -173,7 +174,7 @@ async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams
     Ok(builder.start(topology(args)?).await?)
 }
 
-/// On a cluster whose clients make a mistake, if the environment names one.
+/// Starts the application, with the injected client bug that the environment names, if any.
 #[cfg(feature = "mutants")]
 async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams, Failure> {
     if std::env::var_os("MILLSTREAM_MUTANT").is_none() {

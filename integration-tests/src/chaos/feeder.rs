@@ -1,4 +1,4 @@
-//! Records without end: each key counts its own from 0, and no acknowledged record is ever given up.
+//! Produces a continuous input with per-key sequence numbers, and never abandons a record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,15 +12,15 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
 use super::Attempt;
 
-/// Keys of every scene.
+/// The number of keys in every scene.
 pub(super) const KEYS: usize = 48;
-/// Records of one turn, each for another key.
+/// Records per round, each with a different key.
 const PER_TURN: usize = 16;
 const BETWEEN_TURNS: Duration = Duration::from_millis(40);
-/// Longer than any fault: the feeder waits rather than give a record up, which would leave a hole in its key.
+/// Longer than any fault, because an expired record would leave a gap in its key's sequence.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
-/// Of a transactional feeder, every so many turns are aborted.
+/// A transactional feeder aborts one round in this many.
 const ABORT_EVERY: u64 = 3;
 
 /// Name of a key.
@@ -28,7 +28,7 @@ pub(super) fn key(index: usize) -> String {
     format!("k{index:02}")
 }
 
-/// Number of a key; `None` if it is not one of the feeder's.
+/// Returns the index of a key, or `None` if the feeder did not write it.
 pub(super) fn key_index(name: &str) -> Option<usize> {
     name.strip_prefix('k')?.parse().ok().filter(|i| *i < KEYS)
 }
@@ -69,7 +69,7 @@ pub(super) struct Feeder {
 }
 
 impl Feeder {
-    /// Starts; with a transactional id, in transactions, of which every third is aborted.
+    /// Starts the feeder. With a transactional ID it writes in transactions and aborts every third.
     pub(super) fn start(bootstrap: &str, topic: &str, transactional_id: Option<&str>) -> Attempt<Self> {
         let counts = Arc::new(Counts::default());
         let stop = Arc::new(AtomicBool::new(false));
@@ -101,12 +101,12 @@ impl Feeder {
         })
     }
 
-    /// How many records of each key have been sent so far.
+    /// Returns the number of records sent so far for each key.
     pub(super) fn sent(&self) -> Vec<u64> {
         self.counts.sent.iter().map(|n| n.load(Ordering::Acquire)).collect()
     }
 
-    /// Stops when everything is acknowledged; gives how many of each key.
+    /// Stops once all records are acknowledged. Returns the number of records for each key.
     pub(super) fn finish(mut self) -> Attempt<Vec<u64>> {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
@@ -155,7 +155,7 @@ fn feed(
     Ok(())
 }
 
-/// What an aborted transaction carries would spoil every count if it were read.
+/// Aborted transactions carry values that would invalidate every count if they were read.
 fn in_transaction(
     producer: &BaseProducer<Deliveries>,
     topic: &str,

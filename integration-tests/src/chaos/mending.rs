@@ -1,9 +1,9 @@
-//! A broker that runs and does not serve: what an operator restarts, and the harness with him.
+//! Detects a running broker whose group coordinator has failed, so that the harness can restart it.
 //!
-//! After all brokers had been killed, Kafka 4.3.1 was seen to load a partition of `__consumer_offsets` twice at once and to
-//! give up ("Failed to load metadata from __consumer_offsets-1 ... Group r11-11 is not a streams group"). From then on it
-//! answers NOT_COORDINATOR for the groups of that partition and no other broker takes over. Restarted, the next leader
-//! reads the same log without a complaint.
+//! After all brokers were killed, Kafka 4.3.1 has been seen to load a partition of `__consumer_offsets` twice
+//! concurrently and fail ("Failed to load metadata from __consumer_offsets-1 ... Group r11-11 is not a streams group").
+//! It then returns NOT_COORDINATOR for the groups of that partition, and no other broker takes over. After a restart,
+//! the next leader loads the same log successfully.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
@@ -13,12 +13,12 @@ use super::Attempt;
 
 const GAVE_UP: &str = "Failed to load metadata from __consumer_offsets";
 
-/// How far the log of a broker has been read.
+/// The read position in a broker's log file.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LogPosition(u64);
 
 impl LogPosition {
-    /// Whether the broker has given up a group's partition since the last time.
+    /// Returns whether the broker has logged a failure to load a group partition since the last call.
     pub(super) fn gave_up(&mut self, log: &Path) -> Attempt<bool> {
         let mut file = BufReader::new(File::open(log)?);
         file.seek(SeekFrom::Start(self.0))?;
@@ -26,7 +26,7 @@ impl LogPosition {
         loop {
             line.clear();
             let read = file.read_until(b'\n', &mut line)?;
-            // What is still being written is read the next time.
+            // Leave an incomplete line for the next call.
             if line.last() != Some(&b'\n') {
                 return Ok(found);
             }

@@ -1,10 +1,10 @@
-//! Real faults against real Kafka: does what is promised hold while processes die, brokers go and packets disappear?
+//! Chaos tests, which check the processing guarantees on Kafka under process, broker and network faults.
 //!
-//! A [`World`] is three JVM brokers on loopback and a proxy in front of them. A [`Row`] of the table is one kind of fault; it
-//! is injected again and again into a [`Scene`]: application processes that count records through a repartition topic, a feeder
-//! that never stops, and a witness that reads committed results during the faults and checks each one. When the row ends,
-//! input, results, changelog, offsets and open transactions are compared with the reference fold (`verify`).
-//! A row that injected nothing or compared nothing fails.
+//! A [`World`] is three JVM brokers on loopback behind a proxy. A [`Row`] is a scenario that repeatedly injects one
+//! kind of fault into a [`Scene`]. A scene consists of application processes that count records through a repartition
+//! topic, a feeder that writes continuously, and a checker that validates committed results during the faults. At the
+//! end, `verify` compares input, results, changelog, offsets and open transactions with the reference fold. A scenario
+//! that injected nothing or compared nothing fails.
 
 mod feeder;
 mod mending;
@@ -22,58 +22,58 @@ pub use report::{Outcome, RunFacts, document, table, write_between};
 pub use scene::{Scene, SceneOptions};
 pub use world::World;
 
-/// How long a row may take to come back to lag zero after a fault has been cleared.
+/// The time allowed for lag to return to zero after a fault has been cleared.
 ///
-/// What may follow one another, in the harness's settings: the brokers' own session of 9 s until the controller moves leaders, 6 s
-/// until a transaction without a client is rolled back (the session of 3 s runs at the same time), 5 s to assign tasks anew, 5 s
-/// to restore and to take up work. That is 25 s with a core for everybody; brokers, applications and checkers share two, and
-/// what fills them (three JVMs that start, logs that are recovered) comes exactly then, so it is given twice over and 10 s.
+/// With the harness's settings, these delays can add up: 9 s for the broker session to expire and leaders to move, 6 s
+/// for an abandoned transaction to be aborted (concurrent with the 3 s member session), 5 s to reassign tasks, and 5 s
+/// to restore and resume. That is 25 s on an idle machine. Brokers, applications and checkers share two cores, and JVM
+/// start-up and log recovery load them at exactly that time, so the bound is twice that plus 10 s.
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
-/// Why a row could not go on: the fault was not injected, or the harness itself failed.
+/// The result of a harness operation. An error means that the fault was not injected or that the harness failed.
 pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// One kind of fault.
+/// A chaos scenario, which injects one kind of fault.
 #[derive(Clone, Copy)]
 pub struct Row {
-    /// Its number in the table.
+    /// The scenario ID, such as `R01`.
     pub id: &'static str,
-    /// What is done.
+    /// A description of the fault.
     pub fault: &'static str,
-    /// Injections of a full run.
+    /// The number of injections in a full run.
     pub full_count: u64,
-    /// What one injection takes with its recovery, roughly: the basis of the estimate.
+    /// The estimated duration of one injection and its recovery.
     pub seconds_each: f64,
-    /// What the row needs before its first injection and after its last.
+    /// The estimated duration of setup and teardown.
     pub seconds_around: f64,
     run: fn(&mut Scenario<'_>) -> Attempt,
 }
 
-/// A row on its way: where it runs, how often, and what has come of it.
+/// The state of a running scenario.
 pub struct Scenario<'w> {
     /// Brokers and proxy.
     pub world: &'w mut World,
-    /// Injections to do.
+    /// The number of faults to inject.
     pub count: u64,
-    /// Number of the first one: a row goes through the variants of its fault in turns.
+    /// The index of the first injection. A scenario cycles through the variants of its fault.
     pub first: u64,
-    /// What has been seen so far.
+    /// The results so far.
     pub outcome: Outcome,
 }
 
 impl Row {
-    /// All rows, in the order in which they run.
+    /// Returns all scenarios in execution order.
     pub fn all() -> Vec<Self> {
         rows::all()
     }
 
-    /// Runs the row; what goes wrong is in the outcome. A part of the counts begins somewhere in the list of variants.
+    /// Runs the scenario and records failures in the outcome. A partial run starts at an arbitrary variant.
     pub fn run(&self, world: &mut World, count: u64) -> Outcome {
         let first = world.random(self.full_count);
         self.run_from(world, first, count)
     }
 
-    /// As [`run`](Self::run), from the variant of that number on.
+    /// Like [`run`](Self::run), starting at variant `first`.
     pub fn run_from(&self, world: &mut World, first: u64, count: u64) -> Outcome {
         let started = std::time::Instant::now();
         let mut scenario = Scenario {
@@ -91,19 +91,19 @@ impl Row {
         outcome
     }
 
-    /// Injections of this row when only a part of the full run is wanted: at least one.
+    /// Returns the number of injections for a fraction of the full run, at least one.
     pub fn count_at(&self, share: f64) -> u64 {
         let scaled = (self.full_count as f64 * share).round();
         (scaled as u64).clamp(1, self.full_count)
     }
 
-    /// What so many injections take.
+    /// Estimates the duration of `count` injections.
     pub fn estimate(&self, count: u64) -> Duration {
         Duration::from_secs_f64(self.seconds_around + self.seconds_each * count as f64)
     }
 }
 
-/// The share of the full counts that fits into the time; every row keeps at least one injection.
+/// Returns the fraction of a full run that fits into `time`. Every scenario keeps at least one injection.
 pub fn share_that_fits(rows: &[Row], time: Duration) -> f64 {
     let total = |share: f64| -> f64 { rows.iter().map(|r| r.estimate(r.count_at(share)).as_secs_f64()).sum() };
     let (mut low, mut high) = (0.0, 1.0);

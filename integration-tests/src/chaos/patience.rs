@@ -1,4 +1,4 @@
-//! What comes by itself is asked for until it is there.
+//! Polling with a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use super::Attempt;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks until there is an answer, once at least; `None` when there was none within the limit.
+/// Polls at least once, until there is a result. Returns `None` on timeout.
 pub(super) fn within<T>(limit: Duration, mut ask: impl FnMut() -> Attempt<Option<T>>) -> Attempt<Option<T>> {
     let deadline = Instant::now() + limit;
     loop {
@@ -18,7 +18,7 @@ pub(super) fn within<T>(limit: Duration, mut ask: impl FnMut() -> Attempt<Option
     }
 }
 
-/// Asks until it is so; false when it was not within the limit.
+/// Polls until the condition holds. Returns `false` on timeout.
 pub(super) fn becomes(limit: Duration, mut ask: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
     Ok(within(limit, || Ok(ask()?.then_some(())))?.is_some())
 }

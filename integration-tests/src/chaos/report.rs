@@ -1,4 +1,4 @@
-//! What a row came to, the table of a run, and where it is written.
+//! Scenario outcomes and the Markdown report of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,32 +9,32 @@ use serde::Serialize;
 
 use super::{Attempt, Row};
 
-/// What was seen while a row ran.
+/// The results of one scenario.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
-    /// Number of the row.
+    /// The scenario ID.
     pub id: &'static str,
-    /// What was done.
+    /// A description of the fault.
     pub fault: &'static str,
-    /// How often it was done.
+    /// The number of faults injected.
     pub injected: u64,
-    /// How often a full run does it.
+    /// The number of injections in a full run.
     pub full_count: u64,
     /// Elements compared with the reference fold.
     pub compared: u64,
-    /// Sentences; empty if all is well.
+    /// Descriptions of the violations. Empty if the scenario passed.
     pub violations: Vec<String>,
-    /// From the fault cleared to everything acknowledged before being in the committed output, in milliseconds.
+    /// Milliseconds from clearing each fault until all previously acknowledged input had committed output.
     pub recovery_ms: Vec<u64>,
-    /// Things that must happen sometimes, with how often they did. Zero is a violation.
+    /// Counts of events that must occur at least once. Zero is a violation.
     pub sometimes: BTreeMap<&'static str, u64>,
-    /// Variants of the fault, with how often each was injected.
+    /// The number of injections of each fault variant.
     pub variants: BTreeMap<&'static str, u64>,
-    /// The most memory an instance had resident that was there at the end.
+    /// The peak resident set size among the instances running at the end.
     pub peak_memory_bytes: u64,
-    /// Other figures worth reading.
+    /// Additional measurements.
     pub notes: Vec<String>,
-    /// How long the row took, in milliseconds.
+    /// The duration of the scenario, in milliseconds.
     pub took_ms: u64,
 }
 
@@ -60,12 +60,12 @@ impl Outcome {
         self.violations.push(sentence.into());
     }
 
-    /// Must be more than zero at the end.
+    /// Counts an event that must occur at least once in the scenario.
     pub(super) fn sometimes(&mut self, what: &'static str, happened: bool) {
         *self.sometimes.entry(what).or_default() += u64::from(happened);
     }
 
-    /// Which of the row's faults it was this time.
+    /// Counts an injection of this fault variant.
     pub(super) fn variant(&mut self, what: &'static str) {
         *self.variants.entry(what).or_default() += 1;
     }
@@ -99,13 +99,13 @@ impl Outcome {
         self.recovery_ms.sort_unstable();
     }
 
-    /// The middle and the largest recovery time, in milliseconds.
+    /// Returns the median and maximum recovery time, in milliseconds.
     pub fn recovery(&self) -> Option<(u64, u64)> {
         let middle = self.recovery_ms.get(self.recovery_ms.len() / 2)?;
         Some((*middle, *self.recovery_ms.last()?))
     }
 
-    /// Events, variants, figures and memory, for the last column of the table.
+    /// Formats events, variants, measurements and memory for the last column of the table.
     fn seen(&self) -> String {
         let counted = self.sometimes.iter().chain(&self.variants);
         let mut seen: Vec<String> = counted.map(|(what, n)| format!("{what}: {n}")).collect();
@@ -116,7 +116,7 @@ impl Outcome {
         seen.join("; ")
     }
 
-    /// One line for whoever watches.
+    /// Formats a one-line summary for progress output.
     pub fn line(&self) -> String {
         let recovery = self.recovery().map_or(String::new(), |(p50, max)| {
             format!(", recovery p50 {p50} ms, max {max} ms")
@@ -158,16 +158,16 @@ pub fn table(outcomes: &[Outcome]) -> String {
     text
 }
 
-/// What a reader of the table must know about the run.
+/// The details needed to interpret and reproduce a run.
 #[derive(Clone, Debug)]
 pub struct RunFacts {
-    /// As it was typed.
+    /// The command line.
     pub command: String,
-    /// How long it took.
+    /// The duration of the run.
     pub took: Duration,
-    /// Of the full counts.
+    /// The fault counts as a percentage of a full run.
     pub percent: f64,
-    /// Commit, brokers, client, machine: one sentence.
+    /// A sentence that names the commit, brokers, client and machine.
     pub setting: String,
 }
 
@@ -196,10 +196,10 @@ pub fn document(facts: &RunFacts, outcomes: &[Outcome]) -> String {
 const BEGIN: &str = "<!-- chaos:begin -->";
 const END: &str = "<!-- chaos:end -->";
 
-/// Puts the text between the marks of a file.
+/// Replaces the text between the markers of a file.
 ///
 /// # Errors
-/// When the file cannot be read or written, or has no marks.
+/// When the file cannot be read or written, or has no markers.
 pub fn write_between(file: &Path, text: &str) -> Attempt {
     let old = std::fs::read_to_string(file).map_err(|error| format!("reading {}: {error}", file.display()))?;
     let new = between(&old, text).ok_or_else(|| format!("{} has no marks {BEGIN} and {END}", file.display()))?;

@@ -1,4 +1,4 @@
-//! One application under faults: its processes, the feeder, the witness, and the waiting for recovery.
+//! An application under faults, with its processes, feeder, output checker and recovery checks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,22 +15,22 @@ use crate::history::{About, Event, History, Recorder, check};
 use crate::kafka::Access;
 
 pub(super) const PARTITIONS: i32 = 3;
-/// In the directory of the scene; `simulate --history FILE` checks it again.
+/// The history file in the scene's directory. `simulate --history FILE` checks it again.
 const HISTORY: &str = "history.jsonl";
 const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Between two looks at the logs of brokers while results are waited for.
+/// The interval at which broker logs are checked while waiting for results.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(10);
-/// A broker that gives up again and again is not mended by restarts.
+/// Further restarts would not fix a broker whose coordinator keeps failing.
 const MENDED_AT_MOST: u32 = 3;
 const MENDED: &str = "a broker that had given up a group it coordinates was restarted";
 const BETWEEN_PROGRESS: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
 
-/// How a scene is set up.
+/// The configuration of a scene.
 #[derive(Clone, Debug)]
 pub struct SceneOptions {
-    /// Instances at the beginning.
+    /// The initial number of instances.
     pub instances: usize,
     /// The input comes in transactions, of which some are aborted.
     pub transactional_input: bool,
@@ -57,7 +57,7 @@ pub struct Scene {
     pub(super) id: String,
     options: SceneOptions,
     environment: Vec<(String, String)>,
-    /// In front of those of the options, which rows change.
+    /// Arguments that precede those of the options, which scenarios can change.
     arguments: Vec<String>,
     access: Access,
     app: PathBuf,
@@ -69,13 +69,13 @@ pub struct Scene {
 }
 
 impl Scenario<'_> {
-    /// Topics, feeder, witness and running instances.
+    /// Creates the topics and starts the feeder, the output checker and the instances.
     pub(super) fn scene(&mut self, options: SceneOptions) -> Attempt<Scene> {
         self.mend_brokers()?;
         let id = self.world.next_scene(self.outcome.id);
         let root = self.world.dir().join(&id);
         std::fs::create_dir_all(&root)?;
-        // Records from a far future, too.
+        // Accept timestamps far in the future.
         let any_time = [("message.timestamp.after.max.ms", "9223372036854775807")];
         let observer = &self.world.observer;
         observer.create_topic_with(&format!("{id}-in"), PARTITIONS, &any_time)?;
@@ -106,8 +106,8 @@ impl Scenario<'_> {
         Ok(scene)
     }
 
-    /// Injects a fault as often as the row wants, each time waiting until the application has come back from it.
-    /// `inject` returns when the fault is cleared. Its number tells it which variant is next.
+    /// Injects the scenario's number of faults, waiting for recovery after each. `inject` receives the injection index,
+    /// which selects the variant, and returns once the fault is cleared.
     #[expect(clippy::print_stdout, reason = "a row may take long, and somebody is waiting")]
     pub(super) fn rounds(
         &mut self,
@@ -136,7 +136,7 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    /// Waits for lag zero and for every instance; false after a violation.
+    /// Waits until lag is zero and every instance is running. Returns `false` after a violation.
     pub(super) fn recovers(&mut self, scene: &mut Scene) -> Attempt<bool> {
         let wanted = scene.sent();
         if let Some(after) = self.results(scene, &wanted)? {
@@ -159,8 +159,8 @@ impl Scenario<'_> {
         Ok(self.outcome.violations.is_empty())
     }
 
-    /// Waits for results of each key and says how long it took; `None`: the bound was not enough. Where a broker has given up
-    /// and is restarted, the time begins then.
+    /// Waits for the results of each key and returns the elapsed time, or `None` if the recovery bound was exceeded.
+    /// Restarting a broker with a failed coordinator resets the clock.
     fn results(&mut self, scene: &Scene, wanted: &[u64]) -> Attempt<Option<Duration>> {
         let bound = self.world.recovery_bound;
         let (mut since, mut mended) = (Instant::now(), 0);
@@ -179,7 +179,7 @@ impl Scenario<'_> {
         }
     }
 
-    /// Restarts brokers that serve no more; the report says so.
+    /// Restarts brokers whose group coordinator has failed, and records that in the report.
     fn mend_brokers(&mut self) -> Attempt<bool> {
         let mended = self.world.mend_brokers()?;
         for _ in 0..mended {
@@ -188,9 +188,9 @@ impl Scenario<'_> {
         Ok(mended > 0)
     }
 
-    /// Lets everything come to rest and compares it with the reference fold.
+    /// Drains the input and compares the final state with the reference fold.
     pub(super) fn close(&mut self, mut scene: Scene) -> Attempt {
-        // Every key gets a record after the last fault: its row in the store is read once more.
+        // Give every key a record after the last fault, so that its row in the store is read once more.
         std::thread::sleep(Duration::from_millis(500));
         let sent = match scene.feeder.take() {
             Some(feeder) => feeder.finish()?,
@@ -214,7 +214,7 @@ impl Scenario<'_> {
         let compared = verify(&self.world.observer, &expectation, &mut self.outcome)?;
         self.outcome.compared += compared;
         scene.stop_all(&mut self.outcome)?;
-        // The second opinion: the checkers that also judge simulations, from the file alone.
+        // Cross-check the history file with the checkers that simulations use.
         let history = Arc::try_unwrap(scene.history).map_err(|_| "the history is still being written")?;
         history.finish()?;
         let report = check(&History::read(&scene.root.join(HISTORY))?);
@@ -223,7 +223,7 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    /// The usual row: a scene, its rounds, its end.
+    /// Runs the standard sequence: set up a scene, inject the faults, and verify.
     pub(super) fn usual(
         &mut self,
         options: SceneOptions,
@@ -236,12 +236,12 @@ impl Scenario<'_> {
 }
 
 impl Scene {
-    /// Beginning of the client ids of all instances.
+    /// Returns the client ID prefix of all instances.
     pub(super) fn clients(&self) -> String {
         format!("{}-i", self.id)
     }
 
-    /// Beginning of the client ids of one instance.
+    /// Returns the client ID prefix of one instance.
     pub(super) fn client(&self, index: usize) -> String {
         format!("{}{index}-", self.clients())
     }
@@ -254,7 +254,7 @@ impl Scene {
         self.root.join(format!("app-{index}.log"))
     }
 
-    /// Names of its topics: `in`, `out`, or the suffix of an internal one.
+    /// Returns a topic name. `role` is `in`, `out`, or the suffix of an internal topic.
     pub(super) fn topic(&self, world: &World, role: &str) -> Attempt<String> {
         if matches!(role, "in" | "out") {
             return Ok(format!("{}-{role}", self.id));
@@ -277,7 +277,7 @@ impl Scene {
         Ok(format!("{}-{process}-1", self.id))
     }
 
-    /// Starts an instance, on the state it left if it ran before.
+    /// Starts an instance on its previous state, if any.
     pub(super) fn start(&mut self, index: usize, environment: &[(&str, &str)]) -> Attempt {
         let process = self.launch(index, index, environment)?;
         if self.instances.len() <= index {
@@ -289,7 +289,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Starts an instance by way of another program, such as a tracer.
+    /// Starts an instance under a wrapper program, such as a tracer.
     pub(super) fn start_under(&mut self, index: usize, runner: &[String]) -> Attempt {
         let options = AppOptions {
             runner: runner.to_vec(),
@@ -298,7 +298,7 @@ impl Scene {
         self.start_as(index, &options)
     }
 
-    /// Starts an instance with more arguments than the others have.
+    /// Starts an instance with additional arguments.
     pub(super) fn start_with(&mut self, index: usize, arguments: &[&str]) -> Attempt {
         let mut options = self.app_options(index, index, &[]);
         options.arguments.extend(arguments.iter().map(|a| (*a).to_owned()));
@@ -313,7 +313,7 @@ impl Scene {
         Ok(())
     }
 
-    /// A process of the application that the scene does not look after, on the state of some instance.
+    /// Starts a process that the scene does not manage, on the state directory of instance `state`.
     pub(super) fn launch(&self, index: usize, state: usize, environment: &[(&str, &str)]) -> Attempt<AppProcess> {
         let options = self.app_options(index, state, environment);
         Ok(AppProcess::start(&self.app, &options, &self.log(index))?)
@@ -353,7 +353,7 @@ impl Scene {
         slot.ok_or_else(|| format!("instance {index} does not run").into())
     }
 
-    /// Takes an instance out of the scene: what becomes of it is the row's business.
+    /// Removes an instance from the scene and hands its process to the caller.
     pub(super) fn take(&mut self, index: usize) -> Attempt<AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::take);
         slot.ok_or_else(|| format!("instance {index} does not run").into())
@@ -363,14 +363,14 @@ impl Scene {
         Ok(self.take(index)?.kill()?)
     }
 
-    /// How often each instance has begun to rebalance.
+    /// Returns the number of rebalances that each instance has started.
     pub(super) fn rebalances(&self) -> Vec<usize> {
         let begins = |event: &AppEvent| matches!(event, AppEvent::State { state, .. } if state == "REBALANCING");
         let of_one = |p: &AppProcess| p.events().iter().filter(|event| begins(event)).count();
         self.instances.iter().map(|p| p.as_ref().map_or(0, of_one)).collect()
     }
 
-    /// Waits until an instance is RUNNING; gives when it was, in milliseconds since its start, and what it restored.
+    /// Waits until an instance is RUNNING. Returns the milliseconds since its start and the number of restored records.
     pub(super) fn wait_until_running(&mut self, index: usize) -> Attempt<(u64, u64)> {
         let running = self.process(index)?.wait_until_running(START_LIMIT);
         running.ok_or_else(|| format!("instance {index} does not run after {START_LIMIT:?}").into())
@@ -390,7 +390,7 @@ impl Scene {
         self.feeder.as_ref().map(Feeder::sent).unwrap_or_default()
     }
 
-    /// Waits until so many results of each key are committed: there is something to restore.
+    /// Waits until each key has this many committed results, so that there is state to restore.
     pub(super) fn wait_for_results(&self, of_each_key: u64) -> Attempt {
         let wanted = vec![of_each_key; self.sent().len()];
         if self.witness.wait_for(&wanted, Duration::from_secs(30)) {
@@ -399,7 +399,7 @@ impl Scene {
         Err(format!("no results: {}", self.witness.seen().missing(&wanted)).into())
     }
 
-    /// Instances that nobody has killed and that are gone; they are started again.
+    /// Restarts and returns the instances that exited without being killed.
     fn ended_by_themselves(&mut self) -> Vec<(usize, String)> {
         let mut ended = Vec::new();
         for (index, slot) in self.instances.iter_mut().enumerate() {

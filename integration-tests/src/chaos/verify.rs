@@ -1,4 +1,4 @@
-//! The last word on a scene: input, results, changelog, offsets and open transactions against the reference fold.
+//! Final checks of a scene: input, results, changelog, offsets and open transactions against the reference fold.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::fold::{PerKey, compare, running_counts};
 use crate::history::{Event, Record, Recorder};
 use crate::kafka::{ObservedRecord, Observer};
 
-/// What must be true at rest.
+/// The expected end state.
 pub(super) struct Expectation<'a> {
     pub(super) application_id: &'a str,
     /// Acknowledged records of each key.
     pub(super) sent: &'a [u64],
-    /// Committed results of each key that the witness saw during the run.
+    /// The number of committed results of each key that the output checker saw during the run.
     pub(super) seen: &'a [u64],
     pub(super) transaction_timeout: Duration,
     pub(super) history: &'a Recorder,
@@ -25,7 +25,7 @@ pub(super) struct Expectation<'a> {
 /// Commits come ten times a second; markers are written a little later.
 const AT_REST: Duration = Duration::from_secs(10);
 
-/// Gives how many results were compared; violations go to the outcome.
+/// Returns the number of results compared, and adds violations to the outcome.
 pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt<u64> {
     let id = expected.application_id;
     let input = observer.read_committed(&format!("{id}-in"))?;
@@ -59,7 +59,7 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
     Ok(compared)
 }
 
-/// As the histories of all applications name it.
+/// The input topic name that all histories use.
 const INPUT: &str = "in";
 
 fn found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> Attempt {
@@ -76,7 +76,7 @@ fn record_rest(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[
             topic: INPUT.to_owned(),
             partition,
             end: *end,
-            // Nothing in it is read before it is stable, and all of it has been read.
+            // The topic was read completely, and only stable records are readable.
             stable: *end,
             committed: committed.as_ref().map(|(offset, _)| *offset),
             left: None,
@@ -85,7 +85,7 @@ fn record_rest(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[
     Ok(())
 }
 
-/// Records that rows send to be refused are none of the feeder's.
+/// Excludes the invalid records that scenarios inject.
 fn is_good(record: &ObservedRecord) -> bool {
     key_index(record.key_text()).is_some() && record.value_text().parse::<u64>().is_ok()
 }
@@ -97,7 +97,7 @@ fn results(records: &[ObservedRecord]) -> PerKey {
             .value
             .as_deref()
             .and_then(|v| Some(i64::from_be_bytes(v.try_into().ok()?)));
-        // What is no number equals nothing.
+        // A value that is not a number matches no expected count.
         results
             .entry(record.key_text().to_owned())
             .or_default()
@@ -113,7 +113,7 @@ fn internal(observer: &Observer, id: &str, suffix: &str) -> Attempt<Vec<String>>
         .collect())
 }
 
-/// The changelog, compacted, is the fold's last value of each key.
+/// Checks that the last changelog value of each key equals the fold's.
 fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcome) -> Attempt {
     let topics = internal(observer, id, "-changelog")?;
     if topics.is_empty() {
@@ -144,7 +144,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
     Ok(())
 }
 
-/// At rest the committed offset is the end of the partition, also where that is a control record.
+/// Checks that each committed offset is the end offset, even if the partition ends with a control record.
 fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
     let id = expected.application_id;
     let mut topics = internal(observer, id, "-repartition")?;
@@ -171,7 +171,7 @@ fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcom
     Ok(())
 }
 
-/// Ends, committed offsets and open transactions of every topic: where records are stuck.
+/// Describes the end offsets, committed offsets and open transactions of every topic, to diagnose a stall.
 pub(super) fn whereabouts(observer: &Observer, id: &str) -> String {
     let all = observer.topics().unwrap_or_default().into_iter();
     let of_topic = |topic: String| {

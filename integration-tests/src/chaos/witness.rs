@@ -1,4 +1,4 @@
-//! A reader of committed results that checks each one while faults happen: what was ever seen must stay true.
+//! Checks each committed result while faults are injected. A result that was once visible must remain valid.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,15 +17,15 @@ use super::feeder::{KEYS, key, key_index};
 use crate::applications::OUTPUT;
 use crate::history::{Event, Record, Recorder};
 
-/// More are not kept: one mistake often spoils everything behind it.
+/// One bug often invalidates all later results, so further violations are dropped.
 const VIOLATIONS_KEPT: usize = 20;
 
-/// What has been seen.
+/// The results read so far.
 #[derive(Debug)]
 pub(super) struct Seen {
-    /// Results of each key: 1, 2, 3 ... so the last one is their number.
+    /// The last result of each key. Results are 1, 2, 3 ..., so this is also their count.
     pub(super) results: Vec<u64>,
-    /// Sentences.
+    /// Descriptions of the violations.
     pub(super) violations: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ impl Seen {
         self.results.iter().zip(wanted).all(|(seen, wanted)| seen >= wanted)
     }
 
-    /// The keys that lack most, for a message.
+    /// Describes the keys with the most missing results.
     pub(super) fn missing(&self, wanted: &[u64]) -> String {
         let lacking = self.results.iter().zip(wanted).enumerate();
         let lacking: Vec<String> = lacking
@@ -65,7 +65,7 @@ impl Seen {
     }
 }
 
-/// A running witness.
+/// A running output checker.
 pub(super) struct Witness {
     seen: Arc<Mutex<Seen>>,
     stop: Arc<AtomicBool>,
@@ -109,8 +109,8 @@ impl Witness {
         lock(&self.seen)
     }
 
-    /// Waits until so many results of each key were seen; false if the limit was not enough. What is wrong already need not be
-    /// waited for.
+    /// Waits until each key has the wanted number of results. Returns `false` on timeout, and stops waiting after a
+    /// violation.
     pub(super) fn wait_for(&self, wanted: &[u64], limit: Duration) -> bool {
         let deadline = std::time::Instant::now() + limit;
         loop {
@@ -128,7 +128,7 @@ impl Witness {
 }
 
 impl Witness {
-    /// Ends; gives the number of results of each key.
+    /// Stops the checker and returns the number of results of each key.
     pub(super) fn finish(&mut self) -> Vec<u64> {
         self.end();
         self.seen().results.clone()
@@ -137,7 +137,7 @@ impl Witness {
     fn end(&mut self) {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
-            // A panic of it shows in results that never come.
+            // A panic of the thread shows up as missing results.
             let _ = thread.join();
         }
     }
@@ -177,7 +177,7 @@ fn watch(consumer: &BaseConsumer, seen: &Mutex<Seen>, stop: &AtomicBool, history
                     .push("committed results disappeared from the topic".to_owned());
                 return;
             }
-            // Lost connections heal.
+            // The client reconnects automatically.
             Some(Err(_)) | None => {}
         }
     }

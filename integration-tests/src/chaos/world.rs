@@ -1,4 +1,4 @@
-//! Three brokers on loopback, the proxy in front of them, and who of them does what.
+//! Three brokers on loopback behind a proxy, with lookups of leaders and coordinators.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,28 +15,28 @@ pub(super) const BROKERS: usize = 3;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions of `__consumer_offsets` and `__transaction_state` in the harness's clusters.
 const COORDINATOR_PARTITIONS: i32 = 4;
-/// Until a partition has a leader again.
+/// The timeout for a leader election.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
-/// Until the session of a dead broker has timed out, with the election of a controller before.
+/// The timeout for a controller election followed by the session expiry of a dead broker.
 const NOTICED_LIMIT: Duration = Duration::from_secs(60);
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(60);
 
-/// What every row runs in.
+/// The environment that all scenarios share.
 pub struct World {
     pub(super) server: KafkaServer,
     pub(super) proxy: Proxy,
-    /// Of applications: through the proxy.
+    /// The connection settings of applications, which go through the proxy.
     pub(super) access: Access,
     pub(super) observer: Observer,
     /// The binary `counting-app`.
     pub(super) app: PathBuf,
-    /// Of every application process.
+    /// Environment variables of every application process.
     pub(super) environment: Vec<(String, String)>,
     /// Arguments of every application process.
     pub(super) arguments: Vec<String>,
-    /// How long the application may take to come back after a fault.
+    /// The time allowed for the application to recover from a fault.
     pub(super) recovery_bound: Duration,
-    /// How far the logs of the brokers have been read.
+    /// The read position in each broker's log file.
     logs_read: [LogPosition; BROKERS],
     dir: Option<TempDir>,
     scenes: u32,
@@ -47,15 +47,15 @@ impl World {
     /// Starts brokers and proxy. `app` is the binary `counting-app`; the seed decides every random choice of the run.
     ///
     /// # Errors
-    /// When the brokers do not come up, or are not ours to break.
+    /// When the brokers fail to start, or the cluster is external.
     pub fn start(app: &Path, seed: u64) -> Attempt<Self> {
         let ports = free_ports(2 * BROKERS)?;
         let mut config = ServerConfig::new(BROKERS)
             .heap_mib(256)
             .streams_session_timeout(SESSION_TIMEOUT)
-            // Members of classic groups ask for theirs.
+            // Classic group members choose their own session timeout.
             .property("group.min.session.timeout.ms", 1_000)
-            // A row waits for compaction.
+            // One scenario waits for compaction.
             .property("log.cleaner.backoff.ms", 1_000);
         let routes: Vec<Route> = ports
             .chunks_exact(2)
@@ -101,47 +101,47 @@ impl World {
         })
     }
 
-    /// Environment of the application processes from now on, for instance a planted mistake.
+    /// Sets the environment of new application processes, for example to inject a bug.
     pub fn set_environment(&mut self, environment: &[(&str, &str)]) {
         let owned = |(k, v): &(&str, &str)| ((*k).to_owned(), (*v).to_owned());
         self.environment = environment.iter().map(owned).collect();
     }
 
-    /// Applications join classic groups from now on.
+    /// Makes new application processes join classic groups.
     pub fn use_classic_groups(&mut self) {
         let session_ms = SESSION_TIMEOUT.as_millis().to_string();
         let arguments = ["--classic-group", "--session-timeout-ms", session_ms.as_str()];
         self.arguments.extend(arguments.map(str::to_owned));
     }
 
-    /// Records of applications go through librdkafka from now on.
+    /// Makes new application processes produce and consume with librdkafka.
     pub fn use_librdkafka(&mut self) {
         self.arguments.push("--librdkafka".to_owned());
     }
 
-    /// Recovery must be so quick from now on (default: [`RECOVERY_BOUND`]): where a row has to fail, it need not take long.
+    /// Overrides [`RECOVERY_BOUND`], so that a scenario that is expected to fail ends sooner.
     pub fn set_recovery_bound(&mut self, bound: Duration) {
         self.recovery_bound = bound;
     }
 
-    /// A name that no scene had before.
+    /// Returns a unique scene name.
     pub(super) fn next_scene(&mut self, row: &str) -> String {
         self.scenes += 1;
         format!("{}-{}", row.to_lowercase(), self.scenes)
     }
 
-    /// State and logs of applications.
+    /// Returns the directory for application state and logs.
     pub(super) fn dir(&self) -> &Path {
         self.dir.as_ref().map_or(Path::new("/nowhere"), |d| d.path())
     }
 
-    /// Ends the brokers and keeps state and logs for whoever looks into a failure.
+    /// Stops the brokers and keeps state and logs for debugging.
     pub fn keep(&mut self) -> Option<PathBuf> {
         self.server.keep_logs();
         self.dir.take().map(TempDir::keep)
     }
 
-    /// 0 to `below`, exclusive; the same in every run with the same seed.
+    /// Returns a seeded random number in `0..below`.
     pub(super) fn random(&mut self, below: u64) -> u64 {
         // xorshift64*
         self.random ^= self.random >> 12;
@@ -175,7 +175,7 @@ impl World {
         self.leader("__transaction_state", coordinator_partition(id))
     }
 
-    /// Restarts brokers that have given up a group they were to coordinate ([`mending`](super::mending)); gives their number.
+    /// Restarts brokers that [failed to load](super::mending) a group partition. Returns their number.
     pub(super) fn mend_brokers(&mut self) -> Attempt<u64> {
         let logs = self.server.logs();
         let mut mended = 0;
@@ -192,11 +192,11 @@ impl World {
         Ok(mended)
     }
 
-    /// `kill -9`; returns when the controller has noticed, which then makes others the leaders.
+    /// Kills a broker with SIGKILL and waits until the controller has noticed, which triggers leader elections.
     ///
-    /// A broker that is back before leads on with what it wrote and nobody has. As a coordinator of transactions Kafka 4.3.1 acts on
-    /// it: the offsets of a transaction are committed, the controller notices at last, and the next coordinator, who has never heard
-    /// of that commit, rolls its records back. No client can tell (docs/guarantees.md).
+    /// A broker that returns earlier remains leader with unreplicated writes. A Kafka 4.3.1 transaction coordinator
+    /// acts on them: it commits the offsets of a transaction, the controller then moves leadership, and the new
+    /// coordinator, which never saw the commit, aborts the records. Clients cannot detect this (docs/guarantees.md).
     pub(super) fn kill_until_noticed(&mut self, broker: usize) -> Attempt {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// Waits until every replica has caught up: a second broker may go only then.
+    /// Waits until every replica is in sync. Only then may another broker be stopped.
     pub(super) fn wait_in_sync(&self) -> Attempt {
         if becomes(IN_SYNC_LIMIT, || {
             Ok(self.observer.all_in_sync(BROKERS).unwrap_or(false))
@@ -221,7 +221,7 @@ impl World {
     }
 }
 
-/// As Kafka files groups and transactional ids: Java's hash of the string, without its sign.
+/// Maps a group or transactional ID to its partition as Kafka does, by the absolute value of Java's string hash.
 fn coordinator_partition(name: &str) -> i32 {
     let hash = name
         .encode_utf16()

@@ -1,4 +1,4 @@
-//! All checkers over one history.
+//! Runs all checkers on a history.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::applications::{self, Inputs, OUTPUT};
 
 type Partitions<'a> = BTreeMap<(&'a str, i32), Vec<&'a Record>>;
 
-/// Checks everything the history has the events for.
+/// Checks every invariant for which the history has events.
 ///
-/// A history without a comparable output is a violation of its own: a run that compared nothing has shown nothing.
+/// A history without comparable output is a violation, because it proves nothing.
 pub fn check(history: &History) -> Report {
     let mut report = Report::default();
     let found = partitions(history, |e| match e {
@@ -68,7 +68,7 @@ fn alike(a: &Record, b: &Record) -> bool {
     a.key == b.key && a.value == b.value
 }
 
-/// What was acknowledged is in the topic, in the order in which it was acknowledged.
+/// Checks that every acknowledged record is in the topic, in acknowledgement order.
 fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
     for (place @ (topic, partition), produced) in produced {
         let mut ahead = found.get(place).map_or(&[][..], Vec::as_slice).iter();
@@ -81,7 +81,7 @@ fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_
     }
 }
 
-/// What a reader of committed records has seen while faults went on is still there, at the same place.
+/// Checks that every record that a `read_committed` consumer saw during the faults is still at the same offset.
 fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
     for (place @ (topic, partition), seen) in seen {
         let found: BTreeMap<i64, &Record> = found
@@ -104,7 +104,7 @@ fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &m
     }
 }
 
-/// In each partition the epochs of a producer only grow.
+/// Checks that the epochs of a producer never decrease within a partition.
 fn replaced_producers_commit_nothing(found: &Partitions<'_>, report: &mut Report) {
     for ((topic, partition), records) in found {
         let mut epochs = BTreeMap::new();

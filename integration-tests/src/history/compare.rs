@@ -1,4 +1,4 @@
-//! The committed output against the shape the fold gives it.
+//! Compares the committed output with the reference fold.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::applications::Shape;
 
 type PerKey = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
-/// Compares; says what is lost, what is there twice, and what differs.
+/// Reports lost, duplicated and differing records.
 pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
     match shape {
         Shape::Partitions(expected) => partitions(expected, output, report),
@@ -84,7 +84,7 @@ fn no_other_keys(found: &PerKey, known: impl Fn(&[u8]) -> bool, report: &mut Rep
     }
 }
 
-/// Element by element. A shorter output has lost something, a longer one has something twice, else something differs.
+/// Compares element by element. A shorter output is reported as a loss, and a longer one as a duplicate.
 fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut Report) {
     report.compared(Invariant::NoLoss, expected.len());
     report.compared(Invariant::NoDuplicates, expected.len().min(found.len()));

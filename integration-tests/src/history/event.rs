@@ -4,25 +4,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::applications::Application;
 
-/// The first line: what ran.
+/// The first line of a history, which describes the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// Decides the reference fold.
+    /// The application, which determines the reference fold.
     pub application: Application,
-    /// Where the history is from: a seed, or a row of the fault table with versions.
+    /// The origin of the history: a seed, or a chaos scenario with versions.
     pub source: String,
-    /// Exactly once, or at least once.
+    /// Whether the guarantee is exactly-once rather than at-least-once.
     pub exactly_once: bool,
-    /// Topics got more partitions: a key may be in several, and nobody knows the order between them.
+    /// Whether topics gained partitions. A key may then be in several partitions, with no defined order between them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_added: bool,
-    /// From all faults cleared until everything is processed, in milliseconds; `None`: not checked.
+    /// The milliseconds allowed from clearing all faults until all input is processed. `None` disables the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_bound_ms: Option<u64>,
 }
 
 impl About {
-    /// Without a bound for recovery.
+    /// Creates a description without a recovery bound.
     pub fn new(application: Application, source: impl Into<String>, exactly_once: bool) -> Self {
         Self {
             application,
@@ -34,26 +34,27 @@ impl About {
     }
 }
 
-/// One line: when, on the clock of whoever wrote it, and what.
+/// An event with its time on the writer's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed {
     /// Milliseconds since the beginning of the run.
     pub at_ms: u64,
-    /// What was seen.
+    /// The event.
     #[serde(flatten)]
     pub event: Event,
 }
 
-/// Something that was seen.
+/// An observation during or after a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Event {
     /// The cluster has acknowledged a record of the input. The offset may be unknown (-1).
     Produced(Record),
-    /// A reader of committed records saw it while faults went on.
+    /// A `read_committed` consumer saw the record during the faults.
     Seen(Record),
-    /// A reader of committed records found it when everything was over. All topics of the application, from their beginning.
+    /// A `read_committed` consumer found the record at the end of the run. Covers all topics of the application in
+    /// full.
     Found(Record),
     /// The group has committed an offset.
     Committed {
@@ -64,38 +65,38 @@ pub enum Event {
         /// Offset of the next record.
         offset: i64,
     },
-    /// Something was broken on purpose.
+    /// A fault was injected.
     Fault {
-        /// Which process, broker or connection.
+        /// The affected process, broker or connection.
         who: String,
-        /// What was done to it.
+        /// The kind of fault.
         what: String,
     },
     /// The last fault is over.
     Cleared,
     /// Nothing is left to process, and the group is stable.
     Recovered,
-    /// A partition when everything was over.
+    /// The state of a partition at the end of the run.
     AtRest {
         /// Topic.
         topic: String,
         /// Partition.
         partition: i32,
-        /// Its end.
+        /// The log end offset.
         end: i64,
-        /// The end for readers of committed records.
+        /// The last stable offset.
         stable: i64,
-        /// What the group has committed, for topics the application reads.
+        /// The group's committed offset, if the application reads the topic.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         committed: Option<i64>,
-        /// Records behind the committed offset that readers of committed records see; `None`: not counted, then the end must be
-        /// committed.
+        /// The number of committed records after the committed offset. If `None`, the committed offset must equal the
+        /// end.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         left: Option<u64>,
     },
     /// A row of a store of a process that has stopped.
     Row {
-        /// Which process.
+        /// The process.
         who: String,
         /// Store.
         store: String,
@@ -103,12 +104,12 @@ pub enum Event {
         partition: i32,
         /// Key as bytes.
         key: Bytes,
-        /// Value as bytes; of a timestamped store without the time.
+        /// The serialized value, without the timestamp of a timestamped store.
         value: Bytes,
     },
-    /// The changelog offset (next to read) a store of a process that has stopped claims to stand for.
+    /// The checkpointed changelog offset (next to read) of a store of a stopped process.
     Mark {
-        /// Which process.
+        /// The process.
         who: String,
         /// Store.
         store: String,
@@ -116,10 +117,10 @@ pub enum Event {
         partition: i32,
         /// The offset.
         offset: i64,
-        /// The end of the changelog for readers of committed records (at least once: of all records).
+        /// The end of the changelog: `read_committed` under exactly-once, otherwise `read_uncommitted`.
         end: i64,
     },
-    /// A record of a store's changelog, as far as it counts: committed, or at least once any.
+    /// A changelog record. Under exactly-once, only committed records are included.
     Change {
         /// Store.
         store: String,
@@ -131,15 +132,15 @@ pub enum Event {
         key: Bytes,
         /// Value; `None` deletes.
         value: Option<Bytes>,
-        /// Producer id of who wrote it, where that is known.
+        /// The writer's producer ID, if known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<i64>,
     },
-    /// How often something happened in the whole run.
+    /// The number of occurrences of an event in the whole run.
     Count {
-        /// What.
+        /// The event name.
         what: String,
-        /// How often.
+        /// The number of occurrences.
         times: u64,
     },
 }
@@ -159,13 +160,13 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// Value.
     pub value: Option<Bytes>,
-    /// Who wrote it, where that is known.
+    /// The producer, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<Writer>,
 }
 
 impl Record {
-    /// Without time and writer.
+    /// Creates a record without timestamp and writer.
     pub fn new(topic: &str, partition: i32, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -178,7 +179,7 @@ impl Record {
         }
     }
 
-    /// With the time, in milliseconds since the epoch.
+    /// Sets the timestamp, in milliseconds since the epoch.
     #[must_use]
     pub fn at_ms(mut self, timestamp: i64) -> Self {
         self.timestamp = timestamp;
@@ -186,7 +187,7 @@ impl Record {
     }
 }
 
-/// A producer as brokers know it.
+/// A producer ID and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writer {
     /// Producer id.
@@ -195,7 +196,7 @@ pub struct Writer {
     pub epoch: i16,
 }
 
-/// Bytes, readable in the file where they are text.
+/// Bytes that are serialized as a string if they are text, and as hex otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Written", into = "Written")]
 pub struct Bytes(pub Vec<u8>);
@@ -207,7 +208,7 @@ impl From<&[u8]> for Bytes {
 }
 
 impl Bytes {
-    /// As text, for messages about the test's own data.
+    /// Returns the bytes as text, for messages about test data.
     pub fn text(&self) -> String {
         match Written::from(self.clone()) {
             Written::Text(text) => text,
@@ -221,7 +222,7 @@ impl Bytes {
 enum Written {
     Text(String),
     Hex {
-        /// Two digits a byte.
+        /// Two hex digits per byte.
         hex: String,
     },
 }

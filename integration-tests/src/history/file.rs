@@ -8,44 +8,44 @@ use std::time::Instant;
 
 use super::event::{About, Event, Timed};
 
-/// Everything that was seen of one run, in order.
+/// The events of one run, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// What ran.
+    /// The description of the run.
     pub about: About,
-    /// What was seen.
+    /// The events, in order.
     pub events: Vec<Timed>,
 }
 
-/// A history that cannot be read or written.
+/// An error reading or writing a history.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// The file.
+    /// An I/O operation failed.
     #[error("the history {path} cannot be read or written: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// The system's answer.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A line that is not part of a history.
+    /// A line could not be parsed.
     #[error("line {line} of the history {path} is not understood: {source}")]
     Line {
         /// The file.
         path: PathBuf,
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Why.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// A file without lines.
+    /// The file is empty.
     #[error("the history {0} is empty: it must begin with what ran")]
     Empty(PathBuf),
 }
 
 impl History {
-    /// Nothing seen yet.
+    /// Creates an empty history.
     pub fn new(about: About) -> Self {
         Self {
             about,
@@ -53,7 +53,7 @@ impl History {
         }
     }
 
-    /// Appends.
+    /// Appends an event.
     pub fn add(&mut self, at_ms: u64, event: Event) {
         self.events.push(Timed { at_ms, event });
     }
@@ -61,7 +61,7 @@ impl History {
     /// Reads a file.
     ///
     /// # Errors
-    /// A file that cannot be read, is empty, or has a line that is not understood: a history that was cut short is refused too.
+    /// When the file cannot be read, is empty, or has an invalid or truncated line.
     pub fn read(path: &Path) -> Result<Self, HistoryError> {
         let failed = |source| HistoryError::Io {
             path: path.to_owned(),
@@ -84,7 +84,7 @@ impl History {
         history.ok_or_else(|| HistoryError::Empty(path.to_owned()))
     }
 
-    /// Writes a file, replacing one that is there.
+    /// Writes the history to a file, replacing any existing one.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -97,7 +97,7 @@ impl History {
     }
 }
 
-/// Writes a history while the run goes on; may be shared by threads.
+/// Writes a history during the run. Can be shared between threads.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,
@@ -106,7 +106,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Begins a file, replacing one that is there.
+    /// Creates the file, replacing any existing one.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -124,7 +124,7 @@ impl Recorder {
         Ok(recorder)
     }
 
-    /// Appends what has just been seen.
+    /// Appends an event with the current time.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -148,7 +148,7 @@ impl Recorder {
         }
     }
 
-    /// Everything is in the file when this returns.
+    /// Flushes all events to the file.
     ///
     /// # Errors
     /// When it cannot be written.

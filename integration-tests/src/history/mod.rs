@@ -1,13 +1,14 @@
-//! What happened in a run, and was it right? A history is written by whoever runs an application under faults, simulated or
-//! real; the checkers read it afterwards, from memory or from a file, and need nothing else.
+//! Run histories and their checkers. Simulations and chaos tests record a history, and the checkers validate it
+//! afterwards, from memory or from a file, without any other input.
 //!
-//! A history file holds one JSON object a line (`event.rs`), the first one says which application ran. Invariants are numbered:
+//! A history file holds one JSON object per line (`event.rs`). The first line names the application. The invariants are
+//! numbered:
 //!
-//! - I1 nothing acknowledged is lost; I2 the committed output is the reference fold of the input, element by element, and what a
-//!   reader of committed records has seen stays; I10 the output of a key is in the order of its input;
-//! - I3 stores hold what the fold holds; I4 a store is what its changelog says below the offset it claims to stand for;
-//! - I5 committed offsets never go back, and at rest they are at the end, also behind control records;
-//! - I6 at rest nothing is open; I7 recovery stays within its bound; I8 nothing a replaced producer wrote is committed later.
+//! - I1 no acknowledged record is lost; I2 the committed output equals the reference fold of the input, and records
+//!   that a `read_committed` consumer has seen persist; I10 the output of a key is in input order;
+//! - I3 stores equal the fold; I4 a store equals its changelog up to its checkpoint;
+//! - I5 committed offsets never decrease, and finally equal the end offsets, including control records;
+//! - I6 no transaction stays open; I7 recovery stays within its bound; I8 no write of a fenced producer is committed.
 //!
 //! ```
 //! use millstream_integration_tests::applications::Application;

@@ -1,33 +1,33 @@
-//! What the checkers found.
+//! The results of the checkers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What must hold, by the numbers of the module.
+/// The invariants listed in the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
     /// Nothing acknowledged is lost.
     NoLoss,
-    /// The output is the fold, and what was seen stays.
+    /// The output equals the fold, and visible records persist.
     NoDuplicates,
-    /// Stores hold what the fold holds.
+    /// Stores equal the fold.
     StateIsFold,
-    /// Stores are what their changelogs say.
+    /// Stores equal their changelogs.
     ChangelogIsStore,
-    /// Committed offsets.
+    /// Committed offsets never decrease and reach the end.
     Offsets,
-    /// Nothing hangs.
+    /// No transaction stays open.
     NothingOpen,
     /// Recovery within its bound.
     Recovery,
     /// Replaced producers commit nothing.
     Fencing,
-    /// Order of a key.
+    /// The output of a key is in input order.
     Order,
 }
 
 impl Invariant {
-    /// All of them, by number.
+    /// All invariants, ordered by number.
     pub const ALL: [Self; 9] = [
         Self::NoLoss,
         Self::NoDuplicates,
@@ -57,12 +57,12 @@ impl fmt::Display for Invariant {
     }
 }
 
-/// Something that must not be.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What was violated.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// Where, and how.
+    /// The location and details.
     pub what: String,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// How much was compared, and what was wrong.
+/// The number of compared elements and the violations found.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     compared: BTreeMap<Invariant, u64>,
@@ -85,7 +85,7 @@ impl Report {
         *self.compared.entry(invariant).or_default() += elements as u64;
     }
 
-    /// The output has been compared; anything that is compared under the same numbers later is something else.
+    /// Fixes the count of compared output records, so that later checks of the same invariants do not add to it.
     pub(super) fn output_is_compared(&mut self) {
         self.outputs = self.compared.get(&Invariant::NoDuplicates).copied().unwrap_or(0);
         if self.outputs == 0 {
@@ -100,12 +100,12 @@ impl Report {
         });
     }
 
-    /// Everything that must not be, in the order of the checks. A history that compared no output is a violation, too.
+    /// Returns the violations in check order. Comparing no output is also a violation.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Elements compared for each invariant; those that are missing were not checked.
+    /// Returns the number of compared elements for each invariant that was checked.
     pub fn elements(&self) -> &BTreeMap<Invariant, u64> {
         &self.compared
     }
@@ -115,10 +115,10 @@ impl Report {
         self.outputs
     }
 
-    /// How much was compared, or the first few violations as one sentence.
+    /// Returns the number of compared elements.
     ///
     /// # Errors
-    /// When anything was violated.
+    /// A summary of the first few violations, if there are any.
     pub fn verdict(&self) -> Result<u64, String> {
         if self.violations.is_empty() {
             return Ok(self.compared_records());

@@ -1,4 +1,4 @@
-//! What must hold when everything has come to rest: offsets, open transactions, stores and their changelogs.
+//! End-state checks: offsets, open transactions, stores and changelogs.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use super::file::History;
 use super::report::{Invariant, Report};
 use crate::applications::{Application, Expected};
 
-/// Committed offsets never go back exactly once, and at rest are at the end; nothing is open.
+/// Checks that committed offsets reach the end and, under exactly-once, never decrease, and that no transaction is
+/// open.
 pub(super) fn offsets(history: &History, report: &mut Report) {
     let mut last: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for timed in &history.events {
@@ -50,7 +51,7 @@ pub(super) fn offsets(history: &History, report: &mut Report) {
     }
 }
 
-/// From the end of all faults until nothing was left to do.
+/// Checks the time from the end of all faults until all input was processed.
 pub(super) fn recovery(history: &History, report: &mut Report) {
     let Some(bound_ms) = history.about.recovery_bound_ms else {
         return;
@@ -88,7 +89,7 @@ struct Change<'a> {
     writer: Option<i64>,
 }
 
-/// Each store is its changelog below the offset it claims to stand for; those that stand for all of it are the fold.
+/// Checks that each store equals its changelog up to its checkpoint, and that fully caught-up stores equal the fold.
 pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report) {
     let mut rows: BTreeMap<(&str, Place<'_>), Rows> = BTreeMap::new();
     let mut marks: BTreeMap<(&str, Place<'_>), (i64, i64)> = BTreeMap::new();
@@ -151,13 +152,13 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
             complete.entry(store).or_default().insert(partition, rows);
         }
     }
-    // A disk that was damaged, and not read since, shows nothing: then the fold cannot be compared.
+    // A corrupt store that has not been reopened reports no rows, so it cannot be compared with the fold.
     complete.retain(|store, found| changes.keys().all(|(s, p)| s != store || found.contains_key(p)));
     is_fold(&complete, expected, history.about.application, report);
 }
 
-/// At least once two instances may have a task for a while, and what one of them writes to the changelog the other does not read: then
-/// a row may be older than the changelog.
+/// Under at-least-once, two instances may briefly own a task, and neither reads the other's changelog writes. A row may
+/// then be older than the changelog.
 fn another_wrote_last(below: &[Change<'_>], key: &[u8]) -> bool {
     let owner = below.last().and_then(|last| last.writer);
     let last = below.iter().rev().find(|change| change.key.0 == key);
@@ -197,7 +198,7 @@ fn is_fold(
     }
 }
 
-/// The first row that is not as expected, of those that have to be.
+/// Describes the first unexpected row, ignoring the keys that `any_will_do` accepts.
 fn difference(found: &Rows, expected: &Rows, any_will_do: impl Fn(&[u8]) -> bool) -> Option<String> {
     let show = |value: Option<&Vec<u8>>| value.map_or("nothing".to_owned(), |v| Bytes(v.clone()).text());
     let keys = expected.keys().chain(found.keys());

@@ -1,26 +1,26 @@
-//! The verifier is verified: a good history with one thing wrong must not pass.
+//! Mutation tests for the checkers: a valid history with one injected error must fail.
 
 use super::event::{Bytes, Event, Record, Timed};
 use super::file::History;
 use super::report::Invariant;
 use crate::applications::OUTPUT;
 
-/// One thing to make wrong.
+/// An error to inject into a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tampering {
-    /// A committed result is there twice.
+    /// A committed result is duplicated.
     Duplicate,
     /// A committed result is missing.
     Loss,
     /// A result has another value.
     WrongValue,
-    /// Two neighbours of the input change places in the output.
+    /// Two consecutive results of a key are swapped.
     Swap,
     /// A record that was acknowledged is not in the input.
     LostInput,
-    /// What a reader saw while faults went on is something else afterwards.
+    /// A record that a consumer saw during the faults differs afterwards.
     Rewritten,
-    /// A committed offset goes back.
+    /// A committed offset decreases.
     OffsetBack,
     /// The last committed offset is one too high.
     OffsetTooHigh,
@@ -28,7 +28,7 @@ pub enum Tampering {
     Hanging,
     /// Recovery takes too long.
     SlowRecovery,
-    /// Nothing recovers.
+    /// The application never recovers.
     NoRecovery,
     /// A replaced producer's record is committed.
     Zombie,
@@ -36,14 +36,14 @@ pub enum Tampering {
     WrongRow,
     /// A row of a store is missing.
     MissingRow,
-    /// A store claims to stand for more than its changelog has.
+    /// A store's checkpoint is beyond the end of its changelog.
     MarkTooHigh,
     /// Nothing was written at all.
     NoOutput,
 }
 
 impl Tampering {
-    /// All of them.
+    /// All kinds of tampering.
     pub const ALL: [Self; 16] = [
         Self::Duplicate,
         Self::Loss,
@@ -63,7 +63,7 @@ impl Tampering {
         Self::NoOutput,
     ];
 
-    /// What must be reported.
+    /// Returns the invariant that the checkers must report.
     pub fn violates(self) -> Invariant {
         match self {
             Self::Duplicate | Self::WrongValue | Self::Swap | Self::Rewritten | Self::NoOutput => {
@@ -78,7 +78,7 @@ impl Tampering {
         }
     }
 
-    /// Makes it wrong; false if the history has nothing it could be done to.
+    /// Injects the error. Returns `false` if the history has no suitable event.
     pub fn spoil(self, history: &mut History) -> bool {
         match self {
             Self::Duplicate => output(history, |events, at| {
@@ -146,7 +146,7 @@ impl Tampering {
         }
     }
 
-    /// What is done to the first event that it can be done to.
+    /// Injects the error into this event if it is suitable.
     fn spoil_event(self, timed: &mut Timed) -> bool {
         match (self, &mut timed.event) {
             (
@@ -180,7 +180,7 @@ fn remove(history: &mut History, which: impl Fn(&Event) -> bool) -> bool {
     any(history, which, |events, at| drop(events.remove(at)))
 }
 
-/// The first record of the output.
+/// Applies `spoil` to the first output record.
 fn output(history: &mut History, spoil: impl FnOnce(&mut Events, usize)) -> bool {
     any(
         history,
@@ -189,7 +189,7 @@ fn output(history: &mut History, spoil: impl FnOnce(&mut Events, usize)) -> bool
     )
 }
 
-/// The values of the first two results of a key.
+/// Swaps the values of the first two results of a key.
 fn swap(history: &mut History) -> bool {
     let mut found = Vec::new();
     for (at, timed) in history.events.iter().enumerate() {
@@ -214,7 +214,7 @@ fn swap(history: &mut History) -> bool {
     true
 }
 
-/// The first result that its writer lets another one follow gets a later epoch than that.
+/// Raises the epoch of a result above that of the same producer's next result.
 fn zombie(history: &mut History) -> bool {
     let written = |timed: &Timed| match &timed.event {
         Event::Found(Record {

@@ -1,4 +1,4 @@
-//! How an application reaches a cluster.
+//! Connection settings for applications under test.
 use std::{fs, sync::Arc};
 
 use millstream::{
@@ -8,21 +8,21 @@ use millstream::{
 use millstream_test_broker::{Context, Result};
 use tempfile::TempDir;
 
-/// Has the properties, for programs that read settings.
+/// The properties file, for programs that load their settings from one.
 const SETTINGS: &str = "client.properties";
 
-/// An address, and what its brokers ask of clients. A test that starts applications with it also runs where they ask for much
+/// A bootstrap address and client properties. Tests that start applications through it also run on secured clusters
 /// ([`Security`](super::Security)).
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     bootstrap: String,
     properties: Vec<(String, String)>,
-    /// That the properties speak of.
+    /// The files that the properties refer to.
     files: Option<Arc<TempDir>>,
 }
 
 impl Access {
-    /// Of brokers that ask for nothing.
+    /// Returns the settings for plaintext brokers without authentication.
     pub fn plain(bootstrap: impl Into<String>) -> Self {
         Self {
             bootstrap: bootstrap.into(),
@@ -30,7 +30,7 @@ impl Access {
         }
     }
 
-    /// `files`: what the properties speak of; the directory lives as long as somebody has access.
+    /// `files` holds the files that the properties refer to, and lives as long as any clone of the result.
     pub(super) fn secured(bootstrap: &str, properties: Vec<(String, String)>, files: Arc<TempDir>) -> Result<Self> {
         let lines = properties.iter().map(|(name, value)| format!("{name}={value}\n"));
         let settings = files.path().join(SETTINGS);
@@ -47,37 +47,37 @@ impl Access {
         &self.bootstrap
     }
 
-    /// Of connections.
+    /// Returns the client connection properties.
     pub fn properties(&self) -> &[(String, String)] {
         &self.properties
     }
 
-    /// An application on the cluster.
+    /// Returns a builder for an application on the cluster.
     pub fn application(&self, application_id: &str) -> KafkaStreamsBuilder {
         let builder = KafkaStreams::builder(application_id).bootstrap_servers(&*self.bootstrap);
         let properties = self.properties.iter();
         properties.fold(builder, |builder, (name, value)| builder.property(name, value))
     }
 
-    /// A connection as applications have it.
+    /// Connects with the same settings as an application.
     ///
     /// # Errors
-    /// What is wrong with the properties.
+    /// When the properties are invalid.
     pub fn connect(&self) -> cluster::Result<KafkaCluster> {
         KafkaCluster::connect(&self.bootstrap, &self.properties)
     }
 
-    /// The same with a client of one's choice, and more properties.
+    /// Connects with the given client and additional properties.
     ///
     /// # Errors
-    /// What is wrong with the properties.
+    /// When the properties are invalid.
     pub fn connect_with(&self, client: Client, more: &[(&str, &str)]) -> cluster::Result<KafkaCluster> {
         let more = more.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         let all: Vec<_> = self.properties.iter().cloned().chain(more).collect();
         KafkaCluster::connect_with(client, &self.bootstrap, &all)
     }
 
-    /// Of the command line and the examples.
+    /// Returns the connection arguments for the command-line tool and the examples.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = vec!["--bootstrap".to_owned(), self.bootstrap.clone()];
         if let Some(files) = &self.files {

@@ -1,7 +1,6 @@
 //! A cluster of containers (image `apache/kafka`).
 //!
-//! Every broker has a port of the host mapped to the same port inside, so that a client outside and a broker that
-//! comes back find it where it was.
+//! Each broker's host port maps to the same container port, so that its address stays valid across restarts.
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ impl ContainerCluster {
             Some(first) => (first..).take(config.brokers).collect(),
             None => free_ports(config.brokers)?,
         };
-        // Ports are ours alone on this machine, hence so is a name made of one.
+        // The port is unique on this machine, so the name is too.
         let network = format!("millstream-{}", ports.first().copied().unwrap_or_default());
         let mut brokers = Vec::with_capacity(ports.len());
         for (index, port) in ports.iter().enumerate() {
@@ -78,7 +77,7 @@ impl ContainerCluster {
         self.broker(index)?.stop().context(|| "stopping a container".to_owned())
     }
 
-    /// No time to stop in: the runtime sends SIGKILL.
+    /// A zero stop timeout makes the container runtime send SIGKILL.
     pub(crate) fn kill_broker(&mut self, index: usize) -> Result<()> {
         self.broker(index)?
             .stop_with_timeout(Some(0))
@@ -130,7 +129,7 @@ fn request(config: &ServerConfig, network: &str, index: usize, port: u16) -> Con
     ] {
         properties.insert(key.to_owned(), value);
     }
-    // Ready is what the observer says later: the first of three brokers is not before the second has come.
+    // The observer checks readiness later, because the first of three brokers is not ready until the second starts.
     let mut request = GenericImage::new("apache/kafka".to_owned(), config.version.to_string())
         .with_mapped_port(port, port.tcp())
         .with_network(network)
@@ -143,7 +142,7 @@ fn request(config: &ServerConfig, network: &str, index: usize, port: u16) -> Con
     request
 }
 
-/// How the image spells a broker setting.
+/// Returns the image's environment variable for a broker property.
 fn variable(property: &str) -> String {
     format!(
         "KAFKA_{}",

@@ -5,10 +5,11 @@
 //! 2. containers (cargo feature `containers`); a container that does not start is an error;
 //! 3. JVM brokers on loopback, from the jars of Maven Central.
 //!
-//! With `MILLSTREAM_TEST_SECURED=1` those of ours have a second port with TLS, a password and an authorizer, and [`KafkaServer::access`] leads there.
+//! With `MILLSTREAM_TEST_SECURED=1`, brokers that the harness starts have an authorizer and a second listener with TLS
+//! and password authentication, which [`KafkaServer::access`] uses.
 //!
-//! [`Observer`] creates topics, produces and reads through the safe `rdkafka` crate, so that a test never checks
-//! Millstream's clients with themselves.
+//! [`Observer`] creates topics, produces and consumes through the `rdkafka` crate, so that Millstream's clients are
+//! always checked by an independent one.
 mod access;
 #[cfg(feature = "containers")]
 mod container;

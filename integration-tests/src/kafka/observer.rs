@@ -1,4 +1,4 @@
-//! An independent client: makes topics and records, and tells what is in the cluster.
+//! An independent client that creates topics, produces records and inspects the cluster.
 use std::time::{Duration, Instant};
 
 use rdkafka::admin::{
@@ -42,14 +42,14 @@ impl NewRecord {
         }
     }
 
-    /// With a timestamp in milliseconds since the epoch.
+    /// Sets the timestamp, in milliseconds since the epoch.
     #[must_use]
     pub fn at_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);
         self
     }
 
-    /// To a partition.
+    /// Sets the partition.
     #[must_use]
     pub fn to_partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
@@ -57,7 +57,7 @@ impl NewRecord {
     }
 }
 
-/// A client through the safe `rdkafka` crate. Every call blocks, for 30 s at most unless it says otherwise.
+/// A client based on the `rdkafka` crate. Every call blocks, for at most 30 s unless documented otherwise.
 pub struct Observer {
     bootstrap: String,
     admin: AdminClient<DefaultClientContext>,
@@ -71,7 +71,7 @@ impl Observer {
             .enable_all()
             .build()
             .context(|| "making a runtime".to_owned())?;
-        // The admin client looks for a runtime when it is made.
+        // Creating the admin client requires a runtime context.
         let _entered = runtime.enter();
         let admin = base_config(bootstrap)
             .create()
@@ -107,7 +107,7 @@ impl Observer {
             .context(|| "making a consumer".to_owned())
     }
 
-    /// Waits until so many brokers are in the cluster's metadata.
+    /// Waits until the cluster metadata lists `count` brokers.
     pub fn wait_for_brokers(&self, count: usize, limit: Duration) -> Result<()> {
         let start = Instant::now();
         while start.elapsed() < limit {
@@ -127,18 +127,18 @@ impl Observer {
         self.admin.inner().fetch_metadata(topic, LIMIT).context(what)
     }
 
-    /// Node ids (from 1) of the brokers that the cluster takes for alive.
+    /// Returns the node IDs, starting at 1, of the brokers that the cluster considers alive.
     pub fn live_brokers(&self) -> Result<Vec<i32>> {
         let metadata = self.metadata(None, || "listing brokers".to_owned())?;
         Ok(metadata.brokers().iter().map(|b| b.id()).collect())
     }
 
-    /// Makes a topic; one that exists is an error.
+    /// Creates a topic. Fails if it already exists.
     pub fn create_topic(&self, name: &str, partitions: i32) -> Result<()> {
         self.create_topic_with(name, partitions, &[])
     }
 
-    /// Makes a topic with settings, such as `cleanup.policy`; returns when every partition has a leader.
+    /// Creates a topic with settings such as `cleanup.policy`, and waits until every partition has a leader.
     pub fn create_topic_with(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<()> {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(-1));
         for (key, value) in settings {
@@ -171,7 +171,7 @@ impl Observer {
         self.wait_for_leaders(name, partitions)
     }
 
-    /// Gives a topic more partitions, so many in all; returns when every partition has a leader.
+    /// Increases a topic's partition count to `partitions`, and waits until every partition has a leader.
     pub fn add_partitions(&self, name: &str, partitions: i32) -> Result<()> {
         let what = || format!("adding partitions to {name}");
         let wanted = NewPartitions::new(name, usize::try_from(partitions).unwrap_or(0));
@@ -209,14 +209,15 @@ impl Observer {
         Ok(topics.flat_map(|t| t.partitions().iter().map(|p| p.leader())).collect())
     }
 
-    /// Whether every partition of every topic, the brokers' own included, has so many replicas in sync (or all it has).
+    /// Returns whether every partition, including those of Kafka's internal topics, has `replicas` in-sync replicas, or
+    /// all of them if it has fewer.
     pub fn all_in_sync(&self, replicas: usize) -> Result<bool> {
         let metadata = self.metadata(None, || "listing topics".to_owned())?;
         let mut partitions = metadata.topics().iter().flat_map(|t| t.partitions());
         Ok(metadata.brokers().len() >= replicas && partitions.all(|p| p.isr().len() == p.replicas().len()))
     }
 
-    /// Deletes a topic; one that is not there is an error.
+    /// Deletes a topic. Fails if it does not exist.
     pub fn delete_topic(&self, name: &str) -> Result<()> {
         let what = || format!("deleting topic {name}");
         let options = AdminOptions::new()
@@ -229,7 +230,7 @@ impl Observer {
         per_topic(answers).context(what)
     }
 
-    /// Gives a topic these settings, and no others.
+    /// Replaces all settings of a topic.
     pub fn configure_topic(&self, name: &str, settings: &[(&str, &str)]) -> Result<()> {
         let what = || format!("configuring topic {name}");
         let config = AlterConfig::new(ResourceSpecifier::Topic(name));
@@ -246,8 +247,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Deletes the records of each partition that lie before its offset, as retention does. A topic without `delete` in its
-    /// `cleanup.policy` is an error.
+    /// Deletes the records before each partition's offset, as retention does. Fails unless the topic's `cleanup.policy`
+    /// includes `delete`.
     pub fn delete_records(&self, topic: &str, before: &[i64]) -> Result<()> {
         let what = || format!("deleting records of {topic}");
         let mut list = TopicPartitionList::new();
@@ -263,7 +264,7 @@ impl Observer {
         Ok(())
     }
 
-    /// Names of all topics, sorted; the brokers' own (`__...`) are left out.
+    /// Returns the sorted topic names, excluding Kafka's internal topics (`__...`).
     pub fn topics(&self) -> Result<Vec<String>> {
         let metadata = self.metadata(None, || "listing topics".to_owned())?;
         let names = metadata.topics().iter().map(|t| t.name().to_owned());
@@ -312,13 +313,13 @@ impl Observer {
         }
     }
 
-    /// A producer for tests that send while something else happens. Java's partitioner, idempotent.
+    /// Returns an idempotent producer with Java's partitioner, for tests that produce in the background.
     pub fn producer(&self, transactional_id: Option<&str>) -> Result<BaseProducer> {
         let mut config = self.config();
         config
             .set("enable.idempotence", "true")
             .set("partitioner", "murmur2_random")
-            // The broker has the last word on what is too large.
+            // Leave the size limit to the broker.
             .set("message.max.bytes", "2000000")
             .set("linger.ms", "5");
         if let Some(id) = transactional_id {

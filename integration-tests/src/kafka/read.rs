@@ -1,4 +1,4 @@
-//! What is in a topic, as a reader of committed or of all records sees it.
+//! Reads topics at either isolation level.
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,12 @@ use millstream_test_broker::{Context, HarnessError, Result};
 const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Which records a reader sees.
+/// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {
-    /// Records of committed transactions and those outside of transactions, up to the first open transaction.
+    /// Committed and non-transactional records, up to the last stable offset.
     Committed,
-    /// Everything, aborted records too.
+    /// All records, including aborted ones.
     Everything,
 }
 
@@ -56,12 +56,12 @@ impl ObservedRecord {
         }
     }
 
-    /// Key as text; empty if it is null or no text.
+    /// Returns the key as text, or an empty string if it is null or not UTF-8.
     pub fn key_text(&self) -> &str {
         text(self.key.as_deref())
     }
 
-    /// Value as text; empty if it is null or no text.
+    /// Returns the value as text, or an empty string if it is null or not UTF-8.
     pub fn value_text(&self) -> &str {
         text(self.value.as_deref())
     }
@@ -72,12 +72,12 @@ fn text(bytes: Option<&[u8]>) -> &str {
 }
 
 impl Observer {
-    /// Everything in a topic for readers of committed records: partition by partition, each in offset order.
+    /// Returns all committed records of a topic, ordered by partition and offset.
     pub fn read_committed(&self, topic: &str) -> Result<Vec<ObservedRecord>> {
         self.read_all(topic, View::Committed)
     }
 
-    /// Everything that the view shows from the beginning to the end of this moment.
+    /// Returns all records that are visible in `view`, up to the current end offsets.
     pub fn read_all(&self, topic: &str, view: View) -> Result<Vec<ObservedRecord>> {
         let mut all = Vec::new();
         self.visit(topic, view, |m| all.push(ObservedRecord::from(m)))?;
@@ -85,8 +85,8 @@ impl Observer {
         Ok(all)
     }
 
-    /// Calls `each` for every record without keeping it, for topics that are large. Returns for each partition the
-    /// offset after the last record or control record that the view lets one see.
+    /// Calls `each` for every record without buffering, for large topics. Returns the offset after the last visible
+    /// record or control record of each partition.
     pub fn visit(&self, topic: &str, view: View, mut each: impl FnMut(&BorrowedMessage<'_>)) -> Result<Vec<i64>> {
         let consumer = self.assigned(topic, view)?;
         let partitions = usize::try_from(self.partitions(topic)?).unwrap_or(0);
@@ -104,7 +104,7 @@ impl Observer {
                     }
                     last_progress = Instant::now();
                 }
-                // Lost connections heal; silence is bounded below.
+                // The client reconnects automatically, and the timeout below bounds the wait.
                 Some(Err(_)) | None => {}
             }
             if last_progress.elapsed() > LIMIT {
@@ -117,8 +117,8 @@ impl Observer {
         positions(&consumer, topic, partitions)
     }
 
-    /// Reads until `enough` says so about all records so far (in order of arrival) or the limit is over; then the
-    /// records are returned all the same.
+    /// Reads until `enough` accepts the records so far, in arrival order, or `limit` elapses. Returns the records in
+    /// both cases.
     pub fn read_until(
         &self,
         topic: &str,
@@ -163,7 +163,7 @@ impl Observer {
         .collect()
     }
 
-    /// Partitions whose committed readers are held back by a transaction that is neither committed nor aborted.
+    /// Returns the partitions in which an open transaction blocks `read_committed` consumers.
     pub fn open_transactions(&self, topic: &str) -> Result<Vec<i32>> {
         let visible = self.visit(topic, View::Committed, |_| {})?;
         let ends = self.watermarks(topic)?;
@@ -171,7 +171,7 @@ impl Observer {
             .iter()
             .zip(&ends)
             .zip(0..)
-            // Where everything has been deleted nothing is seen, and nothing held back.
+            // A partition whose records have all been deleted is empty rather than blocked.
             .filter(|((seen, (first, end)), _)| *first.max(seen) < *end);
         Ok(held.map(|(_, partition)| partition).collect())
     }
@@ -187,8 +187,7 @@ impl Observer {
         let start = Instant::now();
         let answer = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
-                // A broker that has just lost its coordinators, or is getting them, says so: on a slow machine also a
-                // cluster of one.
+                // Coordinator moves cause transient errors, even with a single broker on a slow machine.
                 Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(PAUSE),
                 answer => break answer.context(what)?,
             }
@@ -201,7 +200,7 @@ impl Observer {
     }
 }
 
-/// Whether the coordinator of a group is about to be another one.
+/// Returns whether the error means that the group coordinator is moving.
 fn is_moving(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),

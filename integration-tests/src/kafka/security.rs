@@ -1,4 +1,4 @@
-//! What a cluster with TLS, SASL and an authorizer needs: certificates made for it, users, ports.
+//! Certificates, users and ports for a cluster with TLS, SASL and an authorizer.
 use std::{fs, path::PathBuf, sync::Arc};
 
 use millstream_test_broker::{Context, HarnessError, Listener, Result, ServerConfig, Version, free_ports};
@@ -9,28 +9,29 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Access;
 
-/// Set: applications reach every cluster over TLS, with a password, past an authorizer. Observers and Kafka's own programs do not.
+/// If set, applications connect to every cluster with TLS, a password and an authorizer. Observers and Kafka's own
+/// tools do not.
 const SECURED_VARIABLE: &str = "MILLSTREAM_TEST_SECURED";
 
-/// May do everything.
+/// A super user.
 const ADMIN: &str = "admin";
-/// May do nothing that was not allowed to it.
+/// A user that has no permissions until ACLs grant them.
 const GUEST: &str = "guest";
-/// Of both; with signs that mean something to somebody on the way. (`StorageTool` takes no commas.)
+/// The password of both users, with characters that need escaping. `StorageTool` does not accept commas.
 const PASSWORD: &str = "a=b;c d'e";
 
-/// What is the matter with a certificate.
+/// The kind of certificate that a broker presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Shown {
-    /// Nothing: for `localhost`, signed by the authority that clients trust.
+    /// Valid for `localhost` and signed by the CA that clients trust.
     Good,
-    /// It ended years ago.
+    /// Expired years ago.
     Expired,
-    /// Signed by an authority nobody knows.
+    /// Signed by an untrusted CA.
     Foreign,
-    /// Signed by itself.
+    /// Self-signed.
     SelfSigned,
-    /// For another host.
+    /// Issued for another host.
     OtherHost,
 }
 
@@ -41,14 +42,14 @@ pub struct Security(Arc<Inner>);
 struct Inner {
     dir: Arc<TempDir>,
     authority: CertifiedIssuer<'static, KeyPair>,
-    /// Of the brokers, with its key.
+    /// The brokers' certificate and private key.
     certificate: String,
     listeners: Vec<Listener>,
     bootstrap: String,
 }
 
 impl Security {
-    /// Certificates, and a port for each broker.
+    /// Generates certificates and allocates a port for each broker.
     ///
     /// # Errors
     /// When a file cannot be written or no port is free.
@@ -57,8 +58,8 @@ impl Security {
         Self::of_listeners("SASL_SSL", ports.map(|port| (port, port)))
     }
 
-    /// Clients speak TLS with a proxy in front of the brokers, which [accepts](Self::acceptor) it. `ports`: of each broker, its own and
-    /// that of the proxy.
+    /// Configures a proxy to [terminate](Self::acceptor) TLS for the brokers. `ports` has each broker's own port and
+    /// its proxy port.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -66,7 +67,7 @@ impl Security {
         Self::of_listeners("SASL_PLAINTEXT", ports)
     }
 
-    /// `ports`: of each broker, the one it listens on and the one that clients are told.
+    /// `ports` has each broker's listening port and advertised port.
     fn of_listeners(protocol: &'static str, ports: impl Iterator<Item = (u16, u16)>) -> Result<Self> {
         let dir = tempfile::Builder::new()
             .prefix("millstream-certificates-")
@@ -93,17 +94,17 @@ impl Security {
         Ok(security)
     }
 
-    /// Whether tests are to be run with it.
+    /// Returns whether `MILLSTREAM_TEST_SECURED` requests secured clusters.
     pub fn is_wanted() -> bool {
         std::env::var_os(SECURED_VARIABLE).is_some_and(|value| !value.is_empty())
     }
 
-    /// How a client that may do everything reaches brokers of this version.
+    /// Returns the super user's connection settings for brokers of this version.
     ///
     /// # Errors
     /// When its settings cannot be written.
     pub fn access(&self, version: Version) -> Result<Access> {
-        // Users with other mechanisms live in ZooKeeper, and come there later.
+        // SCRAM credentials are stored in ZooKeeper and cannot be created before start-up.
         let mechanism = if version.has_zookeeper() {
             "PLAIN"
         } else {
@@ -112,10 +113,10 @@ impl Security {
         Access::secured(self.bootstrap(), self.admin(mechanism), Arc::clone(&self.0.dir))
     }
 
-    /// The brokers' side of TLS, for who stands in front of them.
+    /// Returns a TLS acceptor with the brokers' certificate, for a proxy.
     ///
     /// # Errors
-    /// When the certificate is none.
+    /// When the certificate is invalid.
     pub fn acceptor(&self) -> Result<TlsAcceptor> {
         let pem = self.0.certificate.as_bytes();
         let key = PrivateKeyDer::from_pem_slice(pem).map_err(unmade)?;
@@ -136,17 +137,17 @@ impl Security {
         &self.0.bootstrap
     }
 
-    /// The certificate of the authority that signs good certificates.
+    /// Returns the path of the trusted CA certificate.
     pub fn authority(&self) -> PathBuf {
         self.0.dir.path().join("ca.pem")
     }
 
-    /// Properties of a client that may do everything; `mechanism`: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.
+    /// Returns the super user's client properties. `mechanism` is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.
     pub fn admin(&self, mechanism: &str) -> Vec<(String, String)> {
         self.client(mechanism, ADMIN)
     }
 
-    /// Properties of a client that may do nothing.
+    /// Returns the client properties of a user without permissions.
     pub fn guest(&self, mechanism: &str) -> Vec<(String, String)> {
         self.client(mechanism, GUEST)
     }
@@ -166,7 +167,7 @@ impl Security {
     /// A PEM file with key and certificate.
     ///
     /// # Errors
-    /// When it cannot be made or written.
+    /// When it cannot be generated or written.
     pub fn certificate(&self, shown: Shown) -> Result<PathBuf> {
         self.write(&format!("{shown:?}.pem"), &certificate(&self.0.authority, shown)?)
     }
@@ -177,8 +178,8 @@ impl Security {
         Ok(path)
     }
 
-    /// An authorizer, and a further listener of each broker with TLS and SASL, at [`Self::bootstrap`]. What comes over the first
-    /// listener may do everything, so that a test can look.
+    /// Adds an authorizer, and a TLS and SASL listener for each broker at [`Self::bootstrap`]. The default listener
+    /// keeps full access, so that tests can inspect the cluster.
     #[must_use]
     pub fn secure(&self, mut config: ServerConfig) -> ServerConfig {
         for listener in &self.0.listeners {
@@ -198,7 +199,7 @@ impl Security {
         } else {
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         };
-        // Kafka 2.8 reads no file of which the key is not encrypted.
+        // Kafka 2.8 cannot load a PEM file with an unencrypted key.
         let certificate = self.0.certificate.replace('\n', "\\n");
         let login = |module: &str, options: &str| {
             format!("org.apache.kafka.common.security.{module}LoginModule required{options};")
@@ -220,7 +221,7 @@ impl Security {
             ("listener.name.secure.scram-sha-256.sasl.jaas.config", &scram),
             ("listener.name.secure.scram-sha-512.sasl.jaas.config", &scram),
             ("authorizer.class.name", authorizer),
-            // Brokers, controllers and observers come without a name.
+            // Brokers, controllers and observers connect anonymously.
             ("super.users", &format!("User:ANONYMOUS;User:{ADMIN}")),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))

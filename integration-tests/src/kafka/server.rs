@@ -1,4 +1,4 @@
-//! The cluster that a test gets, whatever it is made of.
+//! A test cluster, backed by JVM processes, containers or external brokers.
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{Access, Security, observer::Observer};
 const BOOTSTRAP_VARIABLE: &str = "MILLSTREAM_TEST_BOOTSTRAP";
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// A Kafka cluster for one test. Dropping it ends it, also while the test panics.
+/// A Kafka cluster for one test. It stops on drop, including during a panic.
 ///
 /// Brokers are counted from 0.
 pub struct KafkaServer {
@@ -21,7 +21,7 @@ pub struct KafkaServer {
 }
 
 enum Kind {
-    /// Somebody else's; never stopped.
+    /// An external cluster, which the harness never stops.
     External,
     #[cfg(feature = "containers")]
     Containers(super::container::ContainerCluster),
@@ -40,12 +40,12 @@ impl KafkaServer {
         Ok(server)
     }
 
-    /// A cluster with the settings for tests; waits until it answers.
+    /// Starts a cluster with the default test settings and waits until it responds.
     pub fn start(brokers: usize) -> Result<Self> {
         Self::start_with(&ServerConfig::new(brokers))
     }
 
-    /// A cluster as described. Settings do not reach a cluster named by `MILLSTREAM_TEST_BOOTSTRAP`.
+    /// Starts a cluster with `config`, which is ignored for a cluster named by `MILLSTREAM_TEST_BOOTSTRAP`.
     pub fn start_with(config: &ServerConfig) -> Result<Self> {
         if let Some(bootstrap) = std::env::var(BOOTSTRAP_VARIABLE).ok().filter(|v| !v.is_empty()) {
             let observer = Observer::new(&bootstrap)?;
@@ -56,7 +56,7 @@ impl KafkaServer {
                 bootstrap,
             });
         }
-        // Who has thought of other listeners has thought of how they are spoken to.
+        // A test that configures its own listeners also configures their security.
         let is_secured = Security::is_wanted() && config.listeners.is_empty();
         let security = is_secured.then(|| Security::new(config.brokers)).transpose()?;
         let secured = security.as_ref().map(|security| security.secure(config.clone()));
@@ -94,22 +94,22 @@ impl KafkaServer {
         JvmCluster::start(config).map(Kind::Jvm)
     }
 
-    /// `host:port,...`, where nobody is asked who it is.
+    /// Returns the `host:port,...` of the listeners without authentication.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 
-    /// How applications reach it.
+    /// Returns the connection settings for applications.
     pub fn access(&self) -> &Access {
         &self.access
     }
 
-    /// A client that is not Millstream's.
+    /// Returns a client that is independent of Millstream.
     pub fn observer(&self) -> Result<Observer> {
         Observer::new(&self.bootstrap)
     }
 
-    /// Number of brokers, running or not; 0 for a cluster that is not ours.
+    /// Returns the number of brokers, running or not, or 0 for an external cluster.
     pub fn brokers(&self) -> usize {
         match &self.kind {
             Kind::External => 0,
@@ -119,7 +119,7 @@ impl KafkaServer {
         }
     }
 
-    /// Process ids of the brokers that are JVMs of ours.
+    /// Returns the process IDs of the JVM brokers that the harness started.
     pub fn pids(&self) -> Vec<u32> {
         match &self.kind {
             Kind::Jvm(cluster) => cluster.pids(),
@@ -127,7 +127,7 @@ impl KafkaServer {
         }
     }
 
-    /// What the brokers that are JVMs of ours write, a file each.
+    /// Returns the log files of the JVM brokers that the harness started.
     pub fn logs(&self) -> Vec<PathBuf> {
         match &self.kind {
             Kind::Jvm(cluster) => cluster.logs(),
@@ -135,7 +135,7 @@ impl KafkaServer {
         }
     }
 
-    /// Starts a broker that was stopped or killed, on its old port and data; waits until it answers.
+    /// Restarts a stopped or killed broker with its previous port and data, and waits until it responds.
     pub fn start_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.start_broker(index),
@@ -145,7 +145,7 @@ impl KafkaServer {
         }
     }
 
-    /// Starts every broker that does not run, at once; waits until they answer.
+    /// Starts all stopped brokers together and waits until they respond.
     pub fn start_all_brokers(&mut self) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.start_all(),
@@ -155,7 +155,7 @@ impl KafkaServer {
         }
     }
 
-    /// Stops a broker in an orderly way; waits until it is gone.
+    /// Shuts a broker down gracefully and waits for it to exit.
     pub fn stop_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.stop_broker(index),
@@ -165,7 +165,7 @@ impl KafkaServer {
         }
     }
 
-    /// `kill -9`.
+    /// Kills a broker with SIGKILL.
     pub fn kill_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.kill_broker(index),
@@ -175,12 +175,12 @@ impl KafkaServer {
         }
     }
 
-    /// Freezes a broker: its connections stay open and nothing answers.
+    /// Freezes a broker. Its connections stay open, but it does not respond.
     pub fn pause_broker(&mut self, index: usize) -> Result<()> {
         self.freeze(index, Signal::Pause)
     }
 
-    /// Lets a paused broker go on.
+    /// Resumes a paused broker.
     pub fn resume_broker(&mut self, index: usize) -> Result<()> {
         self.freeze(index, Signal::Resume)
     }
@@ -194,7 +194,7 @@ impl KafkaServer {
         }
     }
 
-    /// Ends the cluster and leaves its logs, for a test that fails without a panic.
+    /// Stops the cluster and keeps its logs, for a test that fails without panicking.
     pub fn keep_logs(&mut self) {
         if let Kind::Jvm(cluster) = &mut self.kind {
             cluster.keep_logs();

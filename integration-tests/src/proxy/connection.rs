@@ -1,4 +1,4 @@
-//! One connection: two tasks, one for each direction, that end together.
+//! A proxied connection, with one task per direction. Both tasks end together.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,20 +16,20 @@ use super::frame::{self, Frame, RequestHead};
 use super::rewrite::rewrite;
 use super::rules::{Action, ActiveRule, Side};
 
-/// How long the answer to a released request is waited for.
+/// The timeout for the response to a released request.
 const LATE_ANSWER: Duration = Duration::from_secs(10);
 
 struct Link {
     broker: usize,
     shared: Arc<Shared>,
-    /// Requests without an answer so far.
+    /// In-flight requests, by correlation ID.
     pending: Mutex<HashMap<i32, RequestHead>>,
-    /// Wakes both directions up to end.
+    /// Signals both directions to stop.
     over: watch::Sender<bool>,
     answers_ended: Notify,
 }
 
-/// Connects a client with its broker until either ends. `tls`: the client speaks it.
+/// Relays between a client and its broker until either disconnects. Terminates the client's TLS if `tls` is set.
 pub(super) async fn serve(
     client: TcpStream,
     tls: Option<TlsAcceptor>,
@@ -37,7 +37,7 @@ pub(super) async fn serve(
     broker: usize,
     shared: Arc<Shared>,
 ) {
-    // A broker that is down refuses, and so do we: the client sees its connection end.
+    // If the broker is down, close the client's connection.
     let Ok(upstream) = TcpStream::connect(upstream).await else {
         return;
     };
@@ -67,7 +67,7 @@ async fn delay(rule: Option<Arc<ActiveRule>>, bytes: usize) {
     }
 }
 
-/// A request that the network keeps.
+/// A request that the proxy is holding.
 struct Held {
     rule: Arc<ActiveRule>,
     request: Frame,
@@ -95,7 +95,7 @@ impl Link {
         W: AsyncWrite + Unpin + Send + 'static,
     {
         let (from_broker, to_broker) = upstream.into_split();
-        // Kept apart from the task of the answers: a held request still needs it when the client is gone.
+        // Shared with the response task, because a held request still needs it after the client has disconnected.
         let from_broker = Arc::new(tokio::sync::Mutex::new(from_broker));
         tokio::spawn({
             let (link, from_broker) = (Arc::clone(&self), Arc::clone(&from_broker));
@@ -141,7 +141,7 @@ impl Link {
         })
     }
 
-    /// Waits while a wall stands before this direction.
+    /// Waits while a `Wall` blocks this direction.
     async fn pass_walls(&self, side: Side, client_id: &str) {
         let mut walls = self.shared.walls.subscribe();
         let mut counted = Vec::new();
@@ -164,7 +164,7 @@ impl Link {
         }
     }
 
-    /// Ends at the end of the client, at a cut, or with a request that is held.
+    /// Forwards requests until the client disconnects, a rule cuts the connection, or a request is held.
     async fn requests(&self, mut from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Option<Held> {
         loop {
             let request = frame::read(&mut from).await.ok()?;
@@ -183,7 +183,7 @@ impl Link {
                     });
                 }
                 Some(Action::CutAfter(bytes)) => {
-                    // What arrives is what counts; that the broker may hang up first does not.
+                    // The connection is being cut, so it does not matter if the broker closes it first.
                     let _ = frame::write(&mut to, &request, Some(bytes)).await;
                     return None;
                 }

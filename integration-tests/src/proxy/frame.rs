@@ -1,4 +1,4 @@
-//! Frames of the Kafka protocol: a length, then a head of which only the first fields matter here.
+//! Kafka protocol frames: a length prefix and a header, of which only the first fields are parsed.
 
 use std::io;
 
@@ -34,13 +34,13 @@ pub mod api {
     pub const STREAMS_GROUP_DESCRIBE: i16 = 89;
 }
 
-/// No frame of a broker or client of ours is larger.
+/// An upper bound for the frames in these tests.
 const LARGEST: usize = 128 << 20;
 
 /// Everything after the length.
 pub(super) type Frame = Vec<u8>;
 
-/// Reads one frame; an error also at the end of the stream.
+/// Reads one frame. EOF is an error.
 pub(super) async fn read(from: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Frame> {
     let length = usize::try_from(from.read_i32().await?).unwrap_or(usize::MAX);
     if length > LARGEST {
@@ -51,7 +51,7 @@ pub(super) async fn read(from: &mut (impl AsyncReadExt + Unpin)) -> io::Result<F
     Ok(frame)
 }
 
-/// Writes a frame, or only its first bytes (the length counts as four of them).
+/// Writes a frame, or only its first bytes, counting the four-byte length prefix.
 pub(super) async fn write(
     to: &mut (impl AsyncWriteExt + Unpin),
     frame: &[u8],
@@ -65,14 +65,14 @@ pub(super) async fn write(
     to.flush().await
 }
 
-/// The beginning of a request.
+/// The parsed start of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestHead {
     pub(super) api_key: i16,
     pub(super) version: i16,
     pub(super) correlation: i32,
     pub(super) client_id: String,
-    /// Of an EndTxn: commit (true) or abort.
+    /// For EndTxn, whether it commits rather than aborts.
     pub(super) commits: Option<bool>,
 }
 
@@ -81,7 +81,7 @@ impl RequestHead {
         let api_key = i16_at(frame, 0)?;
         let version = i16_at(frame, 2)?;
         let correlation = correlation_at(frame, 4)?;
-        // Nullable: -1 has no bytes.
+        // A length of -1 means null.
         let length = usize::try_from(i16_at(frame, 8)?).unwrap_or(0);
         let client_id = String::from_utf8_lossy(frame.get(10..10 + length)?).into_owned();
         // The flag is the last field; flexible versions end with an empty list of tagged fields.

@@ -1,9 +1,9 @@
-//! A proxy between applications and brokers that understands just enough of the Kafka protocol to fail precisely.
+//! A proxy between applications and brokers that parses enough of the Kafka protocol to inject targeted faults.
 //!
-//! Each broker advertises a port of the proxy (`ServerConfig::second_listener`), so all traffic of an application goes
-//! through it without any address being rewritten. TLS ends here, so that it is understood. [`Rule`]s find requests by API, client and
-//! broker, count what they matched, and drop, cut, delay, hold or rewrite; [`Wall`]s hold back whole connections. A fault that matched nothing was not
-//! injected: [`Armed::matched`] tells.
+//! Each broker advertises a proxy port (`ServerConfig::second_listener`), so all application traffic passes through the
+//! proxy without address rewriting. The proxy terminates TLS in order to parse frames. A [`Rule`] matches frames by
+//! API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`Wall`] blocks whole connections. Use
+//! [`Armed::matched`] to confirm that a fault was injected.
 
 mod connection;
 mod frame;
@@ -24,7 +24,7 @@ use rules::ActiveRule;
 pub use rules::{Action, Armed, Line, Rule, Side, Wall};
 use spy::Spy;
 
-/// What connections share.
+/// State shared by all connections.
 struct Shared {
     rules: Mutex<Vec<Arc<ActiveRule>>>,
     walls: watch::Sender<Vec<(u64, Wall)>>,
@@ -42,7 +42,7 @@ impl Shared {
     }
 }
 
-/// One port of the proxy and the broker's port behind it.
+/// A proxy port and the broker port to which it forwards.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     /// Port applications connect to.
@@ -51,16 +51,17 @@ pub struct Route {
     pub broker: u16,
 }
 
-/// A running proxy; dropped, every connection through it ends.
+/// A running proxy. Dropping it closes all its connections.
 pub struct Proxy {
     shared: Arc<Shared>,
     routes: Vec<Route>,
-    // Ends the tasks of all connections.
+    // Dropping the runtime cancels all connection tasks.
     _runtime: tokio::runtime::Runtime,
 }
 
 impl Proxy {
-    /// Listens on every route's port. Brokers are counted from 0 in the order of the routes; they need not run yet. `tls`: of clients.
+    /// Listens on the port of every route. Brokers are indexed from 0 in route order and need not be running yet. `tls`
+    /// terminates client TLS.
     ///
     /// # Errors
     /// When a port is taken.
@@ -104,7 +105,8 @@ impl Proxy {
         self.routes.iter().map(one).collect::<Vec<_>>().join(",")
     }
 
-    /// Arms a rule until the value is dropped. The rules armed first are asked first; the first that matches acts.
+    /// Arms a rule until the returned value is dropped. Rules are tried in the order of arming, and the first match
+    /// applies.
     pub fn arm(&self, rule: Rule) -> Armed {
         let active = Arc::new(ActiveRule::new(rule));
         let mut rules = self.shared.rules.lock().unwrap_or_else(PoisonError::into_inner);
@@ -112,7 +114,7 @@ impl Proxy {
         Armed::new(active, Arc::clone(&self.shared))
     }
 
-    /// Holds back traffic until the value is dropped; new connections are accepted and hear nothing.
+    /// Blocks traffic until the returned value is dropped. New connections are accepted but receive nothing.
     pub fn wall(&self, wall: Wall) -> Standing {
         let mut id = 0;
         self.shared.walls.send_modify(|walls| {
@@ -130,20 +132,20 @@ impl Proxy {
         self.shared.spy(|spy| spy.seen(api_key))
     }
 
-    /// Whether a transactional producer of that client (a beginning of its client id) has a transaction open.
+    /// Returns whether a producer whose client ID starts with `client` has an open transaction.
     pub fn in_transaction(&self, client: &str) -> bool {
         self.shared.spy(|spy| spy.in_transaction(client))
     }
 }
 
-/// A wall, until dropped.
+/// An active [`Wall`], removed on drop.
 pub struct Standing {
     id: u64,
     shared: Arc<Shared>,
 }
 
 impl Standing {
-    /// Frames it has held back or is holding back.
+    /// Returns the number of frames blocked so far.
     pub fn matched(&self) -> u64 {
         self.shared.spy(|spy| spy.held_back(self.id))
     }

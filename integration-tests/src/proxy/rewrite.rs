@@ -1,4 +1,4 @@
-//! An answer with another error code: what the broker would say if it had refused.
+//! Rewrites the error codes in a response.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
@@ -10,7 +10,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
 use super::frame::api;
 
-/// Why an answer stays as it is.
+/// The reason why a response was not rewritten.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotRewritten {
     #[error("answers of this API are not known to the proxy")]
@@ -19,7 +19,7 @@ pub(super) enum NotRewritten {
     Malformed(String),
 }
 
-/// Every error code of the answer becomes `code`.
+/// Sets every error code in the response to `code`.
 pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> Result<Vec<u8>, NotRewritten> {
     match api_key {
         api::PRODUCE => change(answer, version, |r: &mut ProduceResponse| {
@@ -33,7 +33,7 @@ pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> R
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| {
                 p.error_code = code;
-                // As a broker does it: none. Null is what librdkafka cannot read, and so takes for no answer at all.
+                // Brokers send empty records. librdkafka cannot parse null and would discard the response.
                 p.records = Some(Bytes::new());
             });
         }),
@@ -49,7 +49,7 @@ pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> R
                 .for_each(|p| p.error_code = code);
         }),
         api::FIND_COORDINATOR => change(answer, version, |r: &mut FindCoordinatorResponse| {
-            // Since version 4 each coordinator has a code of its own.
+            // From version 4, each coordinator has its own error code.
             if version < 4 {
                 r.error_code = code;
             }
@@ -69,13 +69,14 @@ pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> R
             partitions.for_each(|p| p.error_code = code);
         }),
         api::STREAMS_GROUP_HEARTBEAT => patched(answer, 9, code),
-        // One group is described, as the length of the list says, plus one.
+        // A compact array length of 2 means that one group is described.
         api::STREAMS_GROUP_DESCRIBE if answer.get(9) == Some(&2) => patched(answer, 10, code),
         _ => Err(NotRewritten::UnknownApi),
     }
 }
 
-/// For answers the codec does not know: correlation id, no tagged fields, throttle time; then, or soon after, the error code.
+/// Patches a response that the codec does not support. Its error code follows, directly or closely, the correlation ID,
+/// empty tagged fields and throttle time.
 fn patched(answer: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
     let mut rewritten = answer.to_vec();
     match rewritten.get_mut(at..at + 2) {
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_description_of_one_group_gets_the_code_and_of_several_stays_as_it_is() {
-        // Correlation id 7, no tags, throttle time 0, so many groups and one, the code of the first.
+        // Correlation ID 7, no tags, throttle time 0, group count plus one, error code of the first group.
         let described = |groups: u8| [0, 0, 0, 7, 0, 0, 0, 0, 0, groups + 1, 0, 0];
         let refused = rewrite(api::STREAMS_GROUP_DESCRIBE, 0, &described(1), 16).unwrap();
         assert_eq!(refused, [0, 0, 0, 7, 0, 0, 0, 0, 0, 2, 0, 16]);

@@ -1,4 +1,4 @@
-//! Which frames are disturbed, and how.
+//! Rules that select frames and the faults to apply to them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,46 +9,46 @@ use tokio::sync::Notify;
 use super::Shared;
 use super::frame::RequestHead;
 
-/// Whether the request or its answer is disturbed.
+/// Whether a rule applies to the request or the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// On its way to the broker: a disturbed request is never applied, or later.
+    /// The request, which the broker then applies late or never.
     Request,
-    /// On its way back: the broker has done what it was asked.
+    /// The response, after the broker has applied the request.
     Answer,
 }
 
-/// What happens to a frame.
+/// The fault to apply to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It disappears; the connection stays.
+    /// Drops the frame and keeps the connection open.
     Drop,
-    /// It disappears and the connection ends.
+    /// Drops the frame and closes the connection.
     Cut,
-    /// Only its first bytes arrive, then the connection ends.
+    /// Forwards only the first bytes, then closes the connection.
     CutAfter(usize),
-    /// It arrives later; frames behind it wait.
+    /// Delays the frame and all frames after it.
     Delay(Duration),
-    /// As on a slow line: it takes up to so long, another time with each frame, and longer the longer it is.
+    /// Simulates a slow link, with a delay that varies per frame and grows with its size.
     Slow(Line),
-    /// The client's connection ends. The request lies in some buffer of the network until [`Armed::release`], and then
-    /// arrives at the broker over the old connection. Only for requests.
+    /// Closes the client's connection and holds the request until [`Armed::release`], then delivers it over the old
+    /// broker connection. Applies only to requests.
     Hold,
-    /// Every error code in the answer becomes this one. Only for answers.
+    /// Replaces every error code with this one. Applies only to responses.
     Rewrite(i16),
 }
 
-/// A slow line.
+/// The properties of a slow link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// A frame takes up to so long,
+    /// The maximum latency of a frame.
     pub latency: Duration,
-    /// and then this many bytes arrive in a second.
+    /// The bandwidth.
     pub bytes_per_second: u32,
 }
 
 impl Line {
-    /// What the `n`-th frame takes. Latencies are spread evenly, and are the same ones in each run.
+    /// Returns the delay of the `n`-th frame. Latencies are evenly distributed and deterministic.
     fn delay(self, n: u64, bytes: usize) -> Duration {
         const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
         let part = (n as f64 * GOLDEN_RATIO).fract();
@@ -56,10 +56,10 @@ impl Line {
     }
 }
 
-/// A description of frames, and what happens to them.
+/// A frame filter and the fault to apply to matching frames.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// `None`: of any API.
+    /// `None` matches any API.
     api_key: Option<i16>,
     side: Side,
     action: Action,
@@ -71,7 +71,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// The next frame of that API, whoever sends it.
+    /// Matches the next frame of this API from any client.
     pub fn new(api_key: i16, side: Side, action: Action) -> Self {
         Self {
             api_key: Some(api_key),
@@ -85,7 +85,7 @@ impl Rule {
         }
     }
 
-    /// Every frame on that side, as long as the rule is in force.
+    /// Matches every frame on this side while the rule is armed.
     pub fn every(side: Side, action: Action) -> Self {
         Self {
             api_key: None,
@@ -94,35 +94,35 @@ impl Rule {
         }
     }
 
-    /// Only of clients whose id begins with this.
+    /// Matches only clients whose ID starts with `prefix`.
     #[must_use]
     pub fn client(mut self, prefix: &str) -> Self {
         prefix.clone_into(&mut self.client);
         self
     }
 
-    /// Only to or from this broker, counted from 0.
+    /// Matches only traffic of this zero-based broker.
     #[must_use]
     pub fn broker(mut self, broker: usize) -> Self {
         self.broker = Some(broker);
         self
     }
 
-    /// Of EndTxn, only those that commit, or only those that abort.
+    /// Matches only EndTxn requests that commit, or only those that abort.
     #[must_use]
     pub fn commits(mut self, commits: bool) -> Self {
         self.commits = Some(commits);
         self
     }
 
-    /// So many frames go by first.
+    /// Skips this many matching frames first.
     #[must_use]
     pub fn skip(mut self, frames: u64) -> Self {
         self.skip = frames;
         self
     }
 
-    /// At most so many frames are disturbed (default 1).
+    /// Applies the fault to at most this many frames (default 1).
     #[must_use]
     pub fn times(mut self, frames: u64) -> Self {
         self.times = frames;
@@ -144,7 +144,7 @@ pub(super) struct ActiveRule {
     met: AtomicU64,
     matched: AtomicU64,
     pub(super) released: Notify,
-    /// What the broker answered to a held request, once it was released.
+    /// The broker's response to a held request after its release.
     late_answer: Mutex<Option<Vec<u8>>>,
 }
 
@@ -171,12 +171,12 @@ impl ActiveRule {
         })
     }
 
-    /// A frame that matched could not be disturbed as it should have been: it does not count.
+    /// Uncounts a matched frame to which the fault could not be applied.
     pub(super) fn not_done(&self) {
         self.matched.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// How long a frame takes that this rule delays.
+    /// Returns the delay for a frame of this size.
     pub(super) fn delay(&self, bytes: usize) -> Duration {
         match self.rule.action {
             Action::Delay(time) => time,
@@ -190,7 +190,7 @@ impl ActiveRule {
     }
 }
 
-/// A rule in force; dropped, it is in force no more, and what it holds is released.
+/// An armed rule. Dropping it disarms the rule and releases any held request.
 pub struct Armed {
     active: Arc<ActiveRule>,
     shared: Arc<Shared>,
@@ -201,23 +201,23 @@ impl Armed {
         Self { active, shared }
     }
 
-    /// Frames disturbed so far. Zero at the end: the fault was not injected.
+    /// Returns the number of affected frames. Zero means that the fault was not injected.
     pub fn matched(&self) -> u64 {
         self.active.matched.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many frames were disturbed.
+    /// Waits until the rule has affected this many frames.
     pub fn wait_matched(&self, frames: u64, limit: Duration) -> bool {
         wait(limit, || self.matched() >= frames)
     }
 
-    /// Lets a held request go on to the broker.
+    /// Delivers a held request to the broker.
     pub fn release(&self) {
-        // Stored if the holder does not wait yet.
+        // The permit is stored if the holder is not waiting yet.
         self.active.released.notify_one();
     }
 
-    /// Waits for what the broker says to a request that was held and released: the frame, beginning with its correlation id.
+    /// Waits for the broker's response to a released request. The frame starts with the correlation ID.
     pub fn late_answer(&self, limit: Duration) -> Option<Vec<u8>> {
         let taken = || {
             self.active
@@ -249,14 +249,14 @@ fn wait(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Which connections hear nothing.
+/// A network partition, which blocks the matching connections.
 #[derive(Clone, Debug, Default)]
 pub struct Wall {
-    /// Only of clients whose id begins with this; empty: of all.
+    /// The client ID prefix to block. Empty blocks all clients.
     pub client: String,
-    /// Only to these brokers; `None`: to all.
+    /// The brokers to block. `None` blocks all.
     pub brokers: Option<Vec<usize>>,
-    /// `None`: both directions.
+    /// The direction to block. `None` blocks both.
     pub side: Option<Side>,
 }
 

@@ -1,4 +1,4 @@
-//! What the proxy has noticed by itself: requests of each kind, and which producers are inside a transaction.
+//! Traffic statistics of the proxy: request counts by API, and producers with an open transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ impl Spy {
         *self.seen.entry(head.api_key).or_default() += 1;
     }
 
-    /// An answer that reaches the client. AddPartitionsToTxn opens a transaction, or the first records or offsets from the versions
-    /// on that need no such request; its end or a new epoch closes it.
+    /// Records a response delivered to the client. AddPartitionsToTxn opens a transaction; in versions without that
+    /// request, the first records or offsets do. EndTxn or a new epoch closes it.
     pub(super) fn answer(&mut self, head: &RequestHead) {
         let opens = match head.api_key {
             api::ADD_PARTITIONS_TO_TXN => true,

@@ -1,4 +1,4 @@
-//! Bad input where the answer is the broker's: topics that are missing or go away, and records nobody can read.
+//! Bad input that only a broker can reveal: missing or deleted topics, and unreadable records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use crate::support::{TIMEOUT, until};
 /// Bad input must be reported within this time.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Numbers from one topic to the other.
+/// Copies numbers from one topic to another.
 fn copying(from: &str, to: &str) -> Topology {
     let builder = StreamsBuilder::new();
     builder.stream::<String, i64>(from).to(to);
@@ -28,7 +28,7 @@ fn app(server: &KafkaServer, id: &str, dir: &tempfile::TempDir) -> KafkaStreamsB
         .state_dir(dir.path())
 }
 
-/// The error a running application ends with.
+/// Waits for a running application to fail and returns its error.
 fn ended(app: &KafkaStreams) -> Error {
     let start = Instant::now();
     while !app.state().is_final() {
@@ -74,7 +74,7 @@ fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
     assert!(error.to_string().contains("leaving"), "{error}");
 }
 
-/// The application goes on, whether the new topic is there before the old one is missed or after.
+/// The application continues, whether or not it notices the deletion before the topic is recreated.
 fn a_topic_that_is_made_anew(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     for topic in ["returning", "returned"] {
@@ -91,7 +91,7 @@ fn a_topic_that_is_made_anew(server: &KafkaServer, runtime: &Runtime) {
     observer.delete_topic("returning").unwrap();
     std::thread::sleep(Duration::from_secs(2));
     observer.create_topic("returning", 1).unwrap();
-    // Fewer than have been read: the committed offset does not exist, and the reset policy decides.
+    // The new topic is shorter than the committed offset, so the reset policy applies.
     observer.produce("returning", &[number("d", 2)]).unwrap();
     until_written(&observer, "returned", &["a", "b", "c", "d"]);
     runtime.block_on(app.close(CloseOptions::default())).unwrap();

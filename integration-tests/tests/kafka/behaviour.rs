@@ -1,5 +1,5 @@
-//! The behaviour suite in memory and on real Kafka: a broker started here, or `MILLSTREAM_TEST_BOOTSTRAP` (its
-//! streams groups then have the session time-out `MILLSTREAM_TEST_SESSION_TIMEOUT_MS`, default 45000).
+//! Runs the behaviour suite in memory and on Kafka. With `MILLSTREAM_TEST_BOOTSTRAP`, set
+//! `MILLSTREAM_TEST_SESSION_TIMEOUT_MS` to that cluster's session timeout for streams groups (default 45000).
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ fn every_scenario_holds_on_real_kafka_through_librdkafka() {
     every_scenario_holds_with(Client::Rdkafka);
 }
 
-/// Of members, on a broker that is started here.
+/// The member session timeout of a broker that the test starts.
 const SESSION: Duration = Duration::from_secs(6);
 
 fn broker() -> ServerConfig {
@@ -54,7 +54,7 @@ fn every_scenario_holds_with(client: Client) {
         Err(_) => {
             let server = KafkaServer::start_with(&broker()).unwrap();
             let access = match client {
-                // Tests build it without TLS, which takes minutes to compile.
+                // Tests build librdkafka without TLS, which takes minutes to compile.
                 Client::Rdkafka => Access::plain(server.bootstrap()),
                 _ => server.access().clone(),
             };

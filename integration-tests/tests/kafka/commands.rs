@@ -1,4 +1,4 @@
-//! Real Kafka: the command line looks at an application with state, replays what it could not process, and lets it start over.
+//! The command-line tool on Kafka: inspecting a stateful application, replaying dead letters, and resetting.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::support::TIMEOUT;
 
 const APP: &str = "sums";
 
-/// Sums numbers through a repartition topic. `words`: also those that are written out.
+/// Sums numbers through a repartition topic. If `words` is set, it also parses spelled-out numbers.
 fn topology(words: &Arc<AtomicBool>) -> Topology {
     let (builder, words) = (StreamsBuilder::new(), words.clone());
     let read = move |text: &String| match &**text {
@@ -43,7 +43,7 @@ async fn start(cluster: &KafkaCluster, topology: Topology, folder: &Path) -> Kaf
     app
 }
 
-/// What the program would end with, and what it would print.
+/// Runs a command and returns its result and output.
 fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
     let connection = access.arguments();
     let connection = connection.iter().map(String::as_str);
@@ -107,6 +107,6 @@ fn an_application_is_looked_at_repaired_and_reset() {
     let internal = server.observer().unwrap().topics().unwrap();
     assert!(!internal.iter().any(|topic| topic.starts_with(APP)), "{internal:?}");
     close(run());
-    // The word is in the topic twice now, and both times it is understood.
+    // The word is now in the topic twice, and both records are parsed.
     assert_eq!(sums(&cluster), BTreeMap::from([("A".into(), 17), ("B".into(), 3)]));
 }

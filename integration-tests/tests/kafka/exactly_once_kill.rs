@@ -19,12 +19,12 @@ const KILLS: usize = 20;
 const KEYS: u64 = 500;
 const BETWEEN_KILLS: Duration = Duration::from_millis(1_500);
 
-/// Feeds records until told to stop; gives how many were acknowledged.
+/// Produces records until `stop` is set. Returns the number acknowledged.
 fn feed(observer: &Observer, stop: &AtomicBool) -> u64 {
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
         let batch: Vec<NewRecord> = (sent..sent + 150)
-            // A multiplicative step spreads the keys, so that neighbours in time are on different partitions.
+            // A multiplicative step spreads consecutive records over the partitions.
             .map(|i: u64| NewRecord::new(format!("k{}", i.wrapping_mul(2_654_435_761) % KEYS), i.to_string()))
             .collect();
         observer.produce("in", &batch).unwrap();
@@ -54,7 +54,7 @@ fn expected_counts(observer: &Observer) -> PerKey {
 struct Fleet {
     root: PathBuf,
     access: Access,
-    /// More of each instance.
+    /// Additional arguments of each instance.
     arguments: Vec<String>,
     instances: Vec<Option<AppProcess>>,
 }
@@ -169,7 +169,7 @@ fn kill_twenty_times(config: &ServerConfig, arguments: &[&str]) {
         "hanging transactions"
     );
 
-    // The check has teeth: one committed result repeated by hand must be noticed.
+    // Verify that the check detects an injected duplicate.
     let (key, value) = output.iter().next().map(|(k, v)| (k.clone(), v[0])).unwrap();
     observer
         .produce("out", &[NewRecord::new(key, value.to_be_bytes())])

@@ -1,16 +1,16 @@
-//! The examples on real Kafka: the same binaries' code, both guarantees.
+//! Runs the examples on Kafka under both processing guarantees.
 
 use clap::Parser;
 use millstream_examples::fraud::Kind;
 use millstream_examples::{decisions, fraud, recommendations, word_count};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 
-/// The harness has a runtime of its own, which must not end inside another one: only the example runs in this one.
+/// Runs only the example in a runtime, because the harness's own runtime must not be dropped inside another.
 fn wait<T>(example: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(example)
 }
 
-/// With what leads to the cluster.
+/// Adds the connection arguments for the cluster.
 fn on(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     let own = arguments.concat().into_iter().map(str::to_owned);
     own.chain(server.access().arguments()).collect()
@@ -54,7 +54,7 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
         "2000",
     ];
     let arguments = on(server, &[&input, options]);
-    // An error unless everything planted was found.
+    // Fails unless all generated fraud is detected.
     let summary = wait(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
     assert!(summary.of(Kind::Burst) > 0, "{summary}");
     let written = server.observer().unwrap().read_committed(fraud::ALERTS).unwrap();
@@ -71,7 +71,7 @@ fn planted_fraud_is_found_exactly_once() {
     fraud(&["--exactly-once"]);
 }
 
-/// Two more instances beside the one that makes its input.
+/// Runs two more instances alongside the one that generates the input.
 fn among_three<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
     wait(async {
         let others = [other(), other()].map(tokio::spawn);
@@ -89,7 +89,7 @@ mod extended {
         let config = ServerConfig::new(1).version(version.parse().unwrap());
         let classic = &["--group-protocol", "classic"][..];
         for guarantee in [&["--exactly-once"][..], &[]] {
-            // Each on a cluster of its own: both write to the same topics.
+            // Each example needs its own cluster, because both write to the same topics.
             let server = KafkaServer::start_with(&config).unwrap();
             fraud_on(&server, &[classic, guarantee].concat());
         }

@@ -55,7 +55,7 @@ impl World<'_> {
         of_visitor.map(|r| r.value_text().to_owned()).collect()
     }
 
-    /// What the visitor finds in a city now.
+    /// Sends a visit and returns its join result.
     fn visit(&self, visitor: &str, city: &str) -> String {
         let before = self.out(visitor).len();
         self.observer
@@ -66,7 +66,7 @@ impl World<'_> {
         })
     }
 
-    /// There is no order between a table and a stream, only "soon".
+    /// Retries until the join returns `name`, because global table updates are not ordered with the stream.
     fn finds(&self, visitor: &str, city: &str, name: &str) {
         until(&format!("{visitor} finds {name} in {city}"), || {
             self.visit(visitor, city) == name
@@ -88,7 +88,7 @@ fn scenario(world: &World<'_>) {
     world.cities((0..5_000).map(|code| (format!("c{code}"), "old")));
     let first = runtime.block_on(world.start(dir.path()));
     assert_eq!(first.metrics().records_restored, 5_000);
-    // The first record already finds the last row.
+    // The table is fully restored before the first record is processed.
     for (visitor, city) in [("a", "c0"), ("b", "c4999"), ("c", "c2500")] {
         assert_eq!(world.visit(visitor, city), "old");
     }
@@ -104,7 +104,7 @@ fn scenario(world: &World<'_>) {
     world.finds("d", "c1", "?");
     runtime.block_on(first.close(CloseOptions::default())).unwrap();
 
-    // While it is down: one transaction that ends well, one that does not. The topic ends with control records.
+    // Write one committed and one aborted transaction while the instance is down. The topic ends with control records.
     let write = |name: &'static str, commit| {
         let records = [NewRecord::new("c7", name)];
         world

@@ -1,4 +1,4 @@
-//! The harness itself: a cluster comes up, keeps what it was told, and its brokers can be taken away and given back.
+//! Tests of the harness: a cluster starts and stores records, and its brokers can be stopped and restarted.
 use std::time::Duration;
 
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, ObservedRecord, Observer, Result, View};
@@ -12,8 +12,8 @@ fn records(prefix: &str) -> Vec<NewRecord> {
         .collect()
 }
 
-/// So many records, or what is there after a while: brokers write the end of a transaction a moment after they have said
-/// that it is committed.
+/// Waits for `count` records and returns what it has on timeout. Brokers write markers shortly after they acknowledge a
+/// commit.
 fn committed(observer: &Observer, count: usize) -> Result<Vec<ObservedRecord>> {
     observer.read_until("harness", TIMEOUT, |all| all.len() >= count)
 }

@@ -1,4 +1,4 @@
-//! The own producer against real brokers, read by clients nobody here wrote: librdkafka, and Kafka's console consumer.
+//! The native producer on Kafka, verified by independent clients: librdkafka and Kafka's console consumer.
 
 use std::{
     process::Command,
@@ -123,7 +123,7 @@ fn console_consumer(bootstrap: &str, topic: &str, records: usize) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Sends numbered records and keeps to what errors say: everything since the last commit is done again.
+/// Sends numbered records. After an error it resends everything since the last commit.
 struct Writer<'a> {
     cluster: &'a KafkaCluster,
     observer: &'a Observer,
@@ -178,7 +178,7 @@ impl<'a> Writer<'a> {
         until_done(|| self.producer.poll_commit(&[], &nobody))
     }
 
-    /// Writes a number of records in a transaction, however often it takes.
+    /// Writes `count` records in a transaction, retrying until it commits.
     fn commit(&mut self, count: u64) {
         let to = self.committed + count;
         while let Err(error) = self.write(self.committed, to) {
@@ -189,7 +189,7 @@ impl<'a> Writer<'a> {
                 !matches!(error.class, ErrorClass::Fatal | ErrorClass::Migrated),
                 "{error}"
             );
-            // The next producer settles what the last one left.
+            // The next producer completes the previous producer's transaction.
             self.producer = producer(self.cluster, Some(id));
             if error.class == ErrorClass::Unknown && self.observer.read_committed("t").unwrap().len() as u64 == to {
                 break;

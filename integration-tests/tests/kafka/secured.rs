@@ -1,4 +1,5 @@
-//! Connections to brokers with TLS, SASL and an authorizer: what should work does, what cannot says why, soon.
+//! Connections to brokers with TLS, SASL and an authorizer. Valid settings work, and invalid ones fail quickly with a
+//! reason.
 
 use std::{
     collections::HashMap,
@@ -14,7 +15,7 @@ use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, S
 
 use crate::support::{TIMEOUT, waker};
 
-/// "Within seconds": a handshake takes far less, a machine may be busy.
+/// Far longer than a handshake, to allow for a loaded machine.
 const SOON: Duration = Duration::from_secs(8);
 
 fn client(bootstrap: &str, properties: &[(String, String)]) -> Result<WireClient> {
@@ -72,7 +73,7 @@ fn commit(offset: i64) -> GroupRequest {
 #[test]
 fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are_renewed() {
     let security = Security::new(1).unwrap();
-    // Short sessions, so that some end here.
+    // Short sessions force reauthentication during the test.
     let config = security
         .secure(ServerConfig::new(1))
         .property("connections.max.reauth.ms", 1_500);
@@ -114,7 +115,7 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
     }
 }
 
-/// What came of a look at the topics, and that it came soon.
+/// Asserts that a metadata request fails quickly, and returns the error.
 fn refused(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
     let start = Instant::now();
     let error = client(bootstrap, properties).and_then(|client| topics(&client));
@@ -153,7 +154,7 @@ fn whatever_is_wrong_with_security_is_a_sentence_within_seconds() {
         let error = refused(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
         assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
     }
-    // Names that nobody looks at cannot be wrong.
+    // Without host name verification, any name is accepted.
     let any_name = with(tls.clone(), &[("ssl.endpoint.identification.algorithm", "")]);
     let other_host = format!("localhost:{}", ports[3]);
     let seen = client(&other_host, &any_name).and_then(|client| topics(&client));

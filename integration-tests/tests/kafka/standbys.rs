@@ -1,4 +1,4 @@
-//! Real Kafka decides who keeps copies of whose state; an instance that takes a task over restores next to nothing.
+//! Standby replicas assigned by a Kafka broker. An instance that takes over a task restores almost nothing.
 
 use std::path::Path;
 use std::time::Duration;
@@ -57,12 +57,12 @@ fn a_copy_that_was_kept_is_taken_over() {
     feed(2);
     until("every record is counted", || written("out") >= 3 * KEYS);
     until("the copies are complete", || {
-        // A task may have moved before, and then its new owner has restored what the other one had counted.
+        // If a task has moved before, its new owner has restored the other instance's counts.
         let read = [&first, &second].map(|app| app.metrics().standby_records + app.metrics().records_restored);
         read.iter().sum::<u64>() >= written("standbys-counts-changelog")
     });
     let before = second.metrics();
-    // Without a word: the group notices when the session has timed out.
+    // Stop without leaving the group, which notices only after the session timeout.
     runtime
         .block_on(first.close(CloseOptions::default().timeout(Duration::ZERO)))
         .ok();

@@ -1,5 +1,5 @@
-//! Real Kafka: a release with another topology goes on where the one before stopped, its coordinator reads that again after a restart,
-//! and what was processed is deleted from repartition topics.
+//! Topology upgrades on Kafka. A new release resumes where the previous one stopped, the group survives a coordinator
+//! restart, and repartition topics are purged.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::support::{TIMEOUT, until};
 
 const KEYS: usize = 50;
 
-/// Counts by key; `kept`: how long another count keeps its windows, if there is one.
+/// Counts by key. If `kept` is set, adds a windowed count with that retention.
 fn counting(kept: Option<Duration>) -> Topology {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, String>("in");
@@ -65,7 +65,7 @@ fn counts_go_on_from_release_to_release() {
             kept.iter().map(|(first, _)| *first).sum::<i64>() >= (round * KEYS) as i64
         });
         runtime.block_on(running.close(CloseOptions::default())).unwrap();
-        // The coordinator has to find the group again in its log, with all that has happened to it.
+        // The coordinator must reload the group by replaying its whole history.
         server.stop_broker(0).unwrap();
         server.start_broker(0).unwrap();
     }

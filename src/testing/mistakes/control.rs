@@ -1,4 +1,4 @@
-//! Mistakes in committing offsets and in managing topics.
+//! Injected bugs in offset commits and topic administration.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Mistakes that a client of a cluster can make, planted between the runtime and the cluster: neither knows of them.
+//! Client bugs for mutation tests, injected between the runtime and the cluster without changing either.
 //!
-//! Those that can only be made inside of the runtime are in `mutants`, where [`Mutant`] lists all.
+//! Bugs inside the runtime are in `mutants`. [`Mutant`] lists both kinds.
 
 mod control;
 mod records;
@@ -80,7 +80,7 @@ fn mistaken(config: &ConsumerConfig) -> ConsumerConfig {
     config
 }
 
-/// One too high, or too low.
+/// Shifts the offsets up or down by one if that bug is injected.
 fn offsets(offsets: &[OffsetToCommit]) -> Vec<OffsetToCommit> {
     let by = i64::from(planted(Mutant::OffsetTooHigh)) - i64::from(planted(Mutant::OffsetTooLow));
     let moved = |offset: &OffsetToCommit| OffsetToCommit {

@@ -1,4 +1,4 @@
-//! Mistakes in writing and reading records.
+//! Injected bugs in producing and consuming.
 
 use super::{offsets, restores};
 use crate::{
@@ -85,7 +85,7 @@ impl Producer for MistakenProducer {
 pub(super) struct MistakenConsumer(Box<dyn Consumer>);
 
 impl MistakenConsumer {
-    /// Only what restores state makes mistakes.
+    /// Wraps only restore consumers.
     pub(super) fn around(consumer: Box<dyn Consumer>, config: &ConsumerConfig) -> Box<dyn Consumer> {
         match restores(config) {
             true => Box::new(Self(consumer)),
@@ -149,7 +149,7 @@ impl Consumer for MistakenConsumer {
     }
 }
 
-/// The records with a value, and the last one, which tells how far the batch goes.
+/// A batch without tombstones. The last record is always kept, because it marks the end of the batch.
 struct WithoutDeletions {
     batch: Box<dyn RecordBatch>,
     left: Vec<usize>,

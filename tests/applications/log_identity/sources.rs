@@ -35,7 +35,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
         }
         ones(&cluster, "in", records);
         if offsets_are_deleted && !cfg!(feature = "rocksdb") {
-            // Without a state directory, nothing tells this from an expired offset.
+            // Without a state directory, this is indistinguishable from an expired offset.
             assert_says(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
             set_offset(&cluster, partition("in", 0), 0);
         }

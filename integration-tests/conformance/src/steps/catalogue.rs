@@ -1,4 +1,4 @@
-//! Which serdes does a store have? Stores hold bytes; the steps of a case know what they mean.
+//! Maps each store to its serdes. Stores hold only bytes, so the serdes come from the steps of the case.
 use std::collections::{HashMap, VecDeque};
 
 use millstream_dsl::engine::Topology;
@@ -25,7 +25,7 @@ impl StoreSerdes {
 #[derive(Debug)]
 pub(crate) struct Catalogue {
     named: HashMap<String, StoreSerdes>,
-    /// For generated names: what comes before the number, in the order of the steps.
+    /// Serdes of stores with generated names, by name prefix and in step order.
     generated: HashMap<String, VecDeque<StoreSerdes>>,
     text: StoreSerdes,
 }
@@ -45,7 +45,7 @@ impl Default for Catalogue {
 }
 
 impl Catalogue {
-    /// Notes the store that a step makes. `prefix`: how its generated name starts.
+    /// Registers the store that a step creates. `prefix` is the start of its generated name.
     pub(crate) fn note(&mut self, step: Args<'_>, prefix: &str, serdes: StoreSerdes) {
         match step.part("store").and_then(|s| s.text("name")) {
             Some(name) => self.note_named(name, serdes),
@@ -57,7 +57,7 @@ impl Catalogue {
         self.named.insert(name.to_owned(), serdes);
     }
 
-    /// Finds the generated names in the topology; their numbers grow with the steps.
+    /// Resolves the generated names against the topology. Their numbers increase in step order.
     pub(crate) fn resolve(&mut self, topology: &Topology) {
         let mut names: Vec<&str> = topology
             .subtopologies()
@@ -78,7 +78,7 @@ impl Catalogue {
         }
     }
 
-    /// Text where nothing else is known, as the default serdes of cases.
+    /// Returns the serdes of a store. The default is the string serde, as in the cases.
     pub(crate) fn serdes(&self, store: &str) -> &StoreSerdes {
         self.named.get(store).unwrap_or(&self.text)
     }

@@ -31,7 +31,7 @@ const KNOWN: [&str; 11] = [
     "merger",
 ];
 
-/// Null as the DSL sees it: none.
+/// Converts a dynamic value, mapping null to `None`.
 pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
     if value.is_null() {
         return Ok(None);

@@ -14,7 +14,7 @@ use crate::{
     value::Dyn,
 };
 
-/// None if the other side is no stream of these keys.
+/// Returns `None` if the other side is not a stream with this key type.
 pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &Object,

@@ -98,7 +98,7 @@ fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut 
             Some(topic_fn) => {
                 let expr = Expr::parse(topic_fn)?;
                 let choose = move |k: &Dyn, v: &Nullable| {
-                    // Null is no topic.
+                    // Null is not a topic name.
                     let topic = expr.apply(k, &v.to_dyn()).ok().filter(|topic| !topic.is_null());
                     topic.map_or_else(String::new, |topic| topic.text())
                 };

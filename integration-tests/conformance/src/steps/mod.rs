@@ -34,11 +34,11 @@ mod types;
 mod windows;
 pub(crate) use catalogue::{Catalogue, StoreSerdes};
 
-/// Why a case has no topology.
+/// The reason why a topology could not be built.
 pub(crate) enum BuildFailure {
     /// The runner or the DSL does not know a step: the case fails.
     Unsupported(String),
-    /// The DSL refuses the topology, as a case may expect.
+    /// The DSL rejects the topology, which a case may expect.
     Refused { category: &'static str, message: String },
 }
 
@@ -48,7 +48,7 @@ impl From<String> for BuildFailure {
     }
 }
 
-/// What a step has made: a handle of the DSL whose types only its own step knows.
+/// The type-erased DSL handle that a step produces.
 pub(crate) trait Handle: Any {
     /// A step that starts from this handle.
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure>;
@@ -58,7 +58,7 @@ pub(crate) trait Handle: Any {
 /// Shared, because several steps may start from one handle.
 pub(crate) type Object = std::rc::Rc<dyn Handle>;
 
-/// What comes of a step.
+/// The result of a step.
 pub(crate) enum Outcome {
     Nothing,
     One(Object),
@@ -72,7 +72,7 @@ impl Outcome {
     }
 }
 
-/// A topology in the making.
+/// A topology under construction.
 pub(crate) struct Maker<'a> {
     pub(crate) case: &'a Json,
     pub(crate) builder: StreamsBuilder,
@@ -102,7 +102,7 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, Buil
         catalogue: Catalogue::default(),
         objects: HashMap::new(),
     };
-    // The default serdes of the application are those of text.
+    // The application's default serdes are string serdes.
     let text = SerdeKind::parse("string")?;
     maker.builder.default_serde(LikeSerde::<Dyn>::new(text.clone()));
     maker.builder.default_serde(LikeSerde::<Option<Dyn>>::new(text));
@@ -117,9 +117,9 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, Buil
     })
 }
 
-/// What the DSL says when it refuses a topology.
+/// Maps a DSL build error to the error category of the case format.
 fn refused(error: &BuildError) -> BuildFailure {
-    // Java stops at the first fault.
+    // Java reports only the first violation.
     let category = match error.violations.first().map(|v| v.kind) {
         Some(ViolationKind::Argument) => "invalid-argument",
         Some(ViolationKind::State) => "illegal-state",
@@ -131,7 +131,7 @@ fn refused(error: &BuildError) -> BuildFailure {
     }
 }
 
-/// The settings a topology is made with; refuses those that nobody knows.
+/// Returns the topology configuration, rejecting unknown settings.
 fn topology_config(config: Args<'_>) -> Result<TopologyConfig, BuildFailure> {
     config.only(&[
         "application_id",
@@ -202,7 +202,7 @@ pub(crate) fn named(a: Args<'_>) -> Named {
     a.text("name").map_or_else(Named::generated, Named::new)
 }
 
-/// A serde of a step, text by default.
+/// Returns a serde of a step. The default is the string serde.
 pub(crate) fn serde<T: Like>(a: Args<'_>, field: &str) -> Result<LikeSerde<T>, String> {
     SerdeKind::parse(a.text_or(field, "string")).map(LikeSerde::new)
 }
@@ -241,14 +241,14 @@ impl Maker<'_> {
         Ok(())
     }
 
-    /// Notes the names of the branches of a split.
+    /// Records the branch names of a split.
     pub(crate) fn note_branches(&mut self, a: Args<'_>, mut names: Vec<String>) {
         names.sort();
         self.recorder.note_branches(a.text_or("id", "split"), json!(names));
     }
 }
 
-/// A step that the runner or the DSL does not have.
+/// Returns the error for a step that the runner or the DSL does not support.
 pub(crate) fn unsupported(a: Args<'_>) -> BuildFailure {
     BuildFailure::Unsupported(a.text_or("op", "a step without op").to_owned())
 }

@@ -52,7 +52,7 @@ impl Maker<'_> {
             if let Some(logging) = st.flag("logging") {
                 made = made.logging(logging);
             }
-            // Cases give the configs of the topic together with the wish for one.
+            // Cases specify topic configs only together with `logging`.
             if st.flag("logging") == Some(true) {
                 for (name, value) in st.get("topic_config").and_then(|c| c.as_object()).into_iter().flatten() {
                     made = made.topic_config(name.clone(), value.as_str().unwrap_or_default());
@@ -73,13 +73,13 @@ impl Maker<'_> {
     }
 }
 
-/// How a step groups.
+/// Returns the grouping options of a step.
 pub(crate) fn grouped<K: Like, V: Like>(a: Args<'_>) -> Result<Grouped<K, V>, BuildFailure> {
     let grouped = a.text("name").map_or_else(Grouped::new, Grouped::named);
     Ok(grouped.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?))
 }
 
-/// Until when a step holds updates back.
+/// Returns the suppression options of a step.
 pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFailure> {
     a.only(&[
         "id",

@@ -24,7 +24,7 @@ use crate::{
 pub(super) type Context<'c> = ProcessorContext<'c, Dyn, Nullable>;
 pub(super) type Done = Result<(), BoxError>;
 
-/// The processors there are; others are refused when the topology is built.
+/// The supported processors. Others are rejected when the topology is built.
 const KNOWN: [&str; 29] = [
     "forward",
     "duplicate",
@@ -80,7 +80,7 @@ impl Seen<'_> {
     }
 
     fn again(&self, ctx: &Context<'_>) -> Done {
-        // The record itself, though under other types.
+        // Forward the same record with different types.
         let value = nullable(self.value.clone());
         let same = Record::new(&self.key, &value, self.timestamp, self.headers).sharing_headers();
         Ok(ctx.forward(same)?)
@@ -99,7 +99,7 @@ impl Seen<'_> {
     }
 }
 
-/// Forwards to all children, or to that one.
+/// Forwards to `child`, or to all children if it is `None`.
 fn send(ctx: &Context<'_>, child: Option<&str>, (key, value): (&Dyn, &Dyn), timestamp: i64, headers: &Headers) -> Done {
     let value = nullable(value.clone());
     let record = Record::new(key, &value, timestamp, headers);
@@ -112,7 +112,7 @@ fn send(ctx: &Context<'_>, child: Option<&str>, (key, value): (&Dyn, &Dyn), time
 
 pub(crate) fn place(metadata: Option<RecordMetadata>) -> String {
     metadata.map_or_else(
-        // Java shows an empty context where there is none.
+        // Java prints this placeholder when there is no record context.
         || "null/-1/-1".to_owned(),
         |m| format!("{}/{}/{}", m.topic, m.partition, m.offset),
     )
@@ -133,7 +133,7 @@ pub(crate) fn header_text(headers: &Headers, name: &str) -> String {
 }
 
 impl<K: Like, V: Like> Stock<K, V> {
-    /// Refuses unknown processors.
+    /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
         let name = a.need("processor")?;
         if !KNOWN.contains(&name) {
@@ -232,7 +232,7 @@ impl<K: Like, V: Like> Stock<K, V> {
             .try_for_each(|(key, value)| r.forward(ctx, key, value, r.timestamp))
     }
 
-    /// Headers of a row: those of the record, and one more where the step says so.
+    /// Returns the headers to store: those of the record, plus one if the step specifies it.
     fn kept_headers(&self, r: &Seen<'_>) -> Headers {
         let headers = r.headers.clone();
         if let Some(name) = self.args().text("header") {

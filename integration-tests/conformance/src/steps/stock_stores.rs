@@ -1,4 +1,4 @@
-//! Stores of stock processors whose rows keep more than a value: what is put, and how a row is shown.
+//! Writes and formats the rows of stock processor stores that hold more than a value.
 use millstream_dsl::{
     engine::BoxError,
     store::{
@@ -12,10 +12,10 @@ use millstream_state::Headers;
 use super::stock::{Context, Done};
 use crate::value::Dyn;
 
-/// A row to be put; a store takes of it what it keeps.
+/// A row to write. Each store type keeps only the fields that it supports.
 pub(super) struct Kept<'a> {
     pub(super) key: &'a Dyn,
-    /// None deletes.
+    /// `None` deletes the row.
     pub(super) value: Option<&'a Dyn>,
     pub(super) timestamp: i64,
     pub(super) headers: &'a Headers,
@@ -30,7 +30,7 @@ fn headers_text(headers: &Headers) -> String {
     format!("{{{}}}", parts.join(","))
 }
 
-/// What `lookup` adds: the stored value, with its time and headers where the store has some.
+/// Returns the text that `lookup` appends: the stored value, with timestamp and headers if the store has them.
 pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
     let shown = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
@@ -67,7 +67,7 @@ pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &Kept<'_>) ->
     Ok(())
 }
 
-/// `window-put`: puts the row and shows those of its key with a start in the range.
+/// `window-put`: writes the row and formats the windows of its key that start in the range.
 pub(super) fn put_window(
     ctx: &Context<'_>,
     store: &str,
@@ -107,7 +107,7 @@ pub(super) fn put_window(
     rows.collect()
 }
 
-/// `session-put`: puts the row and shows all of its key.
+/// `session-put`: writes the row and formats all sessions of its key.
 pub(super) fn put_session(
     ctx: &Context<'_>,
     store: &str,

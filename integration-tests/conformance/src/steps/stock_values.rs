@@ -27,13 +27,13 @@ const KNOWN: [&str; 9] = [
     "fail-if",
 ];
 
-/// One stock processor of values of one task.
+/// A per-task instance of a stock value processor.
 pub(crate) struct StockValues {
     step: Arc<Json>,
 }
 
 impl StockValues {
-    /// Refuses unknown processors.
+    /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
         let name = a.need("processor")?;
         if !KNOWN.contains(&name) {

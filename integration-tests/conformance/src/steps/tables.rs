@@ -80,7 +80,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
     }
 }
 
-/// A join with another table, by the same key or by a foreign one.
+/// Joins with another table by primary or foreign key.
 fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
     let other = a
         .list("from")
@@ -156,7 +156,7 @@ impl Handle for GlobalKTable<Dyn, Dyn> {
     }
 }
 
-/// A join of a stream with a global table; none if the other side is none.
+/// Joins a stream with a global table. Returns `None` if the other side is not a global table.
 pub(crate) fn join_global<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &Object,
@@ -196,7 +196,7 @@ fn join_all_rows<K: Key, V: Value>(
     }))
 }
 
-/// A join of a stream with a table; none if the other side is no table of these keys.
+/// Joins a stream with a table. Returns `None` if the other side is not a table with this key type.
 pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &Object,

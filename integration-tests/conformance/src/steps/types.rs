@@ -1,4 +1,4 @@
-//! What steps can do depends on the type of key and value; these traits say it for each type.
+//! Traits for the steps whose availability depends on the key or value type.
 use millstream_dsl::{
     grouped::{CogroupedKStream, KGroupedStream, SessionWindowedKStream, TimeWindowedKStream},
     options::{BufferConfig, Materialized, Strict, Suppressed},
@@ -15,7 +15,7 @@ use crate::{
     value::{Dyn, FunctionFailed},
 };
 
-/// A type that keys have.
+/// A key type.
 pub(crate) trait Key: Like {
     /// `windowedBy` on a grouped stream of such keys.
     fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
@@ -34,7 +34,7 @@ impl Key for Dyn {
     }
     fn until_window_closes(_: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
         Err(BuildFailure::Refused {
-            // It does not compile; a test of the DSL shows that.
+            // The type system rejects this topology; a DSL test verifies that.
             category: "invalid-topology",
             message: "windows close only for windowed keys".into(),
         })
@@ -53,13 +53,13 @@ impl Key for Windowed<Dyn> {
     }
 }
 
-/// A type that values have.
+/// A value type.
 pub(crate) trait Value: Like {
-    /// What a table of the stream's rows has as value.
+    /// The value type of a table built from the stream.
     type Row: Row;
     /// `toTable`.
     fn to_table<K: Key>(stream: &KStream<K, Self>, materialized: Materialized<K, Self::Row>) -> KTable<K, Self::Row>;
-    /// `reduce`, plain, in windows of time and in sessions.
+    /// `reduce` without windows, in time windows and in session windows.
     fn reduce<K: Key>(
         grouped: &KGroupedStream<K, Self>,
         fold: Fold,
@@ -79,7 +79,7 @@ pub(crate) trait Value: Like {
     fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure>;
 }
 
-/// A type that rows of tables have: never null.
+/// A table value type, which is never null.
 pub(crate) trait Row: Value {}
 
 impl Row for Dyn {}

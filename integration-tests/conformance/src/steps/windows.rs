@@ -12,7 +12,7 @@ pub(crate) enum Cut {
     Session(SessionWindows),
 }
 
-/// Cuts something grouped, whatever the windows are.
+/// Applies any kind of window to a grouped stream.
 macro_rules! cut {
     ($grouped:expr, $args:expr) => {
         match super::windows::parse($args)? {
@@ -61,7 +61,7 @@ pub(crate) fn parse(a: Args<'_>) -> Result<Cut, BuildFailure> {
     })
 }
 
-/// When results are emitted.
+/// Returns the emit strategy of a step.
 pub(super) fn strategy(a: Args<'_>) -> Result<EmitStrategy, BuildFailure> {
     match a.text("emit") {
         None | Some("on-update") => Ok(EmitStrategy::OnWindowUpdate),

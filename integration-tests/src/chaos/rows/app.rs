@@ -1,4 +1,4 @@
-//! Faults of the application's own processes.
+//! Faults in the application processes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,7 +90,7 @@ fn hard_kill(s: &mut Scenario<'_>) -> Attempt {
     Ok(())
 }
 
-/// Whatever happens to an instance finds a transaction open.
+/// Uses a long commit interval, so that faults hit an open transaction.
 fn seldom_committed() -> SceneOptions {
     SceneOptions {
         arguments: vec!["--commit-interval-ms".to_owned(), "1000".to_owned()],
@@ -98,7 +98,7 @@ fn seldom_committed() -> SceneOptions {
     }
 }
 
-/// The order of Kafka's own system test of exactly-once.
+/// Follows the fault sequence of Kafka's own exactly-once system test.
 fn chain(s: &mut Scenario<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
@@ -153,7 +153,7 @@ fn zombie(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// How often an instance has said that its tasks are not its own any more.
+/// Counts how often an instance has logged the loss of its tasks.
 fn complaints(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let words = ["belong to somebody else", "Migrated"];
@@ -162,8 +162,8 @@ fn complaints(log: &std::path::Path) -> usize {
         .count()
 }
 
-/// Longer than the pause before the stop, so that only the commit of the stop itself can have committed what came last;
-/// shorter than a transaction may last.
+/// Longer than the pause before shutdown, so that only the final commit can cover the last records, and shorter than
+/// the transaction timeout.
 const SELDOM: &str = "4000";
 
 fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
@@ -171,7 +171,7 @@ fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
         arguments: vec!["--commit-interval-ms".to_owned(), SELDOM.to_owned()],
         ..SceneOptions::default()
     })?;
-    // With one instance the tasks come back to the state they left.
+    // With a single instance, tasks return to their previous local state.
     stop(&mut scene, 1)?;
     stop(&mut scene, 0)?;
     let mut begin = committed(s, &scene)?;
@@ -194,13 +194,13 @@ fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
         let processed = processed.ok_or("the instance has not said what it has processed")?;
         let mut end = begin.clone();
         let mut stands_for = 0;
-        // The brokers write the markers of a transaction a moment after they have said that it is committed.
+        // Brokers write transaction markers shortly after they acknowledge the commit.
         becomes(Duration::from_secs(5), || {
             end = committed(s, scene)?;
             stands_for = records_between(s, &begin, &end)?;
             Ok(stands_for == processed)
         })?;
-        // What was undone on the way was processed more than once.
+        // Records of aborted transactions are processed more than once.
         if stands_for != processed && mentions(&log, UNDONE) == undone {
             let sentence = format!("{processed} records processed at an orderly stop, {stands_for} committed");
             s.outcome.violation(sentence);
@@ -220,7 +220,7 @@ fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
 
 const UNDONE: &str = "everything since the last commit is undone";
 
-/// Committed offsets of each partition, by topic: of the input, and of what the application makes of it.
+/// Committed offsets by topic and partition, for the input and the repartition topic.
 type Committed = BTreeMap<String, Vec<i64>>;
 
 fn committed(s: &Scenario<'_>, scene: &Scene) -> Attempt<Committed> {
@@ -234,7 +234,7 @@ fn committed(s: &Scenario<'_>, scene: &Scene) -> Attempt<Committed> {
     Ok(all)
 }
 
-/// Records from some offsets to others; control records are none.
+/// Counts the records between two sets of offsets, excluding control records.
 fn records_between(s: &Scenario<'_>, begin: &Committed, end: &Committed) -> Attempt<u64> {
     let mut count = 0;
     for (topic, ends) in end {
@@ -311,7 +311,7 @@ fn twins(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// Returns when all records of a transaction are written, and its offsets are on the way for a moment longer.
+/// Returns once a transaction has written all its records, while its offset commit is still delayed.
 fn between_records_and_offsets(s: &Scenario<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
     let first = super::spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;

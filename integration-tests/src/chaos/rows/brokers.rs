@@ -1,4 +1,4 @@
-//! Faults of the brokers, by the role they play for the application.
+//! Broker faults, by the broker's role for the application.
 
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ pub(super) const ROWS: &[Row] = &[
 const AWAY: Duration = Duration::from_secs(5);
 const LED: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
-/// Takes a broker away for a while; returns when it is back and in sync.
+/// Stops a broker for a while. Returns once it has restarted and is in sync.
 fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attempt {
     let gone = Instant::now();
     if hard {
@@ -85,7 +85,7 @@ fn bounces(s: &mut Scenario<'_>, who: impl Fn(&mut Scenario<'_>, &Scene, u64) ->
 
 fn leader_goes(s: &mut Scenario<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
-        // Each role both ways.
+        // Each role gets both a hard and a graceful bounce.
         let role = LED[(round / 2) as usize % LED.len()];
         let topic = scene.topic(s.world, role)?;
         let partition = s.world.random(3) as i32;
@@ -104,7 +104,7 @@ fn group_coordinator_goes(s: &mut Scenario<'_>) -> Attempt {
     bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
-/// Roles in turn; the last is whoever has none of them in particular, which hits the controller, too.
+/// Cycles through the roles. The last turn picks an arbitrary broker, which also covers the controller.
 fn broker_freezes(s: &mut Scenario<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);

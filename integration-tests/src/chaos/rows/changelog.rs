@@ -1,4 +1,4 @@
-//! Changelogs that are restored from although something is odd with them, and one that is gone.
+//! Restoration from unusual changelogs, and a deleted changelog.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,14 +22,14 @@ pub(super) const ROWS: &[Row] = &[Row {
 }];
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// A changelog that seems to end too early is looked at for 10 s.
+/// The application rechecks a changelog that appears too short for 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
-/// What goes on does so within this time: commits of an instance that has tasks, a restoration that is slowed down.
+/// An active instance commits, and a throttled restoration advances, within this time.
 const STILL_AT_WORK: Duration = Duration::from_secs(5);
 
 fn odd_changelogs(s: &mut Scenario<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
-    // Whatever comes first: there is something to restore.
+    // Ensure that there is state to restore, whichever variant runs first.
     scene.wait_for_results(1)?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(200, 800);
@@ -45,13 +45,13 @@ fn odd_changelogs(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// Kills both instances, so that the first one gets every task when it begins without state.
+/// Kills both instances, so that the first one gets every task when it restarts without state.
 fn lose_state_and_company(scene: &mut Scene) -> Attempt {
     scene.kill(1)?;
     lose_state(scene)
 }
 
-/// Kills the first instance; it will begin without state.
+/// Kills the first instance and deletes its state.
 fn lose_state(scene: &mut Scene) -> Attempt {
     scene.kill(0)?;
     Ok(fs::remove_dir_all(scene.state_dir(0))?)
@@ -65,13 +65,13 @@ fn aborted_inside(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 0)
 }
 
-/// Both go, so that nobody writes any more: what was written last is rolled back, and its marker is the end.
+/// Kills both instances, so that the last transaction is aborted and its marker ends the changelog.
 fn control_record_last(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("control record last");
     scene.wait_for_results(1)?;
     let topic = scene.topic(s.world, "-changelog")?;
-    // Whoever asks for a commit has written everything; without one it is rolled back after `transaction_timeout`. Both, because
-    // one of them may have none of the tasks with a store.
+    // A producer that sends EndTxn has written all its records. Dropping the request aborts them after
+    // `transaction_timeout`. This applies to both instances, because one may have no stateful task.
     let commits = || Rule::new(api::END_TXN, Side::Request, Action::Drop).commits(true);
     let of = |index| commits().client(&scene.client(index)).times(u64::MAX);
     let no_commits = [0, 1].map(|index| s.world.proxy.arm(of(index)));
@@ -98,7 +98,7 @@ fn last_of_each(s: &Scenario<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
 }
 
-/// Whether something was written, and behind the last record of every partition that has any there is one that nobody is shown.
+/// Returns whether the topic has records and every non-empty partition ends with a control record.
 fn every_end_is_a_marker(s: &Scenario<'_>, topic: &str) -> Attempt<bool> {
     let last = last_of_each(s, topic, View::Everything)?;
     let ends = s.world.observer.watermarks(topic)?;
@@ -106,7 +106,7 @@ fn every_end_is_a_marker(s: &Scenario<'_>, topic: &str) -> Attempt<bool> {
     Ok(!last.is_empty() && (0..).zip(&ends).all(|(p, (_, end))| marker(p, *end)))
 }
 
-/// The log is cleaned behind the back of a restoration that has read its first batches and is held back meanwhile.
+/// Compacts the changelog while a restoration is blocked after its first batches.
 fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("compacted");
     let topic = scene.topic(s.world, "-changelog")?;
@@ -117,12 +117,12 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     ];
     let not_yet = [rolled.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
     s.world.observer.configure_topic(&topic, &not_yet)?;
-    // Segments that are not written to any more are what the cleaner takes.
+    // The log cleaner compacts only inactive segments.
     let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
     lose_state_and_company(scene)?;
-    // Batch by batch, or everything is read at once.
+    // Delay each batch, or the whole changelog would be read before compaction.
     let pause = Action::Delay(Duration::from_millis(200));
     let slowly = Rule::new(api::FETCH, Side::Answer, pause).client(&restore_client(scene));
     let slowly = s.world.proxy.arm(slowly.times(u64::MAX));
@@ -143,7 +143,7 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     );
     drop(slowly);
     scene.wait_until_running(0)?;
-    // As it is otherwise.
+    // Restore the usual setup.
     stop(scene, 0)?;
     restart(scene, 0)?;
     restart(scene, 1)?;
@@ -153,7 +153,7 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
         .map_err(Into::into)
 }
 
-/// Lets the cleaner begin, and waits for records to go from a partition that nobody writes to: it is being restored from.
+/// Enables the log cleaner and waits for it to remove records from a partition that is idle during restoration.
 fn await_cleaning(s: &Scenario<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
     let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
     s.world.observer.configure_topic(topic, settings)?;
@@ -182,7 +182,7 @@ fn restore_client(scene: &Scene) -> String {
     format!("{}restore-consumer", scene.client(0))
 }
 
-/// Retention takes what the state on disk would go on from. Every key has been written since.
+/// Deletes the changelog records at the local checkpoint, as retention would. Every key has been rewritten since.
 fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
@@ -190,7 +190,7 @@ fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
-    // A topic that is only compacted loses nothing else: the broker refuses. A store whose rows may go says so first.
+    // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
     if s.world.observer.delete_records(&topic, &grown).is_ok() {
         s.outcome
             .violation("the broker cut records off a changelog that is only compacted");
@@ -203,7 +203,7 @@ fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     Ok(s.world.observer.configure_topic(&topic, &compacted)?)
 }
 
-/// Deletes what lies before these offsets. The brokers hear of a new policy a moment later than we do.
+/// Deletes the records before these offsets. A new cleanup policy takes a moment to reach the brokers.
 fn cut(s: &Scenario<'_>, topic: &str, before: &[i64]) -> Attempt {
     let mut refused = None;
     let done = becomes(LIMIT, || {
@@ -220,7 +220,7 @@ fn cut(s: &Scenario<'_>, topic: &str, before: &[i64]) -> Attempt {
     Ok(())
 }
 
-/// Waits until every partition has 200 offsets more: some rounds of all keys. Gives the ends.
+/// Waits until every partition has grown by 200 offsets, several rounds of all keys. Returns the end offsets.
 fn await_growth(s: &Scenario<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
     let mut now = Vec::new();
     let grown = becomes(LIMIT, || {
@@ -247,7 +247,7 @@ fn out_of_range(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 1)
 }
 
-/// Whoever has state, and whoever has none, says that the changelog is gone. Then it is brought back from a copy.
+/// Instances with and without local state must report the deleted changelog. It is then restored from a backup.
 fn deleted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("deleted");
     let topic = scene.topic(s.world, "-changelog")?;
@@ -279,8 +279,8 @@ fn deleted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 1)
 }
 
-/// The application has made the topic anew, empty. What was last written to each key is written again until it ends no earlier
-/// than the old one.
+/// Refills the empty topic that the application has recreated. Writes the last value of each key repeatedly until the
+/// topic is at least as long as the old one.
 fn bring_back(s: &Scenario<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
     if s.world.observer.partitions(topic)? == 0 {
         let partitions = i32::try_from(ends.len())?;

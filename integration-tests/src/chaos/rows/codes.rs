@@ -1,4 +1,4 @@
-//! Brokers that answer with an error code.
+//! Error codes in broker responses.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ pub(super) const ROWS: &[Row] = &[Row {
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
 
-/// What an error code makes the application do.
+/// The expected reaction of the application to an error code.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// It goes on by itself: repeats, aborts, or joins again.
+    /// It recovers by retrying, aborting or rejoining.
     GoesOn,
-    /// It ends with an error that says what a person has to do.
+    /// It terminates with an actionable error.
     Ends,
 }
 use Class::{Ends, GoesOn};
@@ -130,13 +130,13 @@ const CODES: [(i16, &[(i16, Class)]); 11] = [
         ],
     ),
     (
-        // Asked now and then, to compare: what cannot be learned now is asked for later.
+        // Sent periodically to verify the assignment. A failed request is repeated later.
         api::STREAMS_GROUP_DESCRIBE,
         &[(14, GoesOn), (15, GoesOn), (16, GoesOn), (30, GoesOn), (69, GoesOn)],
     ),
 ];
 
-/// Asked for by an instance that starts, or some seconds later, and seldom otherwise.
+/// Requests that an instance sends at or shortly after start-up, and rarely otherwise.
 const AT_START: [i16; 4] = [
     api::INIT_PRODUCER_ID,
     api::OFFSET_FETCH,
@@ -156,7 +156,7 @@ fn error_codes(s: &mut Scenario<'_>) -> Attempt {
     // With `transaction.version` 2 some requests are not needed.
     let proxy = &s.world.proxy;
     let all: Vec<_> = pairs().filter(|(api_key, ..)| proxy.seen(*api_key) > 0).collect();
-    // A part of the counts still begins somewhere else in the list each time.
+    // Start partial runs at a random position in the list.
     let first = s.world.random(all.len() as u64);
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(50, 400);

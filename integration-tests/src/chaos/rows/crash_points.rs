@@ -1,4 +1,4 @@
-//! The process dies at a named step of the commit protocol, again and again.
+//! Repeated crashes at named steps of the commit protocol.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ pub(super) const ROWS: &[Row] = &[Row {
     run: crash_points,
 }];
 
-/// How the process comes to the step.
+/// How the process reaches the crash point.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
     Load,
-    /// Its state is gone: it restores.
+    /// It restores after losing its state.
     Restore,
     /// Another instance joins and takes tasks over.
     Revoke,
     Stop,
 }
 
-/// Step, largest crossing at which it dies, and the way there.
+/// Each crash point, the maximum number of hits before the crash, and how to reach it.
 const POINTS: [(&str, u64, Way); 12] = [
     ("process.record", 500, Way::Load),
     ("commit.caches_flushed", 10, Way::Load),

@@ -1,4 +1,4 @@
-//! State that is gone, old, damaged or half restored; the disk itself is in `failing_disk`, the changelog in `changelog`.
+//! Lost, stale, corrupt or partly restored state. Disk faults are in `failing_disk`, changelog faults in `changelog`.
 
 use std::fs;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -105,7 +105,7 @@ fn damaged(s: &mut Scenario<'_>) -> Attempt {
         let kind = KINDS[round as usize % KINDS.len()];
         let mut files = files_of(&scene.state_dir(0), kind)?;
         if files.is_empty() {
-            // Memtables are not flushed that often: any file of a database will do.
+            // Memtable flushes are rare, so fall back to the write-ahead log.
             files = files_of(&scene.state_dir(0), ".log")?;
         }
         let at = s.world.random(files.len() as u64) as usize;
@@ -164,7 +164,7 @@ fn flush_then_abort(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-/// What was undone has been done once more, and for good.
+/// Waits until the aborted work has been reprocessed and committed.
 fn commits_again(s: &Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
     let commit = Rule::new(api::END_TXN, Side::Answer, Action::Delay(Duration::ZERO)).commits(true);
     let seen = s.world.proxy.arm(commit.client(&scene.client(index)));
@@ -174,7 +174,7 @@ fn commits_again(s: &Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
 fn restore_interrupted(s: &mut Scenario<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
-        // More than the batches after which it may die.
+        // Write more batches than are restored before the crash.
         scene.wait_for_results(20)?;
         scene.kill(0)?;
         fs::remove_dir_all(scene.state_dir(0))?;
@@ -198,10 +198,10 @@ fn restore_interrupted(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-/// A batch has at most ten records here: most of a changelog is still to be read.
+/// Batches have at most ten records here, so the crash leaves most of the changelog unread.
 fn dies_restoring(s: &mut Scenario<'_>, scene: &mut Scene, batch: u64) -> Attempt {
     s.outcome.variant("dies after a batch");
-    // Alone it gets every task.
+    // The remaining instance gets every task.
     scene.kill(1)?;
     let small = ("COUNTING_RESTORE_BATCH", "10");
     let point = format!("restore.batch:{batch}");

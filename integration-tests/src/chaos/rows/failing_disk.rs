@@ -1,4 +1,4 @@
-//! A disk that fails, and one that is full.
+//! I/O errors and a full disk.
 
 use std::fs;
 use std::io::Write;
@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Row] = &[Row {
     run: failing_disk,
 }];
 
-/// How long the application lives with it.
+/// The duration of the disk fault.
 const FAILING: Duration = Duration::from_secs(6);
 const SMALL: &str = "size=48m";
 
@@ -46,7 +46,7 @@ fn failing_disk(s: &mut Scenario<'_>) -> Attempt {
     Ok(())
 }
 
-/// What has become of the instance: whether it has ended, which it may only with an error. It does not run afterwards.
+/// Returns whether the instance has terminated, which requires an error. Kills it if it is still running.
 fn aftermath(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
     let mut process = scene.take(0)?;
     if !process.has_ended() {
@@ -70,7 +70,7 @@ fn fsync_fails(s: &mut Scenario<'_>, scene: &mut Scene, early: bool) -> Attempt<
     aftermath(s, scene)
 }
 
-/// The tracer stays in the background: the process id is that of the application.
+/// The tracer detaches into the background, so the process ID is the application's.
 fn strace(nth: u64, report: &Path) -> Vec<String> {
     let inject = format!("inject=fsync,fdatasync:error=EIO:when={nth}+");
     let report = report.display().to_string();
@@ -97,7 +97,7 @@ fn full(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
     let log = scene.log(0);
     let before = complaints(&log);
     disk.fill()?;
-    // What the database has reserved lasts for a while: the next start needs new files at once.
+    // Preallocated space lasts for a while, but the next start needs new files immediately.
     disk.stay_full(FAILING / 2)?;
     if !scene.process(0)?.has_ended() {
         scene.kill(0)?;
@@ -107,7 +107,7 @@ fn full(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
     let noticed = scene.process(0)?.has_ended() || complaints(&log) > before;
     s.outcome.sometimes("a write failed on a full disk", noticed);
     let ended = aftermath(s, scene)?;
-    // What a full disk leaves behind must be good enough for the next start.
+    // The next start must be able to use the state that a full disk left behind.
     disk.make_room()?;
     restart(scene, 0)?;
     scene.kill(0)?;
@@ -125,13 +125,13 @@ fn complaints(log: &Path) -> usize {
     text.lines().filter(|l| l.contains("No space left")).count()
 }
 
-/// A file system that is easily filled, over a directory.
+/// A small file system mounted over a directory.
 struct SmallDisk {
     at: PathBuf,
 }
 
 impl SmallDisk {
-    /// With what the directory holds.
+    /// Mounts the file system, keeping the directory's contents.
     fn mount(at: &Path) -> Attempt<Self> {
         let aside = at.with_extension("aside");
         copy_dir(at, &aside)?;
@@ -148,7 +148,7 @@ impl SmallDisk {
         self.at.join("filler")
     }
 
-    /// Until not a byte fits.
+    /// Fills the file system completely.
     fn fill(&self) -> Attempt {
         let mut file = fs::File::options().create(true).append(true).open(self.filler())?;
         for size in [1 << 20, 1 << 12, 1] {
@@ -158,7 +158,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Takes at once what the database gives back: it deletes old files when it is opened.
+    /// Keeps refilling the disk, because the database frees space by deleting old files when it opens.
     fn stay_full(&self, time: Duration) -> Attempt {
         let end = Instant::now() + time;
         while Instant::now() < end {
@@ -179,7 +179,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // After `unmount` there is nothing to do, and it says so.
+        // Fails harmlessly after `unmount`.
         let _ = Command::new("umount").arg("-l").arg(&self.at).output();
     }
 }

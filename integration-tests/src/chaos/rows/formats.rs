@@ -1,8 +1,8 @@
-//! State that another version has written.
+//! Local state written by another version.
 //!
-//! There has been no release yet, so its formats are told apart by what is written beside the rows: the format of another version
-//! than ours means that the rows are not read but restored, a kind that nobody knows is an error, and one instance after the other
-//! is replaced. That this version reads what it writes today for ever, byte for byte, is what `state/tests/formats.rs` is about.
+//! The scenario simulates other versions by rewriting the metadata stored with the rows, one instance at a time. State
+//! in another format must be restored instead of read, and an unknown store kind is an error. `state/tests/formats.rs`
+//! tests that the current format stays readable byte for byte.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,10 +30,10 @@ const MARKS: &str = "millstream-marks";
 const LAYOUT: &[u8] = b"\0layout counts";
 const END_LIMIT: Duration = Duration::from_secs(30);
 
-/// What another version would have written beside the rows.
+/// The store metadata that another version would have written.
 #[derive(Clone, Copy)]
 enum Found {
-    /// The format of this number.
+    /// Another format version.
     Format(u32),
     Nothing,
     UnknownKind,
@@ -56,7 +56,7 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
     }
 }
 
-/// One instance after the other, each with state of another version.
+/// Restarts the instances one at a time, each with state from another version.
 fn replaced(s: &mut Scenario<'_>, scene: &mut Scene, found: Found) -> Attempt {
     s.outcome.variant(match found {
         Found::Nothing => "no format",
@@ -71,7 +71,7 @@ fn replaced(s: &mut Scenario<'_>, scene: &mut Scene, found: Found) -> Attempt {
     Ok(())
 }
 
-/// Whoever gets the tasks must not read them. The other instance is down, so it gets them all.
+/// The instance must reject the state. It gets every task, because the other instance is down.
 fn unknown_kind(s: &mut Scenario<'_>, scene: &mut Scene, index: usize) -> Attempt {
     s.outcome.variant("unknown kind");
     stop(scene, 1 - index)?;
@@ -88,7 +88,7 @@ fn unknown_kind(s: &mut Scenario<'_>, scene: &mut Scene, index: usize) -> Attemp
         s.outcome
             .violation(format!("ended without naming the store of an unknown kind: {error:?}"));
     }
-    // The version that knows it would be taken back.
+    // Simulate a rollback to the version that supports this kind.
     for (task, before) in written {
         let database = open(&task)?;
         let marks = database.cf_handle(MARKS).ok_or("no marks")?;
@@ -98,7 +98,7 @@ fn unknown_kind(s: &mut Scenario<'_>, scene: &mut Scene, index: usize) -> Attemp
     restart(scene, 1 - index)
 }
 
-/// The instance is stopped. Gives the databases with what was there.
+/// Rewrites the metadata of a stopped instance. Returns each database with its previous metadata.
 fn rewrite_all(scene: &Scene, index: usize, found: Found) -> Attempt<Vec<(PathBuf, Vec<u8>)>> {
     let mut written = Vec::new();
     for task in task_dirs(scene, index)? {
@@ -118,7 +118,7 @@ fn open(task: &Path) -> Attempt<DB> {
     Ok(DB::open_cf(&options, task, families)?)
 }
 
-/// Gives what was there; none if the task has no such store.
+/// Returns the previous metadata, or `None` if the task has no such store.
 fn rewrite(task: &Path, found: Found) -> Attempt<Option<Vec<u8>>> {
     let database = open(task)?;
     let marks = database.cf_handle(MARKS).ok_or("no marks")?;

@@ -1,4 +1,4 @@
-//! An instance that may not have more memory than it was told to take.
+//! An instance under an enforced memory limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,11 +19,11 @@ pub(super) const ROWS: &[Row] = &[Row {
     run: limited,
 }];
 
-/// What the application is told to take for its stores.
+/// The configured memory budget for stores.
 const BUDGET: usize = 64 << 20;
-/// What it may take besides: code, threads, buffers of the clients.
+/// The allowance for code, threads and client buffers.
 const BESIDES: u64 = 256 << 20;
-/// Not even enough to start with: of what is resident, and of what is allocated.
+/// Limits too low for start-up, for resident and for allocated memory.
 const TOO_LITTLE: u64 = 4 << 20;
 const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
 const UNDER_LOAD: Duration = Duration::from_secs(6);
@@ -67,7 +67,7 @@ fn limited(s: &mut Scenario<'_>) -> Attempt {
     Ok(())
 }
 
-/// Whether it still runs or not: it does not afterwards.
+/// Kills the instance if it is still running.
 fn end(scene: &mut Scene) -> Attempt {
     let mut process = scene.take(0)?;
     if process.has_ended() {
@@ -77,12 +77,12 @@ fn end(scene: &mut Scene) -> Attempt {
     }
 }
 
-/// What keeps the memory of a process low.
+/// The mechanism that limits the memory of a process.
 enum Limiter {
-    /// What is resident is limited, caches of files included; the kernel kills.
+    /// Limits resident memory, including the page cache. The kernel kills a process that exceeds it.
     Group(ControlGroup),
-    /// Nobody but root may make a control group, and with version 2 not everywhere: what is allocated is limited, and stacks are
-    /// part of it; allocations fail.
+    /// Limits allocated memory, including stacks, so that allocations fail. This is the fallback, because control
+    /// groups need root and version 2 does not allow them everywhere.
     Allocations,
 }
 
@@ -111,11 +111,11 @@ impl Limiter {
         }
     }
 
-    /// Runs a program within the limit; the process id stays.
+    /// Returns a wrapper command that applies the limit and keeps the process ID.
     fn runner(&self, bytes: u64) -> Attempt<Vec<String>> {
         let limit = match self {
             Self::Group(group) => group.join_with(bytes)?,
-            // In KiB. A thread of C asks for as much stack as the first one may have, and hardly uses any of it.
+            // In KiB. A C thread reserves a stack as large as the main thread's limit, but uses little of it.
             Self::Allocations => format!("ulimit -s 1024 && ulimit -d {}", bytes >> 10),
         };
         let script = format!("{limit} && exec \"$0\" \"$@\"");
@@ -130,7 +130,7 @@ impl Limiter {
     }
 }
 
-/// A control group (version 1) for memory; gone with the value.
+/// A cgroup v1 memory controller, removed on drop.
 struct ControlGroup {
     path: PathBuf,
 }
@@ -145,13 +145,13 @@ impl ControlGroup {
         Ok(Self { path })
     }
 
-    /// Sets the limit; gives a shell command that puts its process into the group.
+    /// Sets the limit and returns a shell command that moves its own process into the group.
     fn join_with(&self, bytes: u64) -> Attempt<String> {
         fs::write(self.path.join("memory.limit_in_bytes"), bytes.to_string())?;
         Ok(format!("echo $$ > '{}'", self.path.join("cgroup.procs").display()))
     }
 
-    /// The most that was ever charged, caches of files included.
+    /// Returns the peak memory usage, including the page cache.
     fn peak(&self) -> Attempt<u64> {
         let text = fs::read_to_string(self.path.join("memory.max_usage_in_bytes"))?;
         Ok(text.trim().parse()?)
@@ -160,7 +160,7 @@ impl ControlGroup {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
-        // The kernel lets go of the last process a moment after its end.
+        // The kernel removes the last process from the group shortly after it exits.
         for _ in 0..50 {
             if fs::remove_dir(&self.path).is_ok() {
                 return;

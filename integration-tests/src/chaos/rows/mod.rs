@@ -1,4 +1,4 @@
-//! The rows of the table, by what they break.
+//! The chaos scenarios, grouped by the component that fails.
 
 mod app;
 mod brokers;
@@ -20,7 +20,7 @@ use super::scene::Scene;
 use super::{Attempt, Row, Scenario};
 use crate::proxy::{Action, Armed, Rule, Side, api};
 
-/// In the order of their numbers.
+/// Returns all scenarios, ordered by ID.
 pub(super) fn all() -> Vec<Row> {
     let mut all = [
         app::ROWS,
@@ -42,13 +42,13 @@ pub(super) fn all() -> Vec<Row> {
 }
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
-/// Until an instance that cannot go on has ended.
+/// The time allowed for an instance to exit after a fatal error.
 const END_LIMIT: Duration = Duration::from_secs(30);
 const NO_OFFSETS: &str = "no offsets were sent into a transaction";
-/// Until the tasks have gone back to what is committed.
+/// The time allowed for tasks to roll back to their committed state.
 const UNDONE: Duration = Duration::from_millis(300);
 
-/// Waits until a rule has met what it describes.
+/// Waits until a proxy rule has matched a frame.
 fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
     if armed.wait_matched(1, MATCH_LIMIT) {
         Ok(())
@@ -57,7 +57,7 @@ fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
     }
 }
 
-/// An error that makes the client abort what it has processed; returns when its next producer is ready.
+/// Injects an error that makes the client abort its transaction. Returns once its next producer is ready.
 fn abort_once(s: &mut Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
     let (client, unknown_member) = (scene.client(index), Action::Rewrite(25));
     let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Delay(Duration::ZERO)).client(&client);
@@ -70,7 +70,7 @@ fn abort_once(s: &mut Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
     Ok(())
 }
 
-/// Both instances end by themselves: the one that takes a task over ends for the same reason. Gives the errors.
+/// Waits for both instances to fail, the second after it takes over the task. Returns their errors.
 fn both_fail(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     let mut errors = Vec::new();
     for index in 0..2 {
@@ -87,7 +87,7 @@ fn both_fail(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     Ok(errors)
 }
 
-/// Those of the requests that the applications have sent: with `transaction.version` 2 some are not needed.
+/// Filters `apis` to those that the applications have used. `transaction.version` 2 makes some unnecessary.
 fn spoken(s: &Scenario<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
     let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
     let seen: Vec<i16> = seen.collect();
@@ -97,14 +97,14 @@ fn spoken(s: &Scenario<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
     }
 }
 
-/// Starts an instance, on the state it left, and waits until it runs.
+/// Restarts an instance on its previous state and waits until it is running.
 fn restart(scene: &mut Scene, index: usize) -> Attempt {
     scene.start(index, &[])?;
     scene.wait_until_running(index)?;
     Ok(())
 }
 
-/// SIGTERM, and an end in order.
+/// Shuts an instance down gracefully with SIGTERM.
 fn stop(scene: &mut Scene, index: usize) -> Attempt {
     if scene.take(index)?.stop(Duration::from_secs(10))? {
         Ok(())
@@ -113,7 +113,7 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
     }
 }
 
-/// Lines of a log that contain the words.
+/// Counts the log lines that contain `words`.
 fn mentions(log: &Path, words: &str) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     text.lines().filter(|line| line.contains(words)).count()

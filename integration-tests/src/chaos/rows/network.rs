@@ -71,12 +71,12 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
-/// The patience of the client with a commit is 30 s.
+/// The client's commit timeout is 30 s.
 const GIVEN_UP: Duration = Duration::from_secs(60);
 
-/// Longer than the coordinator lets a transaction be open.
+/// Longer than the transaction timeout.
 const BEYOND_THE_TRANSACTION: Duration = Duration::from_secs(8);
-/// Longer than an instance waits for the answer to a commit: it has to ask what became of it.
+/// Longer than an instance waits for a commit response, so that it has to determine the outcome.
 const BEYOND_THE_ANSWER: Duration = Duration::from_secs(14);
 
 fn end_lost(s: &mut Scenario<'_>) -> Attempt {
@@ -104,7 +104,7 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
                 Ok(())
             }
             _ => {
-                // An abort is a new epoch: the coordinator ends what the old one has open.
+                // An abort bumps the epoch, and the coordinator aborts the open transaction of the old epoch.
                 s.outcome.variant("abort response lost");
                 let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Cut).client(&client);
                 let abort = s.world.proxy.arm(rule);
@@ -115,9 +115,9 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-/// The commit of transaction 1 is held, and its connection ends. Then the client repeats it, successfully; or it cannot, gives up,
-/// and aborts. Transaction 2 has written everything and is about to send its offsets: now the held commit arrives, and the instance
-/// dies. What transaction 2 wrote must never be seen.
+/// The proxy holds the commit of transaction 1 and closes its connection. The client either retries successfully or
+/// times out and aborts. Once transaction 2 has written its records and is about to send its offsets, the held commit
+/// arrives and the instance is killed. The records of transaction 2 must never become visible.
 fn late_commit(s: &mut Scenario<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
@@ -147,14 +147,14 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
             }
             drop(lost);
         }
-        // Where brokers add them by themselves, the offsets are the first that they hear of them.
+        // If brokers add offsets to the transaction implicitly, TxnOffsetCommit is the first request for them.
         let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
         let offsets = s.world.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
         held.release();
         let answer = held.late_answer(MATCH_LIMIT).ok_or("the late commit got no answer")?;
-        // Correlation id, throttle time, error code; longer answers have an empty list of tags behind the id.
+        // Correlation ID, throttle time, error code. Longer responses have an empty tagged field list after the ID.
         let code = if answer.len() > 10 {
             answer.get(9..11)
         } else {
@@ -228,7 +228,7 @@ fn answer_lost(s: &mut Scenario<'_>) -> Attempt {
             .skip(skip);
         let armed = s.world.proxy.arm(rule);
         if starts {
-            // Asked for at the start of a producer only.
+            // This request is sent only when a producer starts.
             scene.kill(0)?;
             scene.start(0, &[])?;
         }
@@ -274,7 +274,7 @@ const SLOW: Line = Line {
     bytes_per_second: 64 << 10,
 };
 const SLOW_COMMIT: Duration = Duration::from_secs(3);
-/// More often an instance does not begin to rebalance in that time: it would never come to rest.
+/// More rebalances than this during the fault would mean that the group never stabilizes.
 const REBALANCES: usize = 3;
 
 fn slow(s: &mut Scenario<'_>) -> Attempt {

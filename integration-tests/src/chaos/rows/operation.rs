@@ -1,5 +1,4 @@
-//! What an application meets when it has been at work for a while: functions that become slow, topics that grow, records that are
-//! deleted behind it, rights that are taken away.
+//! Faults in long-running applications: slow functions, added partitions, deleted records and revoked ACLs.
 
 use super::super::scene::{PARTITIONS, Scene};
 use super::super::{Attempt, Row, Scenario, SceneOptions};
@@ -62,7 +61,7 @@ fn slow_functions(s: &mut Scenario<'_>) -> Attempt {
 
 fn partitions_added(s: &mut Scenario<'_>) -> Attempt {
     let options = SceneOptions {
-        // The leader of a classic group looks as often.
+        // The leader of a classic group refreshes its metadata at the same interval.
         arguments: ["--skip-failed", "--metadata-max-age-ms", "500"]
             .map(str::to_owned)
             .into(),
@@ -74,7 +73,7 @@ fn partitions_added(s: &mut Scenario<'_>) -> Attempt {
         let input = scene.topic(s.world, "in")?;
         partitions += 1;
         s.world.observer.add_partitions(&input, partitions)?;
-        // From the second time on the repartition topic is declared with the partitions it has.
+        // In later rounds the repartition topic is already declared with its actual partition count.
         if partitions == PARTITIONS + 1 {
             for error in both_fail(s, scene)? {
                 if !error.contains("partitions") {
@@ -84,7 +83,7 @@ fn partitions_added(s: &mut Scenario<'_>) -> Attempt {
             }
             (0..2).try_for_each(|index| restart(scene, index))?;
         }
-        // No key of the feeder, and no result: that it was read is seen in the committed offsets.
+        // This record produces no result, so only the committed offsets show that it was read.
         let record = NewRecord::new("new", "!error").to_partition(partitions - 1);
         Ok(s.world.observer.produce(&input, &[record])?)
     })
@@ -125,7 +124,7 @@ fn denied(s: &mut Scenario<'_>) -> Attempt {
         let refused = Rule::new(api_key, Side::Answer, Action::Rewrite(code)).client(&scene.clients());
         let refused = s.world.proxy.arm(refused.times(u64::MAX));
         if api_key == api::INIT_PRODUCER_ID {
-            // Asked for by an instance that starts.
+            // This request is sent only at start-up.
             (0..2).try_for_each(|index| killed_and_started(scene, index))?;
         }
         for error in both_fail(s, scene)? {

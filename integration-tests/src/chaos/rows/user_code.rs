@@ -64,7 +64,7 @@ fn user_code(s: &mut Scenario<'_>) -> Attempt {
         let poison = NewRecord::new(format!("poison-{round}"), value);
         s.world.observer.produce(&scene.topic(s.world, "in")?, &[poison])?;
         if value == "!hang" {
-            // Whoever gets the task hangs. Both are replaced by a version that refuses the record instead.
+            // Any instance that gets the task hangs. Both are replaced by a version that rejects the record.
             std::thread::sleep(Duration::from_secs(2));
             for index in 0..2 {
                 scene.kill(index)?;
@@ -137,7 +137,7 @@ fn hostile_records(s: &mut Scenario<'_>) -> Attempt {
         ..SceneOptions::default()
     })?;
     let letters = format!("{}-letters", scene.id);
-    // A letter has the time of its record.
+    // A dead letter keeps the timestamp of its record.
     let any_time = [("message.timestamp.after.max.ms", "9223372036854775807")];
     s.world.observer.create_topic_with(&letters, 1, &any_time)?;
     s.rounds(&mut scene, |s, scene, round| {
@@ -173,7 +173,7 @@ fn hostile_records(s: &mut Scenario<'_>) -> Attempt {
         }
         Ok(())
     })?;
-    // Brokers may refuse a record without the producer's telling: then it was no fault.
+    // The producer does not report records that the broker rejected. Those do not count as faults.
     let input = s.world.observer.read_committed(&scene.topic(s.world, "in")?)?;
     let arrived = input.iter().filter(|r| !r.key_text().starts_with('k')).count();
     if arrived != sent {
@@ -195,11 +195,11 @@ fn hostile_records(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// -1 is how Kafka writes that there is none.
+/// Kafka encodes a missing timestamp as -1.
 const TIMES: [i64; 3] = [-1, -2, i64::MIN / 4];
 
-/// Keys and values are fine: it is about time only. Whether such a record stops the application is not a handler's affair but that
-/// of whoever takes the times from the records, as in Kafka Streams (`FailOnInvalidTimestamp`, `LogAndSkipOnInvalidTimestamp`).
+/// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor rather than an
+/// error handler decides whether they stop the application (`FailOnInvalidTimestamp`, `LogAndSkipOnInvalidTimestamp`).
 fn invalid_times(s: &mut Scenario<'_>, scene: &mut Scene, input: &str) -> Attempt {
     restart_with(scene, &["--skip-failed"])?;
     let key = "timeless";
@@ -232,7 +232,7 @@ fn invalid_times(s: &mut Scenario<'_>, scene: &mut Scene, input: &str) -> Attemp
     Ok(())
 }
 
-/// What a topic takes by default: `message.max.bytes`, with the heads of batch and record.
+/// The default `message.max.bytes`, which includes the batch and record headers.
 const LARGEST_BATCH: usize = 1_048_588;
 
 fn of_size(bytes: usize) -> NewRecord {
@@ -248,8 +248,8 @@ fn as_large_as_possible() -> NewRecord {
     of_size(LARGEST_BATCH - 128)
 }
 
-/// The broker must refuse it, or there would be nothing behind the word "possible". It says so in a delivery report, which the
-/// observer does not read.
+/// Checks that the broker rejects a larger record, which proves that the largest possible size was tested. The
+/// rejection is in a delivery report, which the observer does not read.
 fn too_large(s: &mut Scenario<'_>, input: &str) -> Attempt {
     let hostile = |s: &Scenario<'_>| -> Attempt<usize> {
         let all = s.world.observer.read_committed(input)?;

@@ -1,4 +1,4 @@
-//! Joining, syncing, beating, leaving.
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
@@ -39,7 +39,7 @@ pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) 
     second.begin_join(b"second");
     first.is_called();
     second.hears_nothing(A_MOMENT);
-    // Beats are answered while the other one waits.
+    // Heartbeats get a response while the other member's join is pending.
     assert_eq!(refused(first.beat(), 27).class, ErrorClass::Retry);
 
     first.begin_join(b"first");
@@ -58,7 +58,7 @@ pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) 
         (b"half".to_vec(), b"other half".to_vec())
     );
 
-    // An old generation is told so, and keeps its place.
+    // A heartbeat with an old generation is rejected, but the member stays in the group.
     first.identity.generation = 1;
     assert_eq!(refused(first.beat(), 22).class, ErrorClass::Retry);
 }
@@ -80,7 +80,7 @@ pub(crate) fn who_leaves_is_not_held_up_by_its_own_join(kafka: &KafkaCluster) {
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
     second.hears_nothing(A_MOMENT);
 
-    // The broker made a name for this one, which it has never heard: nobody waits for it.
+    // This member never received its assigned member ID, so the group does not wait for it.
     member().begins_and_leaves();
     let members = first.join(b"").members;
     assert_eq!(members.len(), 1);
@@ -94,7 +94,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluste
     let joined = after.join(b"");
     assert_eq!(joined.generation, before.identity.generation);
     assert_ne!(joined.member_id, before.identity.member_id);
-    // Brokers that know of SkipAssignment tell it that it leads.
+    // Brokers that support SkipAssignment report that the member is the leader.
     let leads = joined.leader == joined.member_id;
     assert_eq!(
         (leads, joined.members.len()),
@@ -136,7 +136,7 @@ pub(crate) fn refusals_say_what_to_do(kafka: &KafkaCluster) {
     assert_eq!(refused(answer, 24).class, ErrorClass::Fatal);
 }
 
-/// Longer than a broker may take for anything else.
+/// A join may take longer than the timeout of any other request.
 pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     let group = unique("slow");
     let mut first = Member::new(kafka, &group).settled(b"all");
@@ -152,7 +152,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
 }
 
-/// `restart`: of the only broker.
+/// `restart` restarts the only broker.
 pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
     let group = unique("lost");
     let mut first = Member::new(kafka, &group).settled(b"all");
@@ -164,7 +164,7 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     let error = second.hears().unwrap_err();
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
 
-    // Who was in is still in. Who had only asked to join is forgotten, and asks anew.
+    // Existing members survive the restart. A pending join is lost and must be repeated.
     let answer = first.until_ready(|member| member.begin_beat());
     assert_eq!(answer.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
     let answer = second.until_ready(|member| member.begin_join(b""));

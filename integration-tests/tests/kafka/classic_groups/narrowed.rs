@@ -1,5 +1,5 @@
-//! A broker that offers no more than an older or another one does: a relay in front of Apache Kafka that cuts its list of versions
-//! down, and hangs up on who does not keep to it.
+//! A relay that emulates an older or third-party broker. It restricts the API versions that Apache Kafka advertises,
+//! and disconnects clients that exceed them.
 use std::{
     collections::HashMap,
     io::{self, Read, Write},
@@ -67,7 +67,7 @@ pub(crate) const REDPANDA_24_3: [(i16, i16); 23] = [
     (44, 1), // IncrementalAlterConfigs
 ];
 
-/// Listens on one port and passes on to the other one, until the process ends.
+/// Forwards connections from `listen` to `broker` until the process exits.
 pub(crate) fn relay(listen: u16, broker: u16, highest: &'static [(i16, i16)]) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, listen)).unwrap();
     thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! Offsets under a generation of the group.
+//! Offset commits fenced by the group generation.
 use millstream::cluster::{
     Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, Result,
     TopicPartition, kafka::KafkaCluster,
@@ -69,7 +69,7 @@ pub(crate) fn they_are_fenced_by_the_generation(kafka: &KafkaCluster) {
         other => panic!("{other:?} has no offsets"),
     }
 
-    // From outside, with nobody left in the group.
+    // Commit as a non-member while the group is empty.
     member.leave();
     let mut admin = kafka.group_admin("some-admin").unwrap().unwrap();
     assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset(7, "of two")]);

@@ -1,4 +1,4 @@
-//! Records and transactions, which have to get along with the versions of old brokers, too.
+//! Records and transactions with the API versions of old brokers.
 use std::time::Duration;
 
 use millstream::cluster::{
@@ -105,7 +105,7 @@ pub(crate) fn a_transaction_holds_them_and_the_offsets_of_a_member(kafka: &Kafka
     done("a flush", || aborting.poll_flush().unwrap());
     done("an abort", || aborting.poll_abort().unwrap());
     let mut late = begin("of an old generation");
-    // Otherwise the refusal may overtake the record, which is then never written.
+    // Otherwise the rejection may overtake the record, which is then never written.
     done("a flush", || late.poll_flush().unwrap());
     let refused = wait_for("a refusal", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,
@@ -113,7 +113,7 @@ pub(crate) fn a_transaction_holds_them_and_the_offsets_of_a_member(kafka: &Kafka
         Err(error) => Some(error),
     });
     assert_eq!(refused.code, 22, "{refused}");
-    // Its successor aborts what it has left open.
+    // The next producer aborts the open transaction.
     let mut committing = begin("committed");
     done("a commit", || committing.poll_commit(offsets, &identity(1)).unwrap());
 

@@ -1,4 +1,4 @@
-//! What the scenarios share: a broker of some version, and members that ask and wait.
+//! Shared helpers: a broker of a given version, and blocking group members.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{
@@ -12,7 +12,7 @@ use crate::support::{wait_for, waker};
 pub(crate) const SESSION_MS: i32 = 10_000;
 pub(crate) const PROTOCOL: &str = "millstream";
 
-/// What brokers read of a subscription: version 0, one topic, and bytes that are nobody's business but the leader's.
+/// Encodes a version 0 subscription with one topic and user data that only the leader interprets.
 pub(crate) fn subscription(topic: &str, user_data: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0, 0, 0, 0, 0, 1];
     bytes.extend((topic.len() as u16).to_be_bytes());
@@ -22,7 +22,7 @@ pub(crate) fn subscription(topic: &str, user_data: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A member of a group that does what the scenario says, step by step.
+/// A group member that a scenario drives step by step.
 pub(crate) struct Member {
     client: Box<dyn ClassicMember>,
     pub(crate) identity: ClassicIdentity,
@@ -49,7 +49,7 @@ impl Member {
         member
     }
 
-    /// Sends a join with these bytes for the leader, and does not wait.
+    /// Sends a JoinGroup request with this user data, without waiting for the response.
     pub(crate) fn begin_join(&mut self, user_data: &[u8]) {
         self.client.send(ClassicRequest::Join(JoinGroup {
             identity: self.identity.clone(),
@@ -68,7 +68,7 @@ impl Member {
         }));
     }
 
-    /// Nothing comes for so long.
+    /// Asserts that no response arrives within `time`.
     pub(crate) fn hears_nothing(&mut self, time: Duration) {
         let start = Instant::now();
         while start.elapsed() < time {
@@ -83,7 +83,7 @@ impl Member {
         wait_for("an answer", || self.client.poll())
     }
 
-    /// A coordinator that starts, or has not been made yet, is no answer.
+    /// Retries while the coordinator is loading or does not exist yet.
     pub(crate) fn until_ready(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
         wait_for("a coordinator that is ready", || {
             send(self);
@@ -94,7 +94,7 @@ impl Member {
         })
     }
 
-    /// Gets a name, if there is none yet; then the join is on its way.
+    /// Obtains a member ID if necessary, and leaves a join in flight.
     pub(crate) fn named(&mut self) {
         match self.until_ready(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
@@ -137,7 +137,7 @@ impl Member {
         self.hears()
     }
 
-    /// Beats until the group wants everybody to join again.
+    /// Heartbeats until the group starts a rebalance.
     pub(crate) fn is_called(&mut self) {
         wait_for("a rebalance", || {
             let answer = self.beat().map_err(|error| error.code);
@@ -150,13 +150,13 @@ impl Member {
         assert_eq!(self.hears().map_err(|error| error.message), Ok(ClassicResponse::Left));
     }
 
-    /// Asks to join without a name, and leaves before it can have heard of one.
+    /// Sends a join without a member ID, and leaves before receiving one.
     pub(crate) fn begins_and_leaves(mut self) {
         self.begin_join(b"");
         self.leave();
     }
 
-    /// Alone in its group, with these bytes as its assignment.
+    /// Joins as the only member, with these bytes as its assignment.
     pub(crate) fn settled(mut self, assignment: &[u8]) -> Self {
         let group = self.join(b"");
         assert_eq!((&group.leader, group.members.len()), (&group.member_id, 1));

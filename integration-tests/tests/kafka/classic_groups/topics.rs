@@ -1,4 +1,4 @@
-//! Topics, which the leader of a classic group makes by itself.
+//! Topic administration, which the leader of a classic group performs itself.
 use millstream::cluster::{Cluster, Isolation, TopicInfo, TopicPartition, kafka::KafkaCluster};
 
 use crate::support::{TIMEOUT, unique, wait_for};

@@ -67,7 +67,7 @@ impl Counting {
     }
 }
 
-/// The broker carries each request out, and the client is told that it failed.
+/// The broker applies each request, but the client receives an error.
 fn unknown_server_errors(observer: Observer, proxy: &Proxy) {
     let mut app = Counting::start("errors", GroupProtocol::Streams, observer, proxy);
     app.round("before any error");

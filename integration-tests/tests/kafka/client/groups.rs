@@ -16,7 +16,7 @@ use millstream_integration_tests::kafka::KafkaServer;
 use super::support::{Kafka, partition};
 use crate::support::{TIMEOUT, unique, until, waker};
 
-/// A member that owns what it is given: the part of a stream thread that these scenarios need.
+/// A member that accepts every assignment, as a minimal stand-in for a stream thread.
 pub(crate) struct Member {
     machine: Membership,
     client: Box<dyn GroupClient>,
@@ -114,7 +114,7 @@ impl Member {
                 }
                 Action::Fatal(error) => self.failed = Some(error),
                 Action::Left => self.left = true,
-                // The broker may not have seen a new topic yet: passing, and not what is looked at here.
+                // The broker may not know a new topic yet. That status is transient and not under test.
                 Action::Status(_) => {}
             }
         }
@@ -147,7 +147,7 @@ impl Member {
             answers.extend(self.client.poll());
             answers.iter().any(|(answered, _)| *answered == id)
         });
-        // A heartbeat may have been answered in between; the machine waits for it.
+        // A heartbeat response may have arrived meanwhile, and the state machine needs it.
         let (mut ours, others) = answers
             .into_iter()
             .partition::<Vec<_>, _>(|(answered, _)| *answered == id);
@@ -183,7 +183,7 @@ fn source_part(source: &str) -> SubtopologyDescription {
     }
 }
 
-/// Turns both until they are settled with the partitions spread as given by their counts; never one owned twice.
+/// Drives both members until they own the given partition counts, asserting that no partition has two owners.
 fn until_shared(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
     until("the tasks are shared", || {
         a.turn();
@@ -269,7 +269,8 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
         second.turn();
         second.machine.identity().is_some()
     });
-    // The first still beats with its epoch; which of both is fenced depends on who beats next, so it leaves no task doubly owned.
+    // The first member still heartbeats with its epoch, so timing decides which one is fenced. Leaving ensures that no
+    // task has two owners.
     other.leave();
     second.leave();
     until("the first notices", || {
@@ -350,7 +351,7 @@ fn a_member_survives_the_restart_of_its_broker_with_its_tasks() {
     a.until_settled(&[0, 1]);
     let before = a.identity();
     let server = Arc::get_mut(&mut kafka.server).unwrap();
-    // A cluster that was given to us is not ours to kill; the rest must hold there as well.
+    // An external cluster cannot be killed, but the remaining checks still apply.
     if server.kill_broker(0).is_ok() {
         let down = Instant::now();
         while down.elapsed() < Duration::from_secs(2) {

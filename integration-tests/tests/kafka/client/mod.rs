@@ -1,4 +1,4 @@
-//! The Kafka clients against a real broker: what librdkafka and the wire client do there, call by call.
+//! Tests of individual librdkafka and native client calls against a Kafka broker.
 mod applications;
 mod faults;
 mod groups;

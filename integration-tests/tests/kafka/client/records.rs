@@ -99,7 +99,7 @@ fn partitions_are_read_apart_held_back_sought_and_given_up() {
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&a, StartOffset::At(7)).unwrap();
     consumer.assign(&b, StartOffset::Earliest).unwrap();
-    // b is not asked: nothing of it shows up in a.
+    // Partition b is not polled, and none of its records appear in a.
     assert_eq!(
         values(&mut *consumer, &a),
         (vec!["a7".into(), "a8".into(), "a9".into()], 10)

@@ -12,7 +12,7 @@ use millstream_integration_tests::kafka::KafkaServer;
 
 use crate::support::{TIMEOUT, unique, wait_for, waker};
 
-/// A cluster, and a connection to it. The server first lives as long as the test.
+/// A cluster and a connection to it. The server lives as long as the test.
 pub(crate) struct Kafka {
     pub(crate) server: Arc<KafkaServer>,
     pub(crate) cluster: KafkaCluster,
@@ -30,7 +30,7 @@ impl Kafka {
         Self { server, cluster, admin }
     }
 
-    /// A new topic; gives its name.
+    /// Creates a topic and returns its name.
     pub(crate) fn topic(&mut self, name: &str, partitions: i32) -> String {
         let name = unique(name);
         let topic = TopicInfo {
@@ -91,7 +91,7 @@ pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i
     assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
 }
 
-/// Reads values until the end the consumer may see; gives the position there as well.
+/// Reads all visible values. Returns them with the end position.
 pub(crate) fn values(consumer: &mut dyn Consumer, partition: &TopicPartition) -> (Vec<String>, i64) {
     let (start, mut values) = (Instant::now(), Vec::new());
     loop {

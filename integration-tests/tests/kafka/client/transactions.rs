@@ -42,7 +42,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
     let from = partition(&topic, 0);
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
-    // Three records and three markers; the open one is behind the last stable offset.
+    // Three records and three markers. The open transaction is beyond the last stable offset.
     assert_eq!(values(&mut *consumer, &from), (vec!["one".into(), "three".into()], 6));
     let mut consumer = kafka.consumer(Isolation::ReadUncommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();

@@ -1,5 +1,5 @@
-//! Kafka Streams and Millstream take over from each other. In one classic group first the one leads, then the other, and every count
-//! is that of one alone. A streams group that one of them has made takes the other.
+//! Migration between Kafka Streams and Millstream. In a shared classic group each leads in turn, and the counts stay
+//! exact. Each can also join a streams group that the other created.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -27,7 +27,7 @@ struct Java {
 }
 
 impl Java {
-    /// `does`: "counts" or "joins".
+    /// `does` is "counts" or "joins".
     fn start(does: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
@@ -58,7 +58,7 @@ impl Java {
 
 impl Drop for Java {
     fn drop(&mut self) {
-        // Already gone unless the scenario has failed.
+        // The process has already exited unless the scenario failed.
         self.process.kill().ok();
     }
 }
@@ -69,7 +69,7 @@ fn feed(observer: &Observer, sent: &mut usize) {
     *sent += 100;
 }
 
-/// Records flow until then.
+/// Produces records until `reached` holds.
 fn feed_until(what: &str, observer: &Observer, sent: &mut usize, reached: impl Fn() -> bool) {
     let start = Instant::now();
     while !reached() {
@@ -130,7 +130,7 @@ fn an_application_changes_over_and_back_without_losing_a_count() {
         java.tasks.load(SeqCst) == whole / 2 && rust.first_running().is_some()
     });
     java.stop();
-    // The group waits for it until its session ends; then Millstream leads.
+    // Millstream becomes the leader once the session of the Java instance has expired.
     for _ in 0..80 {
         feed(&observer, &mut sent);
         thread::sleep(Duration::from_millis(100));
@@ -153,7 +153,7 @@ fn an_application_changes_over_and_back_without_losing_a_count() {
     assert!(rust.stop(Duration::from_secs(20)).unwrap(), "it did not stop in order");
 }
 
-/// What `Application.java` joins.
+/// The same joins as in `Application.java`.
 fn joins() -> Topology {
     let builder = StreamsBuilder::new();
     let table = |name: &str| builder.table_with::<String, String>(name, Materialized::named(format!("{name}-rows")));

@@ -1,5 +1,5 @@
-//! A few injections of the rows that find most: a killed process, leaders and coordinators that go, a lost answer to a
-//! commit. `cargo xtask chaos` runs the whole table.
+//! A short run of the most effective chaos scenarios: killed processes, leader and coordinator failures, and lost
+//! commit responses. `cargo xtask chaos` runs them all.
 
 use millstream_integration_tests::chaos::{Row, World};
 

@@ -1,4 +1,4 @@
-//! An application that shows Kerberos tickets, to a broker that takes nothing else.
+//! Kerberos authentication against a broker that accepts no other mechanism.
 #![cfg(feature = "kerberos")]
 
 use std::{
@@ -16,7 +16,7 @@ use crate::support::TIMEOUT;
 
 const RECORDS: usize = 500;
 
-/// An application that comes to the port for tickets; `keytab`: where Kerberos finds its key, or nothing.
+/// Starts an application on the GSSAPI listener, with an optional client keytab.
 fn start(realm: &Realm, port: u16, directory: &Path, keytab: Option<&Path>) -> AppProcess {
     let path = |path: &Path| path.display().to_string();
     let mut environment = vec![
@@ -28,7 +28,7 @@ fn start(realm: &Realm, port: u16, directory: &Path, keytab: Option<&Path>) -> A
     ];
     environment.extend(keytab.map(|keytab| ("KRB5_CLIENT_KTNAME".to_owned(), path(keytab))));
     let options = AppOptions {
-        // A name, as the broker's principal has it.
+        // The host name must match the broker's principal.
         access: Access::plain(format!("localhost:{port}")),
         application_id: "kerberos".into(),
         state_dir: directory.join("state"),
@@ -57,7 +57,7 @@ fn an_application_shows_tickets_again_and_again_and_says_what_it_lacks() {
     let realm = Realm::start().unwrap();
     let ada = realm.keytab("ada").unwrap();
     let port = free_ports(1).unwrap()[0];
-    // Short sessions, so that tickets are shown many times.
+    // Short sessions force frequent reauthentication.
     let config = realm
         .secure(ServerConfig::new(1), port)
         .unwrap()

@@ -1,5 +1,5 @@
-//! A million keys, each of them again and again: memory stays within its budget, and a killed instance reads back the tail of
-//! its changelog, not the changelog.
+//! Repeated updates of a million keys. Memory stays within its budget, and a killed instance restores only the tail of
+//! its changelog.
 
 use std::path::Path;
 use std::thread;
@@ -13,15 +13,15 @@ use crate::support::counting_app;
 const RECORDS: u64 = 1_500_000;
 const KEYS: u64 = 1_000_000;
 const BATCH: u64 = 50_000;
-/// More than one transaction has, and far less than the changelog.
+/// More than one transaction, and far less than the changelog.
 const TAIL: u64 = 50_000;
 const STATE_MEMORY_BYTES: u64 = 32 << 20;
 const CACHE_BYTES: u64 = 10 << 20;
-/// The default of `uncommitted_bytes`: what may wait for a commit.
+/// The default of `uncommitted_bytes`.
 const UNCOMMITTED_BYTES: u64 = 16 << 20;
-/// What a process may take beside its budgets: code, clients, threads.
+/// The allowance for code, clients and threads on top of the budgets.
 const BESIDE_BUDGETS_BYTES: u64 = 64 << 20;
-/// Without a commit.
+/// The longest wait for the next commit.
 const SETTLE: Duration = Duration::from_secs(60);
 
 fn load(observer: &Observer) {
@@ -49,7 +49,7 @@ fn start(root: &Path, access: &Access, id: &str, exactly_once: bool, cache_bytes
     AppProcess::start(binary, &options, &root.join(format!("{id}.log"))).unwrap()
 }
 
-/// Waits until all of the input is committed, for as long as something is.
+/// Waits until all input is committed. Fails if commits stall.
 fn wait_until_done(observer: &Observer, id: &str) {
     let (mut before, mut since) = (0, Instant::now());
     loop {

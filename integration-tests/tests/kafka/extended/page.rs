@@ -1,4 +1,4 @@
-//! The page of an instance in a real browser: a large topology, 75 tasks, and keys that are HTML.
+//! An instance's status page in a browser, with a large topology, 75 tasks, and keys that contain HTML.
 
 use std::{path::Path, process::Command};
 
@@ -30,7 +30,7 @@ fn topology() -> Topology {
     builder.build().unwrap()
 }
 
-/// What the browser has made of the page; also a picture of it, for whoever wants to look (`MILLSTREAM_TEST_PICTURES`).
+/// Returns the rendered page. Also saves a screenshot if `MILLSTREAM_TEST_PICTURES` is set.
 fn seen(address: &str, width: u32) -> String {
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let found = |name: &&&str| {
@@ -57,7 +57,7 @@ fn seen(address: &str, width: u32) -> String {
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         command.arg(format!("--window-size={width},1800"));
         if is_root() {
-            // It does not start as root otherwise.
+            // Chromium does not start as root otherwise.
             command.arg("--no-sandbox");
         }
         let out = command.args([what, address]).output().unwrap();

@@ -1,4 +1,4 @@
-//! Serdes with a real schema registry: it takes our schemas, and what it says is understood.
+//! Serdes against a real schema registry, which must accept their schemas and return responses that they can parse.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct Later {
 const LATER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
     {"name": "note", "type": ["null", "string"], "default": null}]}"#;
 
-/// A field without a default: records that have been written lack it.
+/// Adds a field without a default, which existing records lack.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Strict {
     cents: i64,
@@ -48,7 +48,7 @@ fn schemas_change_as_the_registry_allows() {
     };
     let registry = connect();
     let first = write(&registry.avro_of::<Order>(ORDER).unwrap(), &Order { cents: 5 }).unwrap();
-    // Another process, which knows nothing yet.
+    // A new client with an empty schema cache.
     let later = connect().avro_of::<Later>(LATER).unwrap();
     assert_eq!(later.deserialize(&first).unwrap(), Later { cents: 5, note: None });
     let second = write(
@@ -85,7 +85,7 @@ fn schemas_change_as_the_registry_allows() {
     );
 }
 
-/// Only schemas that can read what was written.
+/// Sets the compatibility level to BACKWARD.
 fn backwards(server: &RegistryServer) {
     use std::io::{Read as _, Write as _};
     let url = server.url();

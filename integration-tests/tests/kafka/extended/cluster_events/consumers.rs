@@ -51,7 +51,7 @@ pub(crate) fn read_to(consumers: &mut [Box<dyn Consumer>], topic: &str, end: i64
     }
 }
 
-/// The old position exists in the new topic, so only the ID tells the two apart.
+/// The old position exists in the new topic, so only the topic ID distinguishes the two.
 pub(crate) fn recreated_topic(kafka: &mut Kafka) {
     kafka.topic(TOPIC, &[1, 2]);
     write(&kafka.observer, TOPIC, 5);
