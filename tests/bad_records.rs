@@ -35,7 +35,7 @@ struct Bad {
     value: Option<&'static [u8]>,
     timestamp: i64,
     /// Text that the error message must contain.
-    told: &'static str,
+    message: &'static str,
 }
 
 const NUMBER: &[u8] = &7i64.to_be_bytes();
@@ -45,35 +45,35 @@ const BAD: [Bad; 5] = [
         key: Some(b"canary-4711 \xff\xfe"),
         value: Some(NUMBER),
         timestamp: 5,
-        told: "key: ",
+        message: "key: ",
     },
     Bad {
         name: "a value of the wrong length",
         key: Some(CANARY),
         value: Some(CANARY),
         timestamp: 5,
-        told: "value: ",
+        message: "value: ",
     },
     Bad {
         name: "no key where the type has no null",
         key: None,
         value: Some(NUMBER),
         timestamp: 5,
-        told: "key: null",
+        message: "key: null",
     },
     Bad {
         name: "no value where the type has no null",
         key: Some(CANARY),
         value: None,
         timestamp: 5,
-        told: "value: null",
+        message: "value: null",
     },
     Bad {
         name: "a time before the beginning",
         key: Some(CANARY),
         value: Some(NUMBER),
         timestamp: -1,
-        told: "timestamp -1",
+        message: "timestamp -1",
     },
 ];
 
@@ -151,7 +151,7 @@ fn assert_no_payload(name: &str, text: &str) {
 }
 
 #[tokio::test]
-async fn the_instance_stops_and_says_where_and_nothing_around_is_lost() {
+async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours() {
     log::keep();
     for bad in &BAD {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
@@ -180,7 +180,7 @@ async fn the_instance_stops_and_says_where_and_nothing_around_is_lost() {
         );
         let text = error.to_string();
         assert!(place.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"), "{text}");
-        assert!(text.contains(bad.told), "{}: {text}", bad.name);
+        assert!(text.contains(bad.message), "{}: {text}", bad.name);
         assert!(
             text.contains("what to do: correct the topology or the record"),
             "{text}"
@@ -209,7 +209,7 @@ async fn the_instance_stops_and_says_where_and_nothing_around_is_lost() {
 }
 
 #[tokio::test]
-async fn a_missing_time_is_the_time_of_the_partition_for_who_asks_for_it() {
+async fn missing_timestamp_uses_partition_time_if_configured() {
     log::keep();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     send_around(&cluster, &BAD[4]);
@@ -245,7 +245,7 @@ fn write_elsewhere(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_join_of_topics_whose_producers_disagree_is_told_of() {
+async fn join_of_differently_partitioned_topics_is_reported() {
     log::keep();
     let keys: Vec<String> = (0..2_000).map(|n| format!("key {n}")).collect();
     let cluster = MemoryCluster::new();
@@ -265,16 +265,16 @@ async fn a_join_of_topics_whose_producers_disagree_is_told_of() {
     let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
     app.until_caught_up(PATIENCE).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
-    let told = log::kept();
-    let told: Vec<&str> = told
+    let warnings = log::kept();
+    let warnings: Vec<&str> = warnings
         .lines()
         .filter(|line| line.contains("a join misses records") && !line.contains("spaced"))
         .collect();
-    assert_eq!(told.len(), 1);
+    assert_eq!(warnings.len(), 1);
     assert!(
-        told[0].contains("customers") && told[0].contains("murmur2_random"),
+        warnings[0].contains("customers") && warnings[0].contains("murmur2_random"),
         "{}",
-        told[0]
+        warnings[0]
     );
 }
 

@@ -230,7 +230,7 @@ async fn write(folder: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_application_counts_on() {
+async fn application_stopped_by_an_earlier_version_resumes() {
     if let Some(folder) = std::env::var_os("MILLSTREAM_RECORD") {
         return write(&PathBuf::from(folder)).await;
     }

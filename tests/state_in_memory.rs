@@ -10,7 +10,7 @@ use millstream::CloseOptions;
 use support::{Lines, app, assert_exactly_once, cluster, counted, log, word_count};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_counts_on_and_the_log_says_where_state_is() {
+async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
     log::keep();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);

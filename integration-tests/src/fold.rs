@@ -139,12 +139,12 @@ mod tests {
     }
 
     #[test]
-    fn equal_output_counts_what_it_compared() {
+    fn equal_output_returns_the_compared_count() {
         assert_eq!(compare(&fold(), &fold()), Ok(4));
     }
 
     #[test]
-    fn planted_duplicate_is_found() {
+    fn duplicate_is_detected() {
         let mut output = fold();
         output.get_mut("a").unwrap().insert(1, 1);
         let violations = compare(&fold(), &output).unwrap_err();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_record_is_found() {
+    fn lost_record_is_detected() {
         let mut output = fold();
         output.get_mut("a").unwrap().pop();
         assert_eq!(
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn key_from_nowhere_is_found() {
+    fn unknown_key_is_detected() {
         let mut output = fold();
         output.insert("z".into(), vec![1]);
         assert_eq!(

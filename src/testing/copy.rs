@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_and_what_is_too_many_is_told() {
+    fn missing_and_extra_rows_are_reported() {
         let (one, none) = ([row("a", "1")], []);
         assert!(difference(&none, &one, None).is_some_and(|what| what.starts_with("a row is missing")));
         assert!(difference(&one, &none, None).is_some_and(|what| what.starts_with("a row too many")));

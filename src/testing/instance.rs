@@ -71,7 +71,7 @@ pub(super) struct Machines {
     pub(super) actors: Vec<Actor>,
     assembly: Assembly,
     started_us: u64,
-    services_told: bool,
+    services_notified: bool,
 }
 
 /// The result of a step.
@@ -300,7 +300,7 @@ impl Instance {
             actors,
             assembly,
             started_us: now_us,
-            services_told: false,
+            services_notified: false,
         })
     }
 
@@ -403,8 +403,8 @@ impl Machines {
         if self.assembly.b.stop.requested() && actor.is_stream() && actor.stopped {
             self.wake_streams();
         }
-        if !self.services_told && self.actors.iter().filter(|a| a.is_stream()).all(|a| a.stopped) {
-            self.services_told = true;
+        if !self.services_notified && self.actors.iter().filter(|a| a.is_stream()).all(|a| a.stopped) {
+            self.services_notified = true;
             self.assembly.threads_have_ended();
         }
         if !self

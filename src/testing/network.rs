@@ -44,22 +44,22 @@ impl InstanceNetwork {
         let arrival = world.arrival(connection, out);
         if let Some((event, code)) = self.refuses(world, kind) {
             world.happens(event);
-            let answer = world.return_(connection, arrival, back);
-            return vec![(arrival, Leg::Refuse(code)), (answer, Leg::Answer)];
+            let response_us = world.return_(connection, arrival, back);
+            return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Answer)];
         }
         let storm = now < world.weather.storm_until_us;
         let per_mille = world.weather.trouble_per_mille * if storm { 20 } else { 1 };
         if world.random.chance(per_mille.min(700)) {
-            return trouble(world, kind, arrival, back);
+            return request_failure(world, kind, arrival, back);
         }
-        let answer = world.return_(connection, arrival, back);
-        vec![(arrival, Leg::Arrive), (answer, Leg::Answer)]
+        let response_us = world.return_(connection, arrival, back);
+        vec![(arrival, Leg::Arrive), (response_us, Leg::Answer)]
     }
 
     /// Returns the reason and error code if the broker rejects the request.
     fn refuses(&self, world: &mut World, kind: RequestKind) -> Option<(&'static str, i32)> {
         if world.is_away(kind) {
-            return Some(("refused: coordinator or leader has moved", refusal(world, kind)));
+            return Some(("refused: coordinator or leader has moved", retriable_error(world, kind)));
         }
         if let Some(code) = world.denial(self.instance, kind) {
             return Some(("refused: no right", code));
@@ -74,7 +74,7 @@ impl InstanceNetwork {
 }
 
 /// Picks one of the request failures that a client cannot distinguish.
-fn trouble(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec<(u64, Leg)> {
+fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec<(u64, Leg)> {
     let now = world.now_us;
     let broken = world.random.chance(500);
     let end = |at: u64| match broken {
@@ -110,7 +110,7 @@ fn trouble(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec
 }
 
 /// Picks a retriable error code for the request kind, such as NOT_COORDINATOR.
-fn refusal(world: &mut World, kind: RequestKind) -> i32 {
+fn retriable_error(world: &mut World, kind: RequestKind) -> i32 {
     let codes: &[i32] = match kind {
         RequestKind::Heartbeat
         | RequestKind::CommitOffsets

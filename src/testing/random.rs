@@ -55,7 +55,7 @@ mod tests {
     use super::Random;
 
     #[test]
-    fn the_same_seed_gives_the_same_numbers_and_another_seed_others() {
+    fn sequence_is_determined_by_the_seed() {
         let numbers = |seed| {
             let mut random = Random::new(seed);
             (0..10).map(|_| random.next()).collect::<Vec<_>>()

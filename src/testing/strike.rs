@@ -141,7 +141,7 @@ pub(super) fn strike(
                 world.befalls(Some(victim), "state damaged");
             }
         }
-        Strike::Stranger => stranger(world, cluster),
+        Strike::Stranger => fence_producer(world, cluster),
         Strike::Compact => {
             world.befalls(None, "topics compacted");
             return Consequence::Compacted;
@@ -183,7 +183,7 @@ fn disturb(world: &mut World, victim: usize, strike: Strike) {
 }
 
 /// Takes over a transactional ID, which fences its current producer.
-fn stranger(world: &mut World, cluster: &MemoryCluster) {
+fn fence_producer(world: &mut World, cluster: &MemoryCluster) {
     let ids: Vec<String> = cluster
         .transactional_ids()
         .into_iter()

@@ -39,7 +39,7 @@ pub(super) struct Parcel {
 }
 
 impl Parcel {
-    fn is_write_under_way(&self) -> bool {
+    fn is_write_in_flight(&self) -> bool {
         self.legs.iter().any(|(_, leg)| matches!(leg, Leg::Arrive)) && self.message.kind() == RequestKind::Produce
     }
 }
@@ -159,13 +159,13 @@ impl World {
 
     /// Whether a produce request has yet to reach its broker.
     pub(super) fn has_writes_under_way(&self) -> bool {
-        self.parcels.values().any(Parcel::is_write_under_way)
+        self.parcels.values().any(Parcel::is_write_in_flight)
     }
 
     /// Loses the produce requests of an instance that have not reached their broker.
     pub(super) fn lose_writes(&mut self, instance: usize) {
         self.parcels
-            .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_under_way());
+            .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_in_flight());
     }
 
     /// Removes the message whose next leg is due.

@@ -44,7 +44,7 @@ fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn in_use_by_another_instance_of_this_process() {
+async fn directory_locked_by_an_instance_of_this_process_fails_start() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let first = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
@@ -90,7 +90,7 @@ impl Drop for OtherProcess {
 }
 
 #[tokio::test]
-async fn in_use_by_another_process() {
+async fn directory_locked_by_another_process_fails_start() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("word-count")).unwrap();
     let lock = dir.path().join("word-count/.lock");
@@ -106,7 +106,7 @@ async fn in_use_by_another_process() {
 }
 
 #[tokio::test]
-async fn closed_to_us() {
+async fn inaccessible_directory_fails_start() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a-file");
     fs::write(&file, "").unwrap();
@@ -128,7 +128,7 @@ async fn closed_to_us() {
 }
 
 #[tokio::test]
-async fn a_file_where_the_directory_of_a_task_should_be() {
+async fn file_in_place_of_a_task_directory_fails_the_instance() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("word-count")).unwrap();
     fs::write(dir.path().join("word-count/1_0"), "").unwrap();
@@ -145,7 +145,7 @@ async fn a_file_where_the_directory_of_a_task_should_be() {
 }
 
 #[tokio::test]
-async fn a_damaged_identity_is_named_and_left_alone() {
+async fn corrupt_identity_file_is_reported_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("word-count")).unwrap();
     let file = dir.path().join("word-count/kafka-streams-process-metadata");
@@ -200,17 +200,17 @@ async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
 }
 
 /// A way to corrupt a file.
-type Deed = fn(&Path);
+type Corruption = fn(&Path);
 
 #[tokio::test]
-async fn damage_found_at_the_start_is_made_good_from_the_changelogs() {
-    let garbage: Deed = |file| fs::write(file, "garbage").unwrap();
-    let gone: Deed = |file| fs::remove_file(file).unwrap();
-    let halved: Deed = |file| {
+async fn corruption_at_startup_is_repaired_from_the_changelogs() {
+    let garbage: Corruption = |file| fs::write(file, "garbage").unwrap();
+    let gone: Corruption = |file| fs::remove_file(file).unwrap();
+    let halved: Corruption = |file| {
         let file = fs::OpenOptions::new().write(true).open(file).unwrap();
         file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     };
-    let deeds: [(&str, Deed); 10] = [
+    let corruptions: [(&str, Corruption); 10] = [
         ("CURRENT", garbage),
         ("CURRENT", gone),
         ("MANIFEST", garbage),
@@ -222,13 +222,13 @@ async fn damage_found_at_the_start_is_made_good_from_the_changelogs() {
         (".log", corrupt),
         (".log", gone),
     ];
-    for (part, deed) in deeds {
+    for (part, corruption) in corruptions {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
         let mut lines = Lines::new(&cluster);
         leave_state(&cluster, dir.path(), &mut lines).await;
-        let damaged = files(dir.path(), |name| name.contains(part));
-        assert!(!damaged.is_empty(), "no {part} to be damaged");
-        damaged.iter().for_each(|file| deed(file));
+        let targets = files(dir.path(), |name| name.contains(part));
+        assert!(!targets.is_empty(), "no {part} to be damaged");
+        targets.iter().for_each(|file| corruption(file));
         let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
         lines.send_many(100);
         assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
@@ -241,7 +241,7 @@ async fn damage_found_at_the_start_is_made_good_from_the_changelogs() {
 }
 
 #[tokio::test]
-async fn damage_that_shows_in_the_middle_of_the_work_is_made_good_from_the_changelogs() {
+async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     leave_state(&cluster, dir.path(), &mut lines).await;

@@ -44,7 +44,7 @@ fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 #[test]
-fn keys_go_where_kafka_streams_puts_them_and_nulls_everywhere() {
+fn keys_are_partitioned_like_kafka_streams_and_null_keys_are_spread() {
     let cluster = cluster(&["words"]);
     let mut writer = cluster
         .writer("words", OptionSerde::new(StringSerde), I64Serde)
@@ -81,7 +81,7 @@ fn keys_go_where_kafka_streams_puts_them_and_nulls_everywhere() {
 }
 
 #[test]
-fn a_reader_goes_on_where_it_was_and_a_late_one_sees_only_what_is_new() {
+fn reader_resumes_at_its_position_and_a_late_reader_sees_only_new_records() {
     let cluster = cluster(&["words"]);
     cluster.write("words", StringSerde, I64Serde, [("a", 1)]).unwrap();
     let mut early = cluster
@@ -103,7 +103,7 @@ fn a_reader_goes_on_where_it_was_and_a_late_one_sees_only_what_is_new() {
 }
 
 #[test]
-fn what_cannot_be_written_or_read_is_an_error_with_the_place() {
+fn read_and_write_errors_name_their_location() {
     let cluster = cluster(&["words"]);
     let missing = cluster.write("word", StringSerde, I64Serde, [("a", 1)]).unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::MissingSourceTopic);
@@ -183,7 +183,7 @@ fn mark(mut producer: Box<dyn Producer>) {
 
 /// The offsets of a commit can become visible before its results.
 #[tokio::test]
-async fn results_are_waited_for_until_they_can_be_read() {
+async fn catching_up_waits_until_results_are_readable() {
     let cluster = cluster(&["lines", "counts", "of-b"]);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let builder = StreamsBuilder::new();
@@ -212,7 +212,7 @@ async fn results_are_waited_for_until_they_can_be_read() {
 }
 
 #[tokio::test]
-async fn records_from_before_a_source_that_reads_new_ones_are_not_waited_for() {
+async fn catching_up_ignores_records_before_a_latest_reset() {
     let cluster = cluster(&["lines", "counts"]);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let builder = StreamsBuilder::new();
@@ -232,7 +232,7 @@ async fn records_from_before_a_source_that_reads_new_ones_are_not_waited_for() {
 }
 
 #[test]
-fn data_of_long_ago_is_simulated_like_any_other() {
+fn simulator_accepts_old_timestamps() {
     let lines = (0..60).map(|n| ("poem".to_owned(), "a b".to_owned(), n * 1_000));
     let config = StreamsConfig::new("word-count").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let simulator = Simulator::new(config, word_count())
@@ -250,7 +250,7 @@ fn data_of_long_ago_is_simulated_like_any_other() {
 }
 
 #[test]
-fn a_failed_simulation_is_told_in_a_sentence() {
+fn failed_simulation_has_a_readable_message() {
     let lines = (0..200).map(|n| ("poem".to_owned(), format!("word {n}")));
     let config = StreamsConfig::new("word-count");
     let failure = Simulator::new(config, word_count())

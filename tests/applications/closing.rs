@@ -74,7 +74,7 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
 
 /// Uses a single-threaded runtime, so a blocking drop would stall every other task.
 #[tokio::test]
-async fn dropping_holds_up_no_thread_of_the_executor_and_commits_all_the_same() {
+async fn drop_commits_without_blocking_the_executor() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let (app, release) = blocked(&cluster, &dir).await;
@@ -85,7 +85,7 @@ async fn dropping_holds_up_no_thread_of_the_executor_and_commits_all_the_same() 
 }
 
 #[test]
-fn the_last_line_of_a_program_may_drop_an_instance() {
+fn instance_can_be_dropped_at_program_exit() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -104,7 +104,7 @@ fn the_last_line_of_a_program_may_drop_an_instance() {
 }
 
 #[tokio::test]
-async fn a_function_that_does_not_return_does_not_hold_up_closing_for_longer_than_its_limit() {
+async fn close_times_out_when_a_function_hangs() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let (app, release) = blocked(&cluster, &dir).await;

@@ -22,7 +22,7 @@ use millstream::{
 };
 
 #[tokio::test]
-async fn a_record_that_cannot_be_processed_stops_the_instance_with_its_place() {
+async fn processing_error_stops_the_instance_and_names_the_record() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
@@ -38,8 +38,8 @@ async fn a_record_that_cannot_be_processed_stops_the_instance_with_its_place() {
     assert_eq!((error.context().partition, error.context().offset), (Some(0), Some(3)));
     assert_eq!(error.context().task.as_deref(), Some("0_0"));
     assert_eq!(app.state(), State::Error);
-    let heard: Vec<State> = changes.collect().await;
-    assert_eq!(heard.last(), Some(&State::Error));
+    let states: Vec<State> = changes.collect().await;
+    assert_eq!(states.last(), Some(&State::Error));
     assert!(app.until_stopped().await.is_err());
     let place = |o: &millstream::cluster::OffsetToCommit| &*o.partition.topic == "lines" && o.partition.partition == 0;
     let committed = cluster
@@ -51,7 +51,7 @@ async fn a_record_that_cannot_be_processed_stops_the_instance_with_its_place() {
 }
 
 #[tokio::test]
-async fn a_replaced_thread_goes_on_from_the_last_commit() {
+async fn replaced_thread_resumes_from_the_last_commit() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
@@ -77,7 +77,7 @@ async fn a_replaced_thread_goes_on_from_the_last_commit() {
 }
 
 #[tokio::test]
-async fn one_instance_can_stop_them_all() {
+async fn one_instance_can_shut_down_the_application() {
     let cluster = cluster();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut lines = Lines::new(&cluster);
@@ -116,7 +116,7 @@ async fn missing_source_topics_are_named() {
 }
 
 #[tokio::test]
-async fn a_stolen_transactional_id_costs_nothing_but_time() {
+async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);

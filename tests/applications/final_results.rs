@@ -147,7 +147,7 @@ async fn a_backlog_loses_no_window_that_is_emitted_on_close() {
 }
 
 #[tokio::test]
-async fn all_results_before_a_gap_are_out_when_the_application_has_caught_up() {
+async fn all_results_before_a_gap_are_emitted_once_caught_up() {
     let mut emitted = Vec::new();
     for finals in FINALS {
         let (cluster, dir) = (cluster(4), tempdir().unwrap());

@@ -204,7 +204,7 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
 /// The application is killed. Without a state directory, its successor would have to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn a_restart_reads_only_what_is_new_from_disk_and_everything_into_memory() {
+async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
     for (materialized, again) in [
         (Materialized::<String, String>::named("names"), 1),
         (Materialized::named("names").in_memory(), 101),
@@ -241,7 +241,7 @@ async fn a_restart_reads_only_what_is_new_from_disk_and_everything_into_memory()
 }
 
 #[tokio::test]
-async fn rows_that_do_not_fit_their_topic_are_filled_anew() {
+async fn store_that_does_not_match_its_topic_is_rebuilt() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     for code in ["c1", "c2", "c4"] {
         world.city(code, Some("old"));
@@ -278,7 +278,7 @@ async fn rows_that_do_not_fit_their_topic_are_filled_anew() {
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn a_damaged_directory_is_filled_again() {
+async fn corrupt_directory_is_rebuilt() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let started = app(ProcessingGuarantee::ExactlyOnce, dir.path())
@@ -316,7 +316,7 @@ fn corrupt_tables(dir: &Path) -> usize {
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn damage_that_shows_while_tasks_read_stops_the_instance_and_the_next_start_fills_the_store_again() {
+async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_store() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let cluster = world.cluster.clone();
@@ -348,7 +348,7 @@ async fn damage_that_shows_while_tasks_read_stops_the_instance_and_the_next_star
 }
 
 #[tokio::test]
-async fn whoever_hears_of_the_last_state_may_start_again() {
+async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
@@ -375,7 +375,7 @@ fn counted() -> Topology {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_row_stop_the_instance_or_are_left_out() {
+async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
     // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
     for before in [true, false] {
         let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
@@ -427,7 +427,7 @@ async fn bytes_that_are_no_row_stop_the_instance_or_are_left_out() {
 }
 
 #[tokio::test]
-async fn a_global_topic_that_is_not_there_is_named() {
+async fn missing_global_topic_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = MemoryCluster::new();
     cluster.create_topic("visits", 1, &[]).unwrap();
@@ -502,7 +502,7 @@ fn atlas() -> Topology {
 }
 
 #[tokio::test]
-async fn a_store_with_a_processor_of_its_own_is_read_everywhere_and_written_only_there() {
+async fn global_store_is_writable_only_by_its_own_processor() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
         world.city(code, Some(name));

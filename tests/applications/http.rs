@@ -30,15 +30,15 @@ pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 /// Status and body.
 pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
-    let answer = request(port, path, headers).await;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let response = request(port, path, headers).await;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -76,7 +76,7 @@ fn counting() -> (Topology, Queryable<String, i64>) {
     (builder.build().unwrap(), counts)
 }
 
-async fn until_answers(port: u16) {
+async fn until_listening(port: u16) {
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
         assert!(start.elapsed() < PATIENCE);
@@ -85,7 +85,7 @@ async fn until_answers(port: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_instance_answers_for_any_key_while_one_is_killed() {
+async fn any_instance_serves_any_key_while_one_is_killed() {
     let (topology, counts) = counting();
     let cluster = cluster(&["in"], 6);
     let keys: Vec<String> = (0..30).map(|n| format!("card/{n} <b>")).collect();
@@ -148,12 +148,12 @@ async fn any_instance_answers_for_any_key_while_one_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn probes_are_answered_from_before_the_start_to_after_the_end() {
+async fn probes_respond_before_start_and_after_shutdown() {
     let (topology, counts) = counting();
     let (port, dir) = (free_port(), tempfile::tempdir().unwrap());
     let starting = app(port, dir.path()).http_token("s3cret");
     tokio::spawn(HttpService::new(starting.handle()).serve(port));
-    until_answers(port).await;
+    until_listening(port).await;
     let status = |path: &'static str, headers: &'static str| async move { get(port, path, headers).await.0 };
     assert_eq!((status("/live", "").await, status("/ready", "").await), (200, 503));
     assert_eq!(status("/tables", "").await, 503, "nobody can say yet who may ask");
@@ -171,7 +171,7 @@ async fn probes_are_answered_from_before_the_start_to_after_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn questions_that_make_no_sense_get_a_clear_answer() {
+async fn invalid_requests_get_a_clear_error() {
     let builder = StreamsBuilder::new();
     let windows = TimeWindows::of(minutes(1));
     let input = builder.stream::<i64, i64>("in").group_by_key();
@@ -191,8 +191,8 @@ async fn questions_that_make_no_sense_get_a_clear_answer() {
         .unwrap();
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     tokio::spawn(HttpService::new(app.handle()).hide_state().serve(hidden));
-    until_answers(port).await;
-    until_answers(hidden).await;
+    until_listening(port).await;
+    until_listening(hidden).await;
     app.until_caught_up(PATIENCE).await.unwrap();
     for (path, status, part) in [
         ("/tables/counts/7", 200, r#"{"key":7,"value":1,"timestamp":5000}"#),
@@ -222,13 +222,13 @@ async fn questions_that_make_no_sense_get_a_clear_answer() {
 
 /// Clients that hold connections open or never read their responses do not affect others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_idle_clients_and_one_that_never_reads_hold_nothing_up() {
+async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     let (topology, counts) = counting();
     let (port, dir) = (free_port(), tempfile::tempdir().unwrap());
     let cluster = cluster(&["in"], 1);
     let app = app(port, dir.path()).start_on(cluster.clone(), topology).await.unwrap();
     tokio::spawn(HttpService::new(app.handle()).serve(port));
-    until_answers(port).await;
+    until_listening(port).await;
     let keys: Vec<String> = (0..20_000).map(|n| format!("{n:0>200}")).collect();
     let records = keys.iter().map(|key| (key.as_str(), 1_i64));
     cluster.write("in", StringSerde, I64Serde, records).unwrap();

@@ -19,7 +19,7 @@ fn partitions(topic: &str) -> Vec<TopicPartition> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_processed_does_not_fill_the_disk_of_the_broker() {
+async fn processed_repartition_records_are_purged() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let app = app(dir.path()).repartition_purge_interval(Duration::from_millis(500));

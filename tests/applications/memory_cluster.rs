@@ -5,7 +5,7 @@ use crate::support::plain_producer;
 use millstream::cluster::{ProducerRecord, Step, memory::MemoryCluster};
 
 #[test]
-fn a_fresh_producer_takes_any_amount() {
+fn new_producer_accepts_any_amount_of_data() {
     let cluster = MemoryCluster::new();
     cluster.create_topic("pictures", 1, &[]).unwrap();
     let mut producer = plain_producer(&cluster);

@@ -45,7 +45,7 @@ fn lag(report: &MetricsReport, topic: &str) -> u64 {
 
 /// A task with two partitions waits until both have records. Until then, the records of one count as lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_is_what_waits_in_the_partitions() {
+async fn lag_counts_unprocessed_records() {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["left", "right", "out"], PARTITIONS).unwrap();
     let builder = StreamsBuilder::new();
@@ -108,7 +108,7 @@ fn partitions<'a>(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restored_records_are_those_of_the_changelog() {
+async fn restored_record_count_matches_the_changelog() {
     let cluster = cluster();
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
@@ -138,7 +138,7 @@ async fn restored_records_are_those_of_the_changelog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_are_told_apart_from_the_state_of_tasks() {
+async fn standby_stores_are_reported_separately_from_active_ones() {
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 200,
         ..MemoryClusterConfig::default()

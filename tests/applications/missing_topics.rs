@@ -15,7 +15,7 @@ fn delete_lines(cluster: &MemoryCluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_that_is_made_anew_is_read_again() {
+async fn recreated_topic_is_read_again() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
@@ -35,7 +35,7 @@ async fn a_topic_that_is_made_anew_is_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_that_stays_away_is_named() {
+async fn deleted_topic_is_named_in_the_error() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let timeout = Duration::from_millis(1500);

@@ -103,7 +103,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn state_that_is_spread_over_fewer_partitions_than_its_input_has_a_way_out() {
+async fn partition_mismatch_between_state_and_input_is_recoverable() {
     let cluster = MemoryCluster::new();
     cluster.create_topic("clicks", 2, &[]).unwrap();
     cluster.create_topic("counts", PARTITIONS, &[]).unwrap();
@@ -170,7 +170,7 @@ async fn state_that_is_spread_over_fewer_partitions_than_its_input_has_a_way_out
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counts_behind_a_repartition_topic_go_on_with_the_partitions_they_have() {
+async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     let (cluster, dir) = (support::cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     let running = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();

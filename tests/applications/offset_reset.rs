@@ -79,7 +79,7 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reset_by_duration_leaves_out_what_is_older() {
+async fn reset_by_duration_skips_older_records() {
     let (cluster, mut producer) = cluster();
     for (value, age) in [("old", hours(2)), ("young", minutes(30)), ("late", hours(3))] {
         send(&mut *producer, value, age);
@@ -98,7 +98,7 @@ async fn a_reset_by_duration_leaves_out_what_is_older() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_all_is_older_it_begins_with_the_next_record() {
+async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
     let (cluster, mut producer) = cluster();
     send(&mut *producer, "old", hours(2));
     let dir = tempfile::tempdir().unwrap();
@@ -174,7 +174,7 @@ impl Consumer for MistakenConsumer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_offset_that_is_there_is_not_given_up_because_a_broker_refuses_it() {
+async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     let (cluster, mut producer) = cluster();
     for value in ["one", "two"] {
         send(&mut *producer, value, Duration::ZERO);

@@ -89,11 +89,11 @@ async fn ask(
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
-    let mut answer = String::new();
+    let mut result = String::new();
     visit(cluster, "answers", Isolation::ReadCommitted, |_, value| {
-        answer = String::from_utf8(value.to_vec()).unwrap();
+        result = String::from_utf8(value.to_vec()).unwrap();
     });
-    answer
+    result
 }
 
 async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology, read: bool) {
@@ -104,26 +104,26 @@ async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology,
     cluster.create_topic("answers", PARTITIONS, &[]).unwrap();
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let rows = [("ann", Some("Ann Lee")), ("bob", Some("Bob Ray"))];
-    let answer = ask(&cluster, topology(), read, first.path(), &rows).await;
-    assert_eq!(answer, "Ann Lee");
+    let result = ask(&cluster, topology(), read, first.path(), &rows).await;
+    assert_eq!(result, "Ann Lee");
     let rows = [("ann", None), ("cid", Some("Cid Fox"))];
-    let answer = ask(&cluster, topology(), read, second.path(), &rows).await;
-    assert_eq!(answer, "nobody");
+    let result = ask(&cluster, topology(), read, second.path(), &rows).await;
+    assert_eq!(result, "nobody");
     // Simulate a day passing, in which compaction removes the row and its tombstone.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.clean_logs();
     }
-    let answer = ask(&cluster, topology(), read, first.path(), &[]).await;
-    assert_eq!(answer, "nobody", "she was deleted");
+    let result = ask(&cluster, topology(), read, first.path(), &[]).await;
+    assert_eq!(result, "nobody", "she was deleted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_instance_that_was_away_does_not_bring_a_row_back() {
+async fn stale_table_does_not_resurrect_a_deleted_row() {
     one_instance_is_away_while_a_row_is_deleted(table, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nor_does_its_copy_of_a_global_table() {
+async fn stale_global_table_does_not_resurrect_a_deleted_row() {
     one_instance_is_away_while_a_row_is_deleted(global_table, false).await;
 }

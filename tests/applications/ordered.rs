@@ -270,7 +270,7 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
     );
     let waiting = build(EventTime::ordered().max_delay(hours(1)), funnel);
     let first = app(directory.path()).start_on(cluster.clone(), waiting).await.unwrap();
-    let holdups = || {
+    let blockers = || {
         first
             .metrics_handle()
             .report()
@@ -278,7 +278,7 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
             .into_iter()
             .filter_map(|task| task.holdup)
     };
-    let holdup = until(|| holdups().find(|holdup| holdup.records == 3_000)).await;
+    let holdup = until(|| blockers().find(|holdup| holdup.records == 3_000)).await;
     assert_eq!((&*holdup.topic, holdup.writer.as_deref()), (ORDERED_TOPIC, Some("0_2")));
     assert!(first.lag().await.unwrap() >= 3_000);
     assert!(received(&cluster).is_empty());
@@ -368,7 +368,7 @@ async fn ordering_can_be_enabled_for_an_application_with_state() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_ordered_is_rejected() {
+async fn unorderable_topologies_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let app = app(directory.path())
         .group_protocol(GroupProtocol::Classic)

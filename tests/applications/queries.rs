@@ -58,7 +58,7 @@ fn write(cluster: &MemoryCluster, topic: &str, records: &[(&str, i64, i64)]) {
 }
 
 #[tokio::test]
-async fn tables_answer_with_the_row_of_a_key_and_with_many() {
+async fn tables_serve_key_and_range_queries() {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, i64>("in");
     let sums = input.group_by_key().reduce(|sum, n| sum + n).queryable();
@@ -94,7 +94,7 @@ async fn tables_answer_with_the_row_of_a_key_and_with_many() {
 }
 
 #[tokio::test]
-async fn windows_sessions_and_versions_answer_for_a_time() {
+async fn window_session_and_versioned_stores_serve_time_queries() {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, i64>("in");
     let minutes = TimeWindows::of(minutes(1));
@@ -149,7 +149,7 @@ async fn windows_sessions_and_versions_answer_for_a_time() {
 
 /// Each transaction adds to both keys, so an uncommitted sum would be detected.
 #[tokio::test]
-async fn readers_beside_the_processing_see_only_what_has_been_committed() {
+async fn concurrent_readers_see_only_committed_state() {
     let builder = StreamsBuilder::new();
     let twice = |_: &Option<String>, n: &i64| [("a".to_owned(), *n), ("b".to_owned(), *n)];
     let sums = builder
@@ -200,7 +200,7 @@ async fn readers_beside_the_processing_see_only_what_has_been_committed() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-async fn copies_answer(protocol: GroupProtocol) {
+async fn standbys_serve_queries(protocol: GroupProtocol) {
     let builder = StreamsBuilder::new();
     let counts = builder
         .stream::<String, i64>("in")
@@ -219,20 +219,20 @@ async fn copies_answer(protocol: GroupProtocol) {
         apps.push(app.start_on(cluster.clone(), topology.clone()).await.unwrap());
     }
     let locals = || apps.iter().map(|app| app.local(&counts).unwrap());
-    let answers = |key: &String| {
+    let serving_instances = |key: &String| {
         locals()
             .filter(|local| local.get(key).is_ok_and(|n| *n == Some(1)))
             .count()
     };
     until("each key is on one instance", || {
-        keys.iter().all(|key| answers(key) == 1)
+        keys.iter().all(|key| serving_instances(key) == 1)
     })
     .await;
     let not_here = locals().find_map(|local| local.get(&keys[0]).err()).unwrap();
     assert_eq!(not_here.kind(), ErrorKind::NotHere, "{not_here}");
     let with_copies = |key: &String| {
-        let answered = locals().filter_map(|local| local.with_copies().get(key).ok());
-        answered
+        let results = locals().filter_map(|local| local.with_copies().get(key).ok());
+        results
             .filter(|n| n.value == Some(1))
             .map(|n| n.freshness)
             .collect::<Vec<_>>()
@@ -249,17 +249,17 @@ async fn copies_answer(protocol: GroupProtocol) {
 }
 
 #[tokio::test]
-async fn copies_answer_if_they_may_and_say_how_old_they_are() {
-    copies_answer(GroupProtocol::Streams).await;
+async fn standbys_serve_stale_reads_on_request_and_report_staleness() {
+    standbys_serve_queries(GroupProtocol::Streams).await;
 }
 
 #[tokio::test]
-async fn copies_answer_in_classic_groups_too() {
-    copies_answer(GroupProtocol::Classic).await;
+async fn standbys_serve_queries_in_classic_groups() {
+    standbys_serve_queries(GroupProtocol::Classic).await;
 }
 
 #[tokio::test]
-async fn a_paused_application_keeps_its_tasks_and_goes_on_where_it_stopped() {
+async fn paused_application_keeps_its_tasks_and_resumes() {
     let builder = StreamsBuilder::new();
     let counts = builder.stream::<String, i64>("in").group_by_key().count().queryable();
     let cluster = cluster(&["in"], 1);

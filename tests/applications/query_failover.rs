@@ -251,7 +251,7 @@ async fn queries_reach_a_named_replacement_at_its_new_address() {
 }
 
 #[tokio::test]
-async fn a_task_that_waits_for_a_hanging_transaction_says_so() {
+async fn task_blocked_by_a_hanging_transaction_reports_it() {
     let cluster = cluster();
     let owner = Node::start(&cluster, |app| {
         app.transaction_timeout(minutes(5)).session_timeout(seconds(3))
@@ -276,7 +276,7 @@ async fn a_task_that_waits_for_a_hanging_transaction_says_so() {
 }
 
 #[tokio::test]
-async fn a_store_with_duplicates_says_why_it_cannot_be_queried() {
+async fn store_with_duplicates_reports_why_it_cannot_be_queried() {
     let builder = StreamsBuilder::new();
     let [left, right] = ["lines", "counts"].map(|topic| builder.stream::<String, i64>(topic));
     left.join_stream(&right, |a, b| a + b, JoinWindows::of(seconds(1)))

@@ -82,7 +82,7 @@ fn lenient() -> Handlers {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_client_refuses_can_be_left_out() {
+async fn record_rejected_by_the_client_can_be_skipped() {
     for guarantee in GUARANTEES {
         let (written, error) = print_documents(RefusedBy::Client, guarantee, lenient()).await;
         let error = error.map(|e| e.to_string());
@@ -91,7 +91,7 @@ async fn what_the_client_refuses_can_be_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_brokers_refuse_can_be_left_out_and_its_neighbours_stay() {
+async fn record_rejected_by_the_broker_can_be_skipped_without_its_batch() {
     for guarantee in GUARANTEES {
         let (written, error) = print_documents(RefusedBy::Brokers, guarantee, lenient()).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
@@ -105,7 +105,7 @@ async fn what_brokers_refuse_can_be_left_out_and_its_neighbours_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_error_says_which_order_it_was() {
+async fn rejection_error_names_the_input_record() {
     for by in [RefusedBy::Client, RefusedBy::Brokers] {
         for guarantee in GUARANTEES {
             let (_, error) = print_documents(by, guarantee, Handlers::default()).await;

@@ -51,7 +51,7 @@ fn committed(cluster: &MemoryCluster) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backlog_of_slow_records_is_committed_bit_by_bit() {
+async fn backlog_of_slow_records_is_committed_incrementally() {
     let cluster = cluster(1, 3_000);
     let dir = tempfile::tempdir().unwrap();
     // 1000 records take twice the transaction timeout.
@@ -75,7 +75,7 @@ async fn a_backlog_of_slow_records_is_committed_bit_by_bit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closing_finishes_the_record_in_hand_and_commits_what_is_done() {
+async fn close_finishes_the_current_record_and_commits() {
     let cluster = cluster(1, 1_000);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow").state_dir(dir.path());

@@ -35,7 +35,7 @@ async fn gathered(cluster: &MemoryCluster, wanted: &[&str]) {
 }
 
 #[tokio::test]
-async fn topics_that_appear_are_read_by_the_tasks_there_are_and_by_more() {
+async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     support::logging();
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["log-web", "gathered"], 1).unwrap();
@@ -66,7 +66,7 @@ async fn topics_that_appear_are_read_by_the_tasks_there_are_and_by_more() {
 }
 
 #[tokio::test]
-async fn a_streams_group_refuses_patterns_and_says_what_to_do() {
+async fn streams_group_rejects_patterns_with_advice() {
     let cluster = MemoryCluster::new();
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("logs").state_dir(dir.path());

@@ -80,8 +80,8 @@ async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
     app.until_caught_up(PATIENCE).await.unwrap();
     write(cluster, "asks", 0..KEYS, Some(0));
     app.until_caught_up(PATIENCE).await.unwrap();
-    let answers = cluster.read("out", StringSerde, I64Serde).unwrap();
-    answers
+    let joined_prices = cluster.read("out", StringSerde, I64Serde).unwrap();
+    joined_prices
         .into_iter()
         .collect::<BTreeMap<String, i64>>()
         .into_values()
@@ -90,9 +90,9 @@ async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
 
 async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> Vec<i64> {
     let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    let answers = ask(&app, cluster).await;
+    let joined_prices = ask(&app, cluster).await;
     app.close(CloseOptions::default()).await.unwrap();
-    answers
+    joined_prices
 }
 
 /// Processes the topic on one instance and restores it on another.

@@ -53,12 +53,12 @@ fn send(lines: &mut Lines, words: i32) {
 }
 
 #[tokio::test]
-async fn a_task_whose_copy_was_kept_is_taken_over_without_restoring_it() {
+async fn standby_is_promoted_without_restoration() {
     taken_over_in(GroupProtocol::Streams, Duration::from_secs(1)).await;
 }
 
 #[tokio::test]
-async fn so_it_is_in_a_classic_group() {
+async fn standby_is_promoted_without_restoration_in_a_classic_group() {
     // The minimum session timeout that brokers allow.
     taken_over_in(GroupProtocol::Classic, Duration::from_secs(6)).await;
 }

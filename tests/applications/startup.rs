@@ -29,13 +29,13 @@ fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
     }
 }
 
-async fn refused_by(port: u16, guarantee: ProcessingGuarantee, patience: Duration) -> Error {
+async fn refused_by(port: u16, guarantee: ProcessingGuarantee, startup_limit: Duration) -> Error {
     let dir = tempfile::tempdir().unwrap();
     let start = Instant::now();
     let error = app(dir.path())
         .bootstrap_servers(format!("127.0.0.1:{port}"))
         .processing_guarantee(guarantee)
-        .startup_timeout(patience)
+        .startup_timeout(startup_limit)
         .start(word_count())
         .await
         .unwrap_err();
@@ -44,7 +44,7 @@ async fn refused_by(port: u16, guarantee: ProcessingGuarantee, patience: Duratio
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_there() {
+async fn unreachable_broker_fails_start() {
     // Bind and release a port, so that nothing listens on it.
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
@@ -61,21 +61,21 @@ async fn a_broker_that_is_not_there() {
 }
 
 #[tokio::test]
-async fn a_broker_that_does_not_answer() {
+async fn unresponsive_broker_fails_start() {
     let port = old_broker::start_silent();
     let error = refused_by(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
     assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_there_with_the_default_patience() {
+async fn unreachable_broker_fails_start_with_the_default_timeout() {
     let port = old_broker::start_silent();
     let error = refused_by(port, ProcessingGuarantee::ExactlyOnce, Duration::from_secs(25)).await;
     assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
 #[tokio::test]
-async fn a_broker_without_streams_groups() {
+async fn broker_without_streams_groups_fails_start() {
     for early_access in [false, true] {
         for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
             let port = old_broker::start(early_access);
@@ -95,7 +95,7 @@ async fn a_broker_without_streams_groups() {
 }
 
 #[tokio::test]
-async fn a_source_topic_that_is_not_there() {
+async fn missing_source_topic_fails_start() {
     let dir = tempfile::tempdir().unwrap();
     let start = Instant::now();
     let error = app(dir.path())
@@ -111,7 +111,7 @@ async fn a_source_topic_that_is_not_there() {
 }
 
 #[tokio::test]
-async fn joined_topics_with_different_partition_counts() {
+async fn joined_topics_with_different_partition_counts_fail_start() {
     let cluster = cluster();
     cluster.create_topic("two", 2, &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -138,7 +138,7 @@ async fn joined_topics_with_different_partition_counts() {
 
 /// The repartition topic has an explicit, different partition count, which only the group coordinator can detect.
 #[tokio::test]
-async fn a_repartition_topic_joined_with_a_topic_of_another_partition_count() {
+async fn join_with_a_mismatched_repartition_topic_fails() {
     let dir = tempfile::tempdir().unwrap();
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, String>("counts");
@@ -166,7 +166,7 @@ async fn a_repartition_topic_joined_with_a_topic_of_another_partition_count() {
 }
 
 #[tokio::test]
-async fn violated_rules_come_before_everything_else() {
+async fn rule_violations_are_reported_first() {
     let dir = tempfile::tempdir().unwrap();
     let error = app(dir.path())
         .property("group.id", "mine")
@@ -184,7 +184,7 @@ async fn violated_rules_come_before_everything_else() {
 }
 
 #[tokio::test]
-async fn a_property_that_does_not_exist() {
+async fn unknown_property_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     for (name, value) in [("no.such.property", "canary"), ("fetch.min.bytes", "canary")] {
         let error = app(dir.path())
@@ -202,7 +202,7 @@ async fn a_property_that_does_not_exist() {
 }
 
 #[test]
-fn two_stores_with_one_name() {
+fn duplicate_store_name_is_rejected() {
     let builder = StreamsBuilder::new();
     let words = builder.stream::<String, String>("lines");
     let _ = words.group_by_key().count_with(Materialized::named("twice"));

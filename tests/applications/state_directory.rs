@@ -36,7 +36,7 @@ async fn shout(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Erro
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_without_stores_runs_where_nothing_can_be_written() {
+async fn stateless_application_runs_without_a_writable_directory() {
     let dir = tempfile::tempdir().unwrap();
     // Even root cannot create a directory under a file.
     let file = dir.path().join("file");
@@ -47,7 +47,7 @@ async fn an_application_without_stores_runs_where_nothing_can_be_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_copies_of_an_application_without_stores_run_side_by_side() {
+async fn two_stateless_instances_run_side_by_side() {
     let (cluster, dir) = (words(), tempfile::tempdir().unwrap());
     let first = shout(&cluster, dir.path()).await.unwrap();
     let second = match shout(&cluster, dir.path()).await {
@@ -122,7 +122,7 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<Vec<u8>, i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_disk_of_an_instance_holds_what_it_works_on() {
+async fn state_of_unassigned_tasks_is_deleted() {
     let cluster = pages();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let first = start(&cluster, dirs[0].path()).await;
@@ -156,7 +156,7 @@ async fn a_new_cluster_gets_fresh_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cleans_up_has_the_state_restored() {
+async fn state_is_restored_after_clean_up() {
     let (cluster, dir) = (pages(), tempfile::tempdir().unwrap());
     let app = start(&cluster, dir.path()).await;
     until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;

@@ -292,7 +292,7 @@ async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_that_is_too_large_says_what_it_omits() {
+async fn oversized_dead_letter_reports_what_it_omits() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     set_limit(&cluster, "dead", 10_000);
     // The second record fits without the headers that a dead letter adds.

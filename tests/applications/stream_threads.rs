@@ -24,7 +24,7 @@ async fn until_there_are(app: &KafkaStreams, threads: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn threads_come_and_go_while_words_are_counted() {
+async fn counts_stay_exact_while_threads_are_added_and_removed() {
     let cluster = support::cluster();
     let dir = tempfile::tempdir().unwrap();
     let app = support::app(dir.path())

@@ -97,7 +97,7 @@ async fn two_instances_share_the_work_of_a_classic_group_exactly_once() {
 }
 
 #[tokio::test]
-async fn an_application_goes_on_in_a_group_of_the_other_kind() {
+async fn application_resumes_after_switching_the_group_protocol() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
@@ -116,7 +116,7 @@ async fn an_application_goes_on_in_a_group_of_the_other_kind() {
 /// Without a state directory, a killed instance restarts with a new identity and has to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn stopped_in_the_middle_of_a_transaction_every_word_still_counts_once() {
+async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);

@@ -21,7 +21,7 @@ const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 /// Starts a broker with the topics `lines` and `counts` and no streams groups, and returns its port. With
 /// `early_access` it offers the API without finalizing the feature, like Kafka 4.1.
 pub fn start(early_access: bool) -> u16 {
-    serve_all(move |stream, port| while answer(stream, early_access, port).is_ok() {})
+    serve_all(move |stream, port| while handle_request(stream, early_access, port).is_ok() {})
 }
 
 /// Starts a broker that accepts connections and never responds.
@@ -45,7 +45,7 @@ fn serve_all(serve: impl Fn(&mut TcpStream, u16) + Clone + Send + 'static) -> u1
 }
 
 /// Handles one request. An unsupported API closes the connection.
-fn answer(stream: &mut TcpStream, early_access: bool, port: u16) -> io::Result<()> {
+fn handle_request(stream: &mut TcpStream, early_access: bool, port: u16) -> io::Result<()> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let mut request = vec![0; u32::from_be_bytes(length) as usize];
@@ -54,16 +54,16 @@ fn answer(stream: &mut TcpStream, early_access: bool, port: u16) -> io::Result<(
     let (key, version) = ((&request[..2]).get_i16(), (&request[2..4]).get_i16());
     let api = ApiKey::try_from(key).map_err(|()| io::Error::other("an API of another age"))?;
     let header = RequestHeader::decode(&mut request, api.request_header_version(version)).map_err(io::Error::other)?;
-    let mut answer = BytesMut::new();
+    let mut response = BytesMut::new();
     ResponseHeader::default()
         .with_correlation_id(header.correlation_id)
-        .encode(&mut answer, api.response_header_version(version))
+        .encode(&mut response, api.response_header_version(version))
         .map_err(io::Error::other)?;
     match api {
-        ApiKey::ApiVersions => versions(early_access).encode(&mut answer, version),
+        ApiKey::ApiVersions => versions(early_access).encode(&mut response, version),
         ApiKey::Metadata => {
             let request = MetadataRequest::decode(&mut request, version).map_err(io::Error::other)?;
-            metadata(&request, port).encode(&mut answer, version)
+            metadata(&request, port).encode(&mut response, version)
         }
         ApiKey::FindCoordinator => {
             let request = FindCoordinatorRequest::decode(&mut request, version).map_err(io::Error::other)?;
@@ -74,13 +74,13 @@ fn answer(stream: &mut TcpStream, early_access: bool, port: u16) -> io::Result<(
             });
             FindCoordinatorResponse::default()
                 .with_coordinators(coordinators.collect())
-                .encode(&mut answer, version)
+                .encode(&mut response, version)
         }
         _ => return Err(io::Error::other("not here")),
     }
     .map_err(io::Error::other)?;
-    stream.write_all(&u32::try_from(answer.len()).unwrap().to_be_bytes())?;
-    stream.write_all(&answer)
+    stream.write_all(&u32::try_from(response.len()).unwrap().to_be_bytes())?;
+    stream.write_all(&response)
 }
 
 fn versions(early_access: bool) -> ApiVersionsResponse {

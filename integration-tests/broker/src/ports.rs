@@ -70,14 +70,14 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn ports_differ_and_lie_below_the_range_of_outgoing_connections() {
+    fn ports_are_distinct_and_below_the_ephemeral_range() {
         let ports = free_ports(12).unwrap();
         assert_eq!(ports.iter().collect::<HashSet<_>>().len(), 12);
         assert!(ports.iter().all(|p| *p < 32_768), "{ports:?}");
     }
 
     #[test]
-    fn a_server_that_ends_is_not_waited_for() {
+    fn wait_fails_when_the_server_exits() {
         let port = free_ports(1).unwrap()[0];
         let mut ended = std::process::Command::new("false").spawn().unwrap();
         let why = until_open(port, Some(&mut ended), Duration::from_secs(60)).unwrap_err();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_not_free() {
+    fn port_in_use_is_not_free() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         assert!(!is_free(listener.local_addr().unwrap().port()));
     }

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watched_process_ends_when_the_watcher_loses_us() {
+    fn watchdog_kills_the_process_when_its_pipe_closes() {
         let mut child = sleeper();
         let mut watchdog = Watchdog::watch(child.id()).unwrap();
         drop(watchdog.shell.stdin.take());
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_to_a_process_that_is_not_there_is_an_error() {
+    fn signal_to_a_missing_process_fails() {
         let mut child = sleeper();
         send_signal(child.id(), Signal::Kill).unwrap();
         child.wait().unwrap();

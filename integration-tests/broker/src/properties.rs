@@ -167,7 +167,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_node_of_three_knows_its_voters_and_survives_one() {
+    fn three_node_cluster_lists_its_voters_and_tolerates_one_failure() {
         let text = for_loopback(&ServerConfig::new(3), 1, &PORTS, Path::new("data"), None);
         assert!(text.contains("node.id=2\n"));
         assert!(text.contains("controller.quorum.voters=1@127.0.0.1:2,2@127.0.0.1:4,3@127.0.0.1:6\n"));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_listener_is_known_by_another_port_and_brokers_keep_to_the_first() {
+    fn second_listener_advertises_the_proxy_port_to_clients_only() {
         let config = ServerConfig::new(1).second_listener(7, 8);
         let text = for_loopback(&config, 0, &PORTS[..1], Path::new("data"), None);
         assert!(text.contains(",SECOND://127.0.0.1:7\n"));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_of_the_test_wins() {
+    fn test_property_overrides_the_default() {
         let config = ServerConfig::new(1).property("num.io.threads", 9);
         let text = for_loopback(&config, 0, &PORTS[..1], Path::new("data"), None);
         assert!(text.contains("num.io.threads=9\n") && !text.contains("num.io.threads=4"));

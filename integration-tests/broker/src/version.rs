@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_as_they_are_written() {
+    fn versions_round_trip_through_strings() {
         assert_eq!(Version::default().to_string(), KAFKA_VERSION);
         let old: Version = "2.8.2".parse().unwrap();
         assert_eq!(old.to_string(), "2.8.2");

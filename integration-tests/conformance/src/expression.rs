@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_steps_are_refused() {
+    fn unknown_steps_are_rejected() {
         assert!(Expr::parse("upper|nonsense").is_err());
     }
 }

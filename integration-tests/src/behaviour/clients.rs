@@ -49,8 +49,8 @@ pub(super) fn too_late(what: &str) -> ClusterError {
 pub(super) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        if let Some(answer) = ask()? {
-            return Ok(answer);
+        if let Some(response) = ask()? {
+            return Ok(response);
         }
         if start.elapsed() > LIMIT {
             return Err(too_late(what));
@@ -250,8 +250,8 @@ pub(super) fn texts(seen: &[Seen]) -> Vec<String> {
 pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<(i64, i64, i64)> {
     let mut admin = admin(cluster)?;
     let of = |admin: &mut dyn Admin, isolation| -> Result<(i64, i64)> {
-        let answer = admin.offsets(std::slice::from_ref(partition), isolation, LIMIT)?;
-        answer
+        let response = admin.offsets(std::slice::from_ref(partition), isolation, LIMIT)?;
+        response
             .first()
             .copied()
             .ok_or_else(|| too_late("an answer for the partition"))
@@ -276,7 +276,7 @@ pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i6
 pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     eventually("an answer of the coordinator", || {
-        Ok(client.poll().filter(|(answered, _)| *answered == id))
+        Ok(client.poll().filter(|(response_id, _)| *response_id == id))
     })?
     .1
 }

@@ -14,8 +14,8 @@ const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 const SHUTDOWN_APPLICATION: i8 = 4;
 
-fn status(answer: &HeartbeatResponse, code: i8) -> Option<&str> {
-    let mut found = answer.status.iter().filter(|(c, _)| *c == code);
+fn status(response: &HeartbeatResponse, code: i8) -> Option<&str> {
+    let mut found = response.status.iter().filter(|(c, _)| *c == code);
     found.next().map(|(_, detail)| detail.as_str())
 }
 
@@ -26,10 +26,10 @@ pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &Test
     assert_eq!(member.owned.active, tasks(0..4));
     let epoch = member.identity.member_epoch;
     for _ in 0..3 {
-        let answer = member.beat()?;
-        assert_eq!((answer.member_epoch, answer.assigned), (epoch, None));
-        assert!(answer.status.is_empty(), "{:?}", answer.status);
-        assert!(answer.heartbeat_interval_ms > 0);
+        let response = member.beat()?;
+        assert_eq!((response.member_epoch, response.assigned), (epoch, None));
+        assert!(response.status.is_empty(), "{:?}", response.status);
+        assert!(response.heartbeat_interval_ms > 0);
     }
     Ok(())
 }
@@ -39,18 +39,18 @@ pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster,
     let topic = names.topic("t");
     let mut member = Member::new(cluster, names, "m", &reading(std::slice::from_ref(&topic)))?;
     member.join()?;
-    beat_until(&mut [&mut member], "the status", |_, answers| {
-        answers
+    beat_until(&mut [&mut member], "the status", |_, responses| {
+        responses
             .iter()
             .all(|a| status(a, MISSING_SOURCE_TOPICS).is_some_and(|d| d.contains(&topic)))
     })?;
     assert!(member.owned.active.is_empty());
     create(cluster, &[(topic, 3)])?;
-    let answers = beat_until(&mut [&mut member], "tasks", |members, answers| {
+    let responses = beat_until(&mut [&mut member], "tasks", |members, responses| {
         members.iter().all(|m| m.owned.active.len() == 3)
-            && answers.iter().all(|a| status(a, MISSING_SOURCE_TOPICS).is_none())
+            && responses.iter().all(|a| status(a, MISSING_SOURCE_TOPICS).is_none())
     })?;
-    assert_eq!(answers.len(), 1);
+    assert_eq!(responses.len(), 1);
     Ok(())
 }
 
@@ -107,9 +107,9 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
     }
     let mut member = Member::new(cluster, names, "m", &topology)?;
     member.join()?;
-    beat_until(&mut [&mut member], "the status", |_, answers| {
+    beat_until(&mut [&mut member], "the status", |_, responses| {
         let names_both = |d: &str| d.contains(&format!("{left}=2")) && d.contains(&format!("{right}=4"));
-        answers
+        responses
             .iter()
             .all(|a| status(a, INCORRECTLY_PARTITIONED_TOPICS).is_some_and(names_both))
     })?;
@@ -210,8 +210,8 @@ pub fn a_shutdown_is_told_to_every_member(cluster: &dyn Cluster, names: &TestNam
     second.join()?;
     settle(&mut [&mut first, &mut second], &[1, 1])?;
     second.ask_for_shutdown()?;
-    beat_until(&mut [&mut first, &mut second], "the status", |_, answers| {
-        answers
+    beat_until(&mut [&mut first, &mut second], "the status", |_, responses| {
+        responses
             .iter()
             .all(|a| status(a, SHUTDOWN_APPLICATION).is_some_and(|d| d.contains('b')))
     })?;
@@ -250,9 +250,9 @@ pub fn a_heartbeat_of_a_stranger_is_refused(cluster: &dyn Cluster, names: &TestN
     create(cluster, &[(names.topic("t"), 1)])?;
     let topology = reading(&[names.topic("t")]);
     let member = joined(cluster, names, "a", &topology, 1)?;
-    let mut stranger = Member::new(cluster, names, "b", &topology)?;
-    stranger.identity.member_epoch = member.identity.member_epoch;
-    let outcome = stranger.beat();
+    let mut unknown_member = Member::new(cluster, names, "b", &topology)?;
+    unknown_member.identity.member_epoch = member.identity.member_epoch;
+    let outcome = unknown_member.beat();
     assert!(
         matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Migrated, 25)),
         "{outcome:?}"

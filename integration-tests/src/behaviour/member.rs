@@ -152,12 +152,12 @@ pub(super) fn beat_until(
 ) -> Result<Vec<HeartbeatResponse>> {
     let start = Instant::now();
     loop {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for member in members.iter_mut() {
-            answers.push(member.beat()?);
+            responses.push(member.beat()?);
         }
-        if done(members, &answers) {
-            return Ok(answers);
+        if done(members, &responses) {
+            return Ok(responses);
         }
         if start.elapsed() > LIMIT {
             return Err(too_late(what));

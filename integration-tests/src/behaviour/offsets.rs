@@ -66,11 +66,11 @@ pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &
     commit(&mut *member.client, &identity, &[offset(&p0, 7, "AgAAAAAAAAAB")])?;
     let expected = [(0, 7, "AgAAAAAAAAAB".to_owned())];
     assert_eq!(committed(&mut *member.client, Some(&identity), &all)?, expected);
-    let mut stranger = cluster.group("behaviour", &names.group(), Arc::new(Wakes::default()))?;
-    assert_eq!(committed(&mut *stranger, None, &all)?, expected);
+    let mut non_member = cluster.group("behaviour", &names.group(), Arc::new(Wakes::default()))?;
+    assert_eq!(committed(&mut *non_member, None, &all)?, expected);
     commit(&mut *member.client, &identity, &[offset(&p0, 3, "")])?;
     assert_eq!(
-        committed(&mut *stranger, None, &all)?,
+        committed(&mut *non_member, None, &all)?,
         [(0, 3, String::new())],
         "offsets may go back"
     );
@@ -182,12 +182,12 @@ pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestName
     let source = names.partition("t", 0);
     let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
-    let stranger = GroupIdentity {
+    let non_member = GroupIdentity {
         member_id: "stranger".into(),
         ..identity.clone()
     };
-    refused(cluster, names, &mut member, &stranger)?;
-    let fetched = committed(&mut *member.client, Some(&stranger), std::slice::from_ref(&source));
+    refused(cluster, names, &mut member, &non_member)?;
+    let fetched = committed(&mut *member.client, Some(&non_member), std::slice::from_ref(&source));
     assert!(
         matches!(&fetched, Err(e) if e.class == ErrorClass::Migrated),
         "{fetched:?}"

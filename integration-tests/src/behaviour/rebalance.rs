@@ -104,13 +104,13 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
             "{outcome:?}"
         );
     }
-    let answer = member.join()?;
+    let response = member.join()?;
     assert_eq!(
         member.owned.active,
         tasks(0..2),
         "complete lists in the answer to the join"
     );
-    assert_eq!(answer.member_epoch, epoch, "nothing else has changed");
+    assert_eq!(response.member_epoch, epoch, "nothing else has changed");
     settle(&mut [&mut member], &[2])?;
     Ok(())
 }
@@ -177,9 +177,9 @@ pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
     // Tasks to acquire.
     other.leave()?;
     late = late_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
-    let answer = member.beat_with(Some(member.owned.clone()))?;
+    let response = member.beat_with(Some(member.owned.clone()))?;
     assert_eq!(
-        (answer.member_epoch, answer.assigned),
+        (response.member_epoch, response.assigned),
         (late.identity.member_epoch, None)
     );
     assert_eq!(believed(&mut member)?, (late.identity.member_epoch, tasks(0..4)));

@@ -15,12 +15,12 @@ const COMMITTED: Isolation = Isolation::ReadCommitted;
 
 /// Commits without offsets.
 fn commit(producer: &mut dyn Producer) -> Result<()> {
-    let nobody = GroupIdentity {
+    let non_member = GroupIdentity {
         group_id: "behaviour-no-group".into(),
         member_id: String::new(),
         member_epoch: -1,
     };
-    finish("commit", || producer.poll_commit(&[], &nobody))
+    finish("commit", || producer.poll_commit(&[], &non_member))
 }
 
 fn abort(producer: &mut dyn Producer) -> Result<()> {

@@ -53,7 +53,7 @@ struct Arguments {
 
 /// An injected bug, the scenario that must detect it, and the first variant and number of faults to run.
 #[cfg(feature = "mutants")]
-struct Tooth {
+struct Mutation {
     mutant: &'static str,
     row: &'static str,
     first: u64,
@@ -63,43 +63,43 @@ struct Tooth {
 }
 
 #[cfg(feature = "mutants")]
-const fn tooth(mutant: &'static str, row: &'static str, first: u64, count: u64) -> Tooth {
-    Tooth {
+const fn mutation(mutant: &'static str, row: &'static str, first: u64, count: u64) -> Mutation {
+    Mutation {
         mutant,
         row,
         first,
         count,
-        within: TEETH_BOUND,
+        within: MUTATION_RECOVERY_BOUND,
     }
 }
 
 /// Ordered by scenario, so that each set of faults runs only once without a bug as a control.
 #[cfg(feature = "mutants")]
-const TEETH: [Tooth; 15] = [
-    tooth("OffsetTooHigh", "R01", 0, 3),
-    tooth("OffsetTooLow", "R01", 0, 3),
+const MUTATIONS: [Mutation; 15] = [
+    mutation("OffsetTooHigh", "R01", 0, 3),
+    mutation("OffsetTooLow", "R01", 0, 3),
     // The process dies after sending the offsets, and after the response.
-    tooth("StateBeforeTransaction", "R02", 4, 2),
-    tooth("MarkTooHigh", "R02", 4, 2),
-    tooth("NoCommitOnRevoke", "R03", 0, 1),
-    tooth("NoLastCommit", "R05", 0, 1),
+    mutation("StateBeforeTransaction", "R02", 4, 2),
+    mutation("MarkTooHigh", "R02", 4, 2),
+    mutation("NoCommitOnRevoke", "R03", 0, 1),
+    mutation("NoLastCommit", "R05", 0, 1),
     // The second process takes over the transactional ID. The first still recovers, but only after the commit timeout.
-    Tooth {
+    Mutation {
         within: Duration::from_secs(8),
-        ..tooth("FencedIsRetried", "R10", 1, 1)
+        ..mutation("FencedIsRetried", "R10", 1, 1)
     },
-    tooth("UnknownIsCommitted", "R21", 1, 1),
-    tooth("ReuseProducer", "R22", 0, 1),
-    tooth("StateBeforeCommit", "R33", 0, 2),
-    tooth("NoSeekBack", "R33", 0, 2),
-    tooth("RestoredTooHigh", "R34", 0, 1),
+    mutation("UnknownIsCommitted", "R21", 1, 1),
+    mutation("ReuseProducer", "R22", 0, 1),
+    mutation("StateBeforeCommit", "R33", 0, 2),
+    mutation("NoSeekBack", "R33", 0, 2),
+    mutation("RestoredTooHigh", "R34", 0, 1),
     // The last aborted records are not overwritten before they are restored.
-    tooth("RestoreUncommitted", "R35", 1, 1),
-    tooth("LaterWritesCommitted", "R45", 0, 2),
-    tooth("HeldOutputForgotten", "R45", 0, 2),
+    mutation("RestoreUncommitted", "R35", 1, 1),
+    mutation("LaterWritesCommitted", "R45", 0, 2),
+    mutation("HeldOutputForgotten", "R45", 0, 2),
 ];
 #[cfg(feature = "mutants")]
-const TEETH_BOUND: Duration = Duration::from_secs(30);
+const MUTATION_RECOVERY_BOUND: Duration = Duration::from_secs(30);
 
 fn main() -> ExitCode {
     tracing_subscriber::fmt()
@@ -224,16 +224,16 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
     let begin = Instant::now();
     let mut all = true;
     let mut harmless = Vec::new();
-    let wanted = |tooth: &&Tooth| rows.is_empty() || rows.iter().any(|r| r.eq_ignore_ascii_case(tooth.row));
-    let planted: Vec<&Tooth> = TEETH.iter().filter(wanted).collect();
-    for (index, tooth) in planted.iter().enumerate() {
-        let Tooth {
+    let wanted = |mutation: &&Mutation| rows.is_empty() || rows.iter().any(|r| r.eq_ignore_ascii_case(mutation.row));
+    let selected: Vec<&Mutation> = MUTATIONS.iter().filter(wanted).collect();
+    for (index, mutation) in selected.iter().enumerate() {
+        let Mutation {
             mutant,
             row: id,
             first,
             count,
             within,
-        } = **tooth;
+        } = **mutation;
         let row = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such row")?;
         world.set_recovery_bound(within);
         if !harmless.contains(&(id, first, count)) {
@@ -260,7 +260,7 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
         println!(
             "    {} of {}, {:.1} min so far",
             index + 1,
-            planted.len(),
+            selected.len(),
             minutes(begin.elapsed())
         );
     }

@@ -245,12 +245,12 @@ async fn run(args: &Args, begin: Instant) -> Result<(), Failure> {
         });
     };
     tell_state(app.state());
-    let told = async {
+    let reporting = async {
         while let Some(state) = changes.next().await {
             tell_state(state);
         }
     };
-    let (result, ()) = tokio::join!(app.until_stopped(), told);
+    let (result, ()) = tokio::join!(app.until_stopped(), reporting);
     Ok(result?)
 }
 

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_known_by_its_name_and_strangers_are_not() {
+    fn key_index_accepts_only_feeder_keys() {
         assert_eq!((0..KEYS).filter(|i| key_index(&key(*i)) == Some(*i)).count(), KEYS);
         assert_eq!([key_index("k48"), key_index("x01"), key_index("")], [None; 3]);
     }

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_giving_up_is_seen_once_and_half_a_line_later() {
+    fn load_failure_is_reported_once_when_its_line_is_complete() {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         let mut position = LogPosition::default();
         writeln!(log, "INFO starting").unwrap();

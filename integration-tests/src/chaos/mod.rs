@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_runs_at_least_once_however_little_time_there_is() {
+    fn every_scenario_runs_at_least_once() {
         let rows = Row::all();
         let share = share_that_fits(&rows, Duration::from_secs(1));
         assert!(rows.iter().all(|r| r.count_at(share) >= 1));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_fills_the_time_it_is_given() {
+    fn scaled_run_fills_the_time_budget() {
         let rows = Row::all();
         let hour = Duration::from_secs(3_600);
         let share = share_that_fits(&rows, hour);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_names_of_their_own() {
+    fn scenario_ids_are_unique() {
         let mut ids: Vec<_> = Row::all().iter().map(|r| r.id).collect();
         let all = ids.len();
         ids.sort_unstable();

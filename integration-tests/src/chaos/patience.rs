@@ -7,18 +7,18 @@ use super::Attempt;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Polls at least once, until there is a result. Returns `None` on timeout.
-pub(super) fn within<T>(limit: Duration, mut ask: impl FnMut() -> Attempt<Option<T>>) -> Attempt<Option<T>> {
+pub(super) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Attempt<Option<T>>) -> Attempt<Option<T>> {
     let deadline = Instant::now() + limit;
     loop {
-        let answer = ask()?;
-        if answer.is_some() || Instant::now() > deadline {
-            return Ok(answer);
+        let result = poll()?;
+        if result.is_some() || Instant::now() > deadline {
+            return Ok(result);
         }
         std::thread::sleep(PAUSE);
     }
 }
 
 /// Polls until the condition holds. Returns `false` on timeout.
-pub(super) fn becomes(limit: Duration, mut ask: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
-    Ok(within(limit, || Ok(ask()?.then_some(())))?.is_some())
+pub(super) fn becomes(limit: Duration, mut poll: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
+    Ok(within(limit, || Ok(poll()?.then_some(())))?.is_some())
 }

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_replaces_what_stands_between_the_marks_and_nothing_else() {
+    fn only_the_text_between_the_markers_is_replaced() {
         let old = format!("a\n{BEGIN}\nold\n{END}\nz\n");
         let new = between(&old, "new\n").unwrap();
         assert_eq!(new, format!("a\n{BEGIN}\n\nnew\n\n{END}\nz\n"));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_sums_up_and_says_what_went_wrong() {
+    fn report_lists_totals_and_violations() {
         let facts = RunFacts {
             command: "cargo xtask chaos".to_owned(),
             took: Duration::from_secs(90),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_did_nothing_has_failed() {
+    fn scenario_without_injections_fails() {
         let mut nothing = Outcome::new(&Row::all()[0]);
         nothing.sometimes("it rained", false);
         nothing.finish(Duration::ZERO);

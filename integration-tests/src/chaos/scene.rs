@@ -20,11 +20,11 @@ const HISTORY: &str = "history.jsonl";
 const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The interval at which broker logs are checked while waiting for results.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(10);
+const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Further restarts would not fix a broker whose coordinator keeps failing.
-const MENDED_AT_MOST: u32 = 3;
-const MENDED: &str = "a broker that had given up a group it coordinates was restarted";
-const BETWEEN_PROGRESS: Duration = Duration::from_secs(30);
+const MAX_BROKER_RESTARTS: u32 = 3;
+const BROKER_RESTARTED: &str = "a broker that had given up a group it coordinates was restarted";
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
 
 /// The configuration of a scene.
@@ -114,11 +114,11 @@ impl Scenario<'_> {
         scene: &mut Scene,
         mut inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
     ) -> Attempt {
-        let mut told = Instant::now();
+        let mut last_progress = Instant::now();
         for done in 0..self.count {
             let round = self.first + done;
-            if told.elapsed() >= BETWEEN_PROGRESS {
-                told = Instant::now();
+            if last_progress.elapsed() >= PROGRESS_INTERVAL {
+                last_progress = Instant::now();
                 println!("    {}: {done} of {} injections", self.outcome.id, self.count);
             }
             let fault = Event::Fault {
@@ -163,17 +163,17 @@ impl Scenario<'_> {
     /// Restarting a broker with a failed coordinator resets the clock.
     fn results(&mut self, scene: &Scene, wanted: &[u64]) -> Attempt<Option<Duration>> {
         let bound = self.world.recovery_bound;
-        let (mut since, mut mended) = (Instant::now(), 0);
+        let (mut since, mut restarts) = (Instant::now(), 0);
         loop {
             let left = bound.saturating_sub(since.elapsed());
-            if scene.witness.wait_for(wanted, left.min(BETWEEN_LOOKS)) {
+            if scene.witness.wait_for(wanted, left.min(LOG_CHECK_INTERVAL)) {
                 return Ok(Some(since.elapsed()));
             }
             if left.is_zero() || !scene.witness.seen().violations.is_empty() {
                 return Ok(None);
             }
-            if mended < MENDED_AT_MOST && self.mend_brokers()? {
-                mended += 1;
+            if restarts < MAX_BROKER_RESTARTS && self.mend_brokers()? {
+                restarts += 1;
                 since = Instant::now();
             }
         }
@@ -181,11 +181,11 @@ impl Scenario<'_> {
 
     /// Restarts brokers whose group coordinator has failed, and records that in the report.
     fn mend_brokers(&mut self) -> Attempt<bool> {
-        let mended = self.world.mend_brokers()?;
-        for _ in 0..mended {
-            self.outcome.sometimes(MENDED, true);
+        let restarts = self.world.mend_brokers()?;
+        for _ in 0..restarts {
+            self.outcome.sometimes(BROKER_RESTARTED, true);
         }
-        Ok(mended > 0)
+        Ok(restarts > 0)
     }
 
     /// Drains the input and compares the final state with the reference fold.

@@ -199,13 +199,13 @@ mod tests {
     }
 
     #[test]
-    fn results_in_sequence_are_fine() {
+    fn consecutive_results_pass() {
         let seen = seen(&[("k00", 1), ("k01", 1), ("k00", 2)]);
         assert_eq!((seen.violations.len(), seen.results[0], seen.results[1]), (0, 2, 1));
     }
 
     #[test]
-    fn a_repetition_a_gap_and_a_stranger_are_violations() {
+    fn duplicates_gaps_and_unknown_keys_are_violations() {
         for wrong in [("k00", 1), ("k00", 3), ("z", 1), ("k00", -2)] {
             assert_eq!(seen(&[("k00", 1), wrong]).violations.len(), 1, "{wrong:?}");
         }

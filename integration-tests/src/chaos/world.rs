@@ -178,18 +178,18 @@ impl World {
     /// Restarts brokers that [failed to load](super::mending) a group partition. Returns their number.
     pub(super) fn mend_brokers(&mut self) -> Attempt<u64> {
         let logs = self.server.logs();
-        let mut mended = 0;
+        let mut restarts = 0;
         for (broker, (log, position)) in logs.iter().zip(&mut self.logs_read).enumerate() {
             if position.gave_up(log)? {
                 self.server.stop_broker(broker)?;
                 self.server.start_broker(broker)?;
-                mended += 1;
+                restarts += 1;
             }
         }
-        if mended > 0 {
+        if restarts > 0 {
             self.wait_in_sync()?;
         }
-        Ok(mended)
+        Ok(restarts)
     }
 
     /// Kills a broker with SIGKILL and waits until the controller has noticed, which triggers leader elections.
@@ -234,7 +234,7 @@ mod tests {
     use super::coordinator_partition;
 
     #[test]
-    fn names_are_filed_as_java_does() {
+    fn coordinator_partition_matches_java() {
         // "polygenelubricants".hashCode() is Integer.MIN_VALUE; "a".hashCode() is 97.
         assert_eq!(coordinator_partition("polygenelubricants"), 0);
         assert_eq!(coordinator_partition("a"), 1);

@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_survive_the_file_whether_text_or_not() {
+    fn text_and_binary_bytes_round_trip() {
         for bytes in [
             &b"k1"[..],
             b"",

@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_read_as_it_was_written() {
+    fn history_round_trips_through_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         history().write(file.path()).unwrap();
         assert_eq!(History::read(file.path()).unwrap(), history());
     }
 
     #[test]
-    fn what_is_no_history_is_refused_with_file_and_line() {
+    fn invalid_history_is_rejected_with_file_and_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = || History::read(file.path()).unwrap_err().to_string();
         assert!(read().contains("is empty"), "{}", read());

@@ -13,7 +13,7 @@ use super::observer::Observer;
 
 const INTERNAL_PORT: u16 = 19_092;
 const CONTROLLER_PORT: u16 = 9_093;
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Containers of one cluster; removed on drop.
 pub(crate) struct ContainerCluster {
@@ -70,7 +70,7 @@ impl ContainerCluster {
             .start()
             .context(|| "starting a container".to_owned())?;
         let port = self.ports.get(index).copied().unwrap_or_default();
-        Observer::new(&format!("127.0.0.1:{port}"))?.wait_for_brokers(1, ANSWER_LIMIT)
+        Observer::new(&format!("127.0.0.1:{port}"))?.wait_for_brokers(1, READY_TIMEOUT)
     }
 
     pub(crate) fn stop_broker(&mut self, index: usize) -> Result<()> {
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_spelled_as_the_image_wants_them() {
+    fn properties_map_to_image_environment_variables() {
         assert_eq!(
             variable("group.streams.session.timeout.ms"),
             "KAFKA_GROUP_STREAMS_SESSION_TIMEOUT_MS"

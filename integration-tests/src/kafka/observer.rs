@@ -111,8 +111,8 @@ impl Observer {
     pub fn wait_for_brokers(&self, count: usize, limit: Duration) -> Result<()> {
         let start = Instant::now();
         while start.elapsed() < limit {
-            let answer = self.admin.inner().fetch_metadata(None, Duration::from_secs(2));
-            if answer.is_ok_and(|m| m.brokers().len() >= count) {
+            let response = self.admin.inner().fetch_metadata(None, Duration::from_secs(2));
+            if response.is_ok_and(|m| m.brokers().len() >= count) {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -163,11 +163,11 @@ impl Observer {
             .operation_timeout(Some(LIMIT))
             .request_timeout(Some(LIMIT));
         let what = || format!("creating topic {name}");
-        let answers = self
+        let responses = self
             .runtime
             .block_on(self.admin.create_topics([topic], &options))
             .context(what)?;
-        per_topic(answers).context(what)?;
+        per_topic(responses).context(what)?;
         self.wait_for_leaders(name, partitions)
     }
 
@@ -175,11 +175,11 @@ impl Observer {
     pub fn add_partitions(&self, name: &str, partitions: i32) -> Result<()> {
         let what = || format!("adding partitions to {name}");
         let wanted = NewPartitions::new(name, usize::try_from(partitions).unwrap_or(0));
-        let answers = self
+        let responses = self
             .runtime
             .block_on(self.admin.create_partitions([&wanted], &AdminOptions::new()))
             .context(what)?;
-        per_topic(answers).context(what)?;
+        per_topic(responses).context(what)?;
         self.wait_for_leaders(name, partitions)
     }
 
@@ -223,11 +223,11 @@ impl Observer {
         let options = AdminOptions::new()
             .operation_timeout(Some(LIMIT))
             .request_timeout(Some(LIMIT));
-        let answers = self
+        let responses = self
             .runtime
             .block_on(self.admin.delete_topics(&[name], &options))
             .context(what)?;
-        per_topic(answers).context(what)
+        per_topic(responses).context(what)
     }
 
     /// Replaces all settings of a topic.
@@ -238,9 +238,9 @@ impl Observer {
             .iter()
             .fold(config, |config, (key, value)| config.set(key, value));
         let options = AdminOptions::new().request_timeout(Some(LIMIT));
-        let answers = self.runtime.block_on(self.admin.alter_configs([&config], &options));
-        for answer in answers.context(what)? {
-            answer
+        let responses = self.runtime.block_on(self.admin.alter_configs([&config], &options));
+        for response in responses.context(what)? {
+            response
                 .map_err(|(_, code)| rdkafka::error::KafkaError::AdminOp(code))
                 .context(what)?;
         }
@@ -257,8 +257,8 @@ impl Observer {
                 .context(what)?;
         }
         let options = AdminOptions::new().operation_timeout(Some(LIMIT));
-        let answer = self.runtime.block_on(self.admin.delete_records(&list, &options));
-        for partition in answer.context(what)?.elements() {
+        let response = self.runtime.block_on(self.admin.delete_records(&list, &options));
+        for partition in response.context(what)?.elements() {
             partition.error().context(what)?;
         }
         Ok(())
@@ -340,9 +340,9 @@ fn base_config(bootstrap: &str) -> ClientConfig {
     config
 }
 
-fn per_topic(answers: Vec<rdkafka::admin::TopicResult>) -> rdkafka::error::KafkaResult<()> {
-    for answer in answers {
-        answer.map_err(|(_, code)| rdkafka::error::KafkaError::AdminOp(code))?;
+fn per_topic(responses: Vec<rdkafka::admin::TopicResult>) -> rdkafka::error::KafkaResult<()> {
+    for response in responses {
+        response.map_err(|(_, code)| rdkafka::error::KafkaError::AdminOp(code))?;
     }
     Ok(())
 }

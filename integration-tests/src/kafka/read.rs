@@ -185,18 +185,18 @@ impl Observer {
         }
         let what = || format!("asking for the offsets of {group}");
         let start = Instant::now();
-        let answer = loop {
+        let response = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
                 // Coordinator moves cause transient errors, even with a single broker on a slow machine.
                 Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(PAUSE),
-                answer => break answer.context(what)?,
+                response => break response.context(what)?,
             }
         };
         let one = |e: &rdkafka::topic_partition_list::TopicPartitionListElem<'_>| match e.offset() {
             Offset::Offset(offset) => Some((offset, e.metadata().to_owned())),
             _ => None,
         };
-        Ok(answer.elements().iter().map(one).collect())
+        Ok(response.elements().iter().map(one).collect())
     }
 }
 

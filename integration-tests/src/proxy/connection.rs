@@ -17,7 +17,7 @@ use super::rewrite::rewrite;
 use super::rules::{Action, ActiveRule, Side};
 
 /// The timeout for the response to a released request.
-const LATE_ANSWER: Duration = Duration::from_secs(10);
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Link {
     broker: usize,
@@ -26,7 +26,7 @@ struct Link {
     pending: Mutex<HashMap<i32, RequestHead>>,
     /// Signals both directions to stop.
     over: watch::Sender<bool>,
-    answers_ended: Notify,
+    responses_ended: Notify,
 }
 
 /// Relays between a client and its broker until either disconnects. Terminates the client's TLS if `tls` is set.
@@ -49,7 +49,7 @@ pub(super) async fn serve(
         shared,
         pending: Mutex::default(),
         over: watch::Sender::new(false),
-        answers_ended: Notify::new(),
+        responses_ended: Notify::new(),
     });
     match tls {
         None => link.connect(client.into_split(), upstream).await,
@@ -81,9 +81,9 @@ impl Held {
             return;
         }
         let mut from_broker = from_broker.lock().await;
-        let answer = tokio::time::timeout(LATE_ANSWER, frame::read(&mut *from_broker)).await;
-        if let Ok(Ok(answer)) = answer {
-            self.rule.answered_late(answer);
+        let response = tokio::time::timeout(LATE_RESPONSE_TIMEOUT, frame::read(&mut *from_broker)).await;
+        if let Ok(Ok(response)) = response {
+            self.rule.answered_late(response);
         }
     }
 }
@@ -101,16 +101,16 @@ impl Link {
             let (link, from_broker) = (Arc::clone(&self), Arc::clone(&from_broker));
             async move {
                 let mut from_broker = from_broker.lock().await;
-                link.until_over(link.answers(&mut from_broker, to_client)).await;
+                link.until_over(link.responses(&mut from_broker, to_client)).await;
                 drop(from_broker);
                 link.end();
-                link.answers_ended.notify_one();
+                link.responses_ended.notify_one();
             }
         });
         let held = self.until_over(self.requests(from_client, to_broker)).await.flatten();
         self.end();
         if let Some(held) = held {
-            self.answers_ended.notified().await;
+            self.responses_ended.notified().await;
             held.deliver_late(&from_broker).await;
         }
     }
@@ -195,10 +195,10 @@ impl Link {
         }
     }
 
-    async fn answers(&self, from: &mut OwnedReadHalf, mut to: impl AsyncWrite + Unpin) -> Option<()> {
+    async fn responses(&self, from: &mut OwnedReadHalf, mut to: impl AsyncWrite + Unpin) -> Option<()> {
         loop {
-            let mut answer = frame::read(from).await.ok()?;
-            let head = frame::correlation_at(&answer, 0).and_then(|c| self.pending().remove(&c));
+            let mut response = frame::read(from).await.ok()?;
+            let head = frame::correlation_at(&response, 0).and_then(|c| self.pending().remove(&c));
             if let Some(head) = head {
                 self.pass_walls(Side::Answer, &head.client_id).await;
                 let (action, rule) = self.verdict(Side::Answer, &head).unzip();
@@ -206,12 +206,12 @@ impl Link {
                     Some(Action::Drop) => continue,
                     Some(Action::Cut | Action::Hold) => return None,
                     Some(Action::CutAfter(bytes)) => {
-                        let _ = frame::write(&mut to, &answer, Some(bytes)).await;
+                        let _ = frame::write(&mut to, &response, Some(bytes)).await;
                         return None;
                     }
-                    Some(Action::Delay(_) | Action::Slow(_)) => delay(rule, answer.len()).await,
-                    Some(Action::Rewrite(code)) => match rewrite(head.api_key, head.version, &answer, code) {
-                        Ok(rewritten) => answer = rewritten,
+                    Some(Action::Delay(_) | Action::Slow(_)) => delay(rule, response.len()).await,
+                    Some(Action::Rewrite(code)) => match rewrite(head.api_key, head.version, &response, code) {
+                        Ok(rewritten) => response = rewritten,
                         Err(error) => {
                             tracing::error!(%error, api = head.api_key, version = head.version, "an answer could not be rewritten");
                             rule.iter().for_each(|rule| rule.not_done());
@@ -222,7 +222,7 @@ impl Link {
                 }
                 self.shared.spy(|spy| spy.answer(&head));
             }
-            frame::write(&mut to, &answer, None).await.ok()?;
+            frame::write(&mut to, &response, None).await.ok()?;
         }
     }
 }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_of_a_request_tells_api_client_and_whether_it_commits() {
+    fn request_head_has_api_key_client_id_and_commit_flag() {
         let head = RequestHead::parse(&end_txn(1)).unwrap();
         assert_eq!((head.api_key, head.version, head.correlation), (api::END_TXN, 1, 9));
         assert_eq!((head.client_id.as_str(), head.commits), ("c", Some(true)));
@@ -128,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_name_and_a_frame_cut_short() {
+    fn request_head_handles_null_client_id_and_truncation() {
         let nameless = [0, 3, 0, 9, 0, 0, 0, 1, 255, 255];
         assert_eq!(RequestHead::parse(&nameless).unwrap().client_id, "");
         assert_eq!(RequestHead::parse(&nameless[..9]), None);
     }
 
     #[tokio::test]
-    async fn a_frame_comes_back_as_it_was_written_and_a_huge_one_is_refused() {
+    async fn frames_round_trip_and_oversized_ones_are_rejected() {
         let mut wire = Vec::new();
         write(&mut wire, b"abc", None).await.unwrap();
         assert_eq!(read(&mut wire.as_slice()).await.unwrap(), b"abc");

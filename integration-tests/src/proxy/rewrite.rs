@@ -20,16 +20,16 @@ pub(super) enum NotRewritten {
 }
 
 /// Sets every error code in the response to `code`.
-pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> Result<Vec<u8>, NotRewritten> {
+pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) -> Result<Vec<u8>, NotRewritten> {
     match api_key {
-        api::PRODUCE => change(answer, version, |r: &mut ProduceResponse| {
+        api::PRODUCE => change(response, version, |r: &mut ProduceResponse| {
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partition_responses);
             partitions.for_each(|p| {
                 p.error_code = code;
                 p.base_offset = -1;
             });
         }),
-        api::FETCH => change(answer, version, |r: &mut FetchResponse| {
+        api::FETCH => change(response, version, |r: &mut FetchResponse| {
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| {
                 p.error_code = code;
@@ -37,48 +37,48 @@ pub(super) fn rewrite(api_key: i16, version: i16, answer: &[u8], code: i16) -> R
                 p.records = Some(Bytes::new());
             });
         }),
-        api::LIST_OFFSETS => change(answer, version, |r: &mut ListOffsetsResponse| {
+        api::LIST_OFFSETS => change(response, version, |r: &mut ListOffsetsResponse| {
             let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| p.error_code = code);
         }),
-        api::OFFSET_FETCH => change(answer, version, |r: &mut OffsetFetchResponse| {
+        api::OFFSET_FETCH => change(response, version, |r: &mut OffsetFetchResponse| {
             r.groups.iter_mut().for_each(|g| g.error_code = code);
             let partitions = r.groups.iter_mut().flat_map(|g| &mut g.topics);
             partitions
                 .flat_map(|t| &mut t.partitions)
                 .for_each(|p| p.error_code = code);
         }),
-        api::FIND_COORDINATOR => change(answer, version, |r: &mut FindCoordinatorResponse| {
+        api::FIND_COORDINATOR => change(response, version, |r: &mut FindCoordinatorResponse| {
             // From version 4, each coordinator has its own error code.
             if version < 4 {
                 r.error_code = code;
             }
             r.coordinators.iter_mut().for_each(|c| c.error_code = code);
         }),
-        api::INIT_PRODUCER_ID => change(answer, version, |r: &mut InitProducerIdResponse| r.error_code = code),
-        api::ADD_PARTITIONS_TO_TXN => change(answer, version, |r: &mut AddPartitionsToTxnResponse| {
+        api::INIT_PRODUCER_ID => change(response, version, |r: &mut InitProducerIdResponse| r.error_code = code),
+        api::ADD_PARTITIONS_TO_TXN => change(response, version, |r: &mut AddPartitionsToTxnResponse| {
             let topics = r.results_by_topic_v3_and_below.iter_mut();
             topics
                 .flat_map(|t| &mut t.results_by_partition)
                 .for_each(|p| p.partition_error_code = code);
         }),
-        api::ADD_OFFSETS_TO_TXN => change(answer, version, |r: &mut AddOffsetsToTxnResponse| r.error_code = code),
-        api::END_TXN => change(answer, version, |r: &mut EndTxnResponse| r.error_code = code),
-        api::TXN_OFFSET_COMMIT => change(answer, version, |r: &mut TxnOffsetCommitResponse| {
+        api::ADD_OFFSETS_TO_TXN => change(response, version, |r: &mut AddOffsetsToTxnResponse| r.error_code = code),
+        api::END_TXN => change(response, version, |r: &mut EndTxnResponse| r.error_code = code),
+        api::TXN_OFFSET_COMMIT => change(response, version, |r: &mut TxnOffsetCommitResponse| {
             let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| p.error_code = code);
         }),
-        api::STREAMS_GROUP_HEARTBEAT => patched(answer, 9, code),
+        api::STREAMS_GROUP_HEARTBEAT => patched(response, 9, code),
         // A compact array length of 2 means that one group is described.
-        api::STREAMS_GROUP_DESCRIBE if answer.get(9) == Some(&2) => patched(answer, 10, code),
+        api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => patched(response, 10, code),
         _ => Err(NotRewritten::UnknownApi),
     }
 }
 
 /// Patches a response that the codec does not support. Its error code follows, directly or closely, the correlation ID,
 /// empty tagged fields and throttle time.
-fn patched(answer: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
-    let mut rewritten = answer.to_vec();
+fn patched(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
+    let mut rewritten = response.to_vec();
     match rewritten.get_mut(at..at + 2) {
         Some(field) => field.copy_from_slice(&code.to_be_bytes()),
         None => return Err(NotRewritten::Malformed("too short".to_owned())),
@@ -86,13 +86,13 @@ fn patched(answer: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten>
     Ok(rewritten)
 }
 
-fn change<R>(answer: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, NotRewritten>
+fn change<R>(response: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, NotRewritten>
 where
     R: Decodable + Encodable + HeaderVersion,
 {
     let malformed = |e: &dyn std::fmt::Display| NotRewritten::Malformed(e.to_string());
     let header_version = R::header_version(version);
-    let mut bytes = Bytes::copy_from_slice(answer);
+    let mut bytes = Bytes::copy_from_slice(response);
     let header = ResponseHeader::decode(&mut bytes, header_version).map_err(|e| malformed(&e))?;
     let mut body = R::decode(&mut bytes, version).map_err(|e| malformed(&e))?;
     edit(&mut body);
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_keeps_its_correlation_id_and_gets_the_code() {
+    fn rewritten_response_keeps_its_correlation_id() {
         // Correlation id 7, throttle time 0, no error.
         let fine = [0, 0, 0, 7, 0, 0, 0, 0, 0, 0];
         let refused = rewrite(api::END_TXN, 1, &fine, 51).unwrap();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_of_one_group_gets_the_code_and_of_several_stays_as_it_is() {
+    fn describe_response_is_rewritten_only_for_a_single_group() {
         // Correlation ID 7, no tags, throttle time 0, group count plus one, error code of the first group.
         let described = |groups: u8| [0, 0, 0, 7, 0, 0, 0, 0, 0, groups + 1, 0, 0];
         let refused = rewrite(api::STREAMS_GROUP_DESCRIBE, 0, &described(1), 16).unwrap();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn fetched_partitions_have_the_code_and_no_records_but_not_null() {
+    fn rewritten_fetch_has_empty_rather_than_null_records() {
         let partition = PartitionData::default().with_records(Some(Bytes::from_static(b"some")));
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
         let mut fine = BytesMut::new();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_proxy_does_not_know_is_an_error() {
+    fn rewriting_an_unsupported_response_fails() {
         assert!(matches!(rewrite(3, 1, &[], 1), Err(NotRewritten::UnknownApi)));
         assert!(matches!(
             rewrite(api::END_TXN, 1, &[0], 1),

@@ -185,8 +185,8 @@ impl ActiveRule {
         }
     }
 
-    pub(super) fn answered_late(&self, answer: Vec<u8>) {
-        *self.late_answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
+    pub(super) fn answered_late(&self, response: Vec<u8>) {
+        *self.late_answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
     }
 }
 
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_a_slow_line_take_all_times_up_to_its_latency_and_long_ones_longer() {
+    fn slow_link_delay_varies_up_to_its_latency_and_grows_with_size() {
         let line = Line {
             latency: Duration::from_millis(400),
             bytes_per_second: 1_000,
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_and_aborts_are_told_apart() {
+    fn rule_distinguishes_commits_from_aborts() {
         let aborts = ActiveRule::new(Rule::new(26, Side::Answer, Action::Cut).commits(false));
         assert_eq!(aborts.action_on(Side::Answer, 0, &head(26, "a")), None);
     }

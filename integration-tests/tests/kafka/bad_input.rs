@@ -75,7 +75,7 @@ fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
 }
 
 /// The application continues, whether or not it notices the deletion before the topic is recreated.
-fn a_topic_that_is_made_anew(server: &KafkaServer, runtime: &Runtime) {
+fn recreated_topic(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     for topic in ["returning", "returned"] {
         observer.create_topic(topic, 1).unwrap();
@@ -103,7 +103,7 @@ fn until_written(observer: &Observer, topic: &str, expected: &[&str]) {
     assert_eq!(read().iter().map(|r| r.key_text()).collect::<Vec<_>>(), expected);
 }
 
-fn a_record_nobody_can_read(server: &KafkaServer, runtime: &Runtime) {
+fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     for topic in ["unread", "read"] {
         observer.create_topic(topic, 1).unwrap();
@@ -219,12 +219,12 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
 }
 
 #[test]
-fn every_bad_input_is_an_error_that_says_where_and_what_to_do() {
+fn bad_input_errors_name_the_location_and_the_remedy() {
     let server = KafkaServer::shared().unwrap();
     let runtime = Runtime::new().unwrap();
     rows_and_dead_letters_that_are_too_large(&server, &runtime);
     a_missing_topic(&server, &runtime);
-    a_record_nobody_can_read(&server, &runtime);
+    undeserializable_record(&server, &runtime);
     a_topic_that_goes_away(&server, &runtime);
-    a_topic_that_is_made_anew(&server, &runtime);
+    recreated_topic(&server, &runtime);
 }

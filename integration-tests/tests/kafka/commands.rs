@@ -67,7 +67,7 @@ fn sums(cluster: &KafkaCluster) -> BTreeMap<String, i64> {
 }
 
 #[test]
-fn an_application_is_looked_at_repaired_and_reset() {
+fn application_is_inspected_repaired_and_reset() {
     let server = KafkaServer::shared().unwrap();
     let (access, folder) = (server.access(), tempfile::tempdir().unwrap());
     let cluster = access.connect().unwrap();

@@ -105,7 +105,7 @@ impl Fleet {
 }
 
 #[test]
-fn twenty_kills_lose_and_repeat_nothing() {
+fn twenty_kills_cause_no_loss_or_duplicates() {
     let config = ServerConfig::new(1).streams_session_timeout(Duration::from_secs(3));
     kill_twenty_times(&config, &[]);
 }
@@ -191,7 +191,7 @@ mod extended {
     use super::*;
 
     #[test]
-    fn twenty_kills_in_a_classic_group_lose_and_repeat_nothing() {
+    fn twenty_kills_in_a_classic_group_cause_no_loss_or_duplicates() {
         let config = ServerConfig::new(1)
             .version("3.9.1".parse().unwrap())
             .property("group.min.session.timeout.ms", 1_000);

@@ -62,12 +62,12 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
 }
 
 #[test]
-fn planted_fraud_is_found_at_least_once() {
+fn fraud_is_detected_at_least_once() {
     fraud(&[]);
 }
 
 #[test]
-fn planted_fraud_is_found_exactly_once() {
+fn fraud_is_detected_exactly_once() {
     fraud(&["--exactly-once"]);
 }
 
@@ -96,12 +96,12 @@ mod extended {
     }
 
     #[test]
-    fn planted_fraud_is_found_on_kafka_2_8() {
+    fn fraud_is_detected_on_kafka_2_8() {
         fraud_in_a_classic_group("2.8.2");
     }
 
     #[test]
-    fn planted_fraud_is_found_on_kafka_3_9() {
+    fn fraud_is_detected_on_kafka_3_9() {
         fraud_in_a_classic_group("3.9.1");
     }
 

@@ -132,7 +132,7 @@ fn scenario(world: &World<'_>) {
 }
 
 #[test]
-fn a_stream_joined_with_a_global_table() {
+fn stream_joins_the_current_rows_of_a_global_table() {
     let server = KafkaServer::shared().unwrap();
     for (guarantee, id) in [
         (ProcessingGuarantee::ExactlyOnce, "once"),

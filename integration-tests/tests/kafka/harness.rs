@@ -19,7 +19,7 @@ fn committed(observer: &Observer, count: usize) -> Result<Vec<ObservedRecord>> {
 }
 
 #[test]
-fn one_broker_keeps_transactions_apart() {
+fn single_broker_isolates_transactions() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     observer.create_topic("harness", 2).unwrap();
@@ -69,7 +69,7 @@ fn an_open_transaction_is_seen_and_a_missing_topic_is_an_error() {
 }
 
 #[test]
-fn a_broker_ends_with_its_server_even_when_paused() {
+fn paused_broker_stops_when_its_server_is_dropped() {
     let mut cluster = JvmCluster::start(&ServerConfig::new(1)).unwrap();
     let process = format!("/proc/{}", cluster.pids()[0]);
     cluster.signal_broker(0, Signal::Pause).unwrap();
@@ -81,7 +81,7 @@ mod extended {
     use super::*;
 
     #[test]
-    fn three_brokers_go_on_without_one_and_take_it_back() {
+    fn three_broker_cluster_survives_a_broker_restart() {
         let mut server = KafkaServer::start(3).unwrap();
         let observer = server.observer().unwrap();
         observer.create_topic("harness", 3).unwrap();

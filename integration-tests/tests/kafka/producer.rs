@@ -170,12 +170,12 @@ impl<'a> Writer<'a> {
         if self.transactional_id.is_none() {
             return until_done(|| self.producer.poll_flush());
         }
-        let nobody = GroupIdentity {
+        let non_member = GroupIdentity {
             group_id: "nobody".into(),
             member_id: String::new(),
             member_epoch: -1,
         };
-        until_done(|| self.producer.poll_commit(&[], &nobody))
+        until_done(|| self.producer.poll_commit(&[], &non_member))
     }
 
     /// Writes `count` records in a transaction, retrying until it commits.
@@ -234,7 +234,7 @@ fn records_stay_exact_while_brokers_are_killed(transactional_id: Option<&str>) {
 }
 
 #[test]
-fn partitions_that_a_topic_has_got_are_known_once_somebody_asks_anew() {
+fn added_partitions_are_visible_after_a_metadata_refresh() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     observer.create_topic("grown", 1).unwrap();
@@ -257,7 +257,7 @@ fn partitions_that_a_topic_has_got_are_known_once_somebody_asks_anew() {
 }
 
 #[test]
-fn a_record_larger_than_its_topic_allows_is_reported_and_smaller_ones_share_a_batch_no_more() {
+fn oversized_record_is_reported_and_oversized_batch_is_split() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     observer

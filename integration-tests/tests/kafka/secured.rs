@@ -35,18 +35,18 @@ fn ask(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResp
     let start = Instant::now();
     loop {
         let id = group.send(request.clone());
-        let answer = loop {
+        let response = loop {
             match group.poll() {
-                Some((answered, answer)) if answered == id => break answer,
+                Some((response_id, response)) if response_id == id => break response,
                 _ if start.elapsed() > TIMEOUT => panic!("no answer to {request:?}"),
                 _ => std::thread::sleep(Duration::from_millis(2)),
             }
         };
-        match answer {
+        match response {
             Err(error) if error.class == ErrorClass::Retry && start.elapsed() < TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(50));
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -127,7 +127,7 @@ fn refused(name: &str, bootstrap: &str, properties: &[(String, String)]) -> Clus
 }
 
 #[test]
-fn whatever_is_wrong_with_security_is_a_sentence_within_seconds() {
+fn security_misconfigurations_fail_quickly_with_a_reason() {
     let security = Security::new(1).unwrap();
     let bad = [Shown::Expired, Shown::Foreign, Shown::SelfSigned, Shown::OtherHost];
     let ports = free_ports(bad.len()).unwrap();

@@ -23,7 +23,7 @@ fn counting() -> Topology {
 }
 
 #[test]
-fn a_copy_that_was_kept_is_taken_over() {
+fn standby_replica_is_promoted() {
     let config = ServerConfig::new(1)
         .property("group.streams.num.standby.replicas", 1)
         .property("group.streams.initial.rebalance.delay.ms", 0)

@@ -44,7 +44,7 @@ fn written(observer: &Observer) -> usize {
 }
 
 #[test]
-fn counts_go_on_from_release_to_release() {
+fn counts_continue_across_releases() {
     let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
     let mut server = KafkaServer::start_with(&config).unwrap();
     let observer = server.observer().unwrap();
@@ -79,7 +79,7 @@ fn counts_go_on_from_release_to_release() {
 }
 
 #[test]
-fn state_without_a_group_is_not_counted_on() {
+fn state_without_a_group_is_not_reused() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     for topic in ["in", "out"] {

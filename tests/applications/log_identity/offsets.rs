@@ -68,7 +68,7 @@ async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
 }
 
 #[tokio::test]
-async fn a_new_source_is_told_from_an_expired_one_without_local_state() {
+async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
     let (cluster, dir) = setup(2);
     ones(&cluster, "in", 20);
     ones(&cluster, "prices", 20);
@@ -84,7 +84,7 @@ async fn a_new_source_is_told_from_an_expired_one_without_local_state() {
 }
 
 #[tokio::test]
-async fn upstream_of_a_store_new_partitions_are_told_from_expired_ones() {
+async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones() {
     let topology = || sums_of(|builder| builder.stream::<String, i64>("in").repartition());
     let (cluster, dir) = setup(2);
     ones(&cluster, "in", 50);

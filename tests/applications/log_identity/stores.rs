@@ -112,7 +112,7 @@ async fn a_standby_from_before_a_reset_is_not_continued() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_changelog_must_be_confirmed_if_it_is_shorter() {
+async fn shorter_changelog_copy_requires_confirmation() {
     let (cluster, dir) = setup(1);
     write(&cluster, "in", [("ann", 5)]);
     run(&dir, &cluster, sums()).await;

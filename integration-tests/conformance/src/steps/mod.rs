@@ -171,18 +171,18 @@ fn topology_config(config: Args<'_>) -> Result<TopologyConfig, BuildFailure> {
 /// The error handlers of a case.
 pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     let mut handlers = Handlers::default();
-    let goes_on = |field: &str| match config.text_or(field, "fail") {
+    let should_continue = |field: &str| match config.text_or(field, "fail") {
         "fail" => Ok(false),
         "continue" => Ok(true),
         other => Err(format!("unknown handler {other}")),
     };
-    if goes_on("deserialization_handler")? {
+    if should_continue("deserialization_handler")? {
         handlers.deserialization = Arc::new(LogAndContinue);
     }
-    if goes_on("processing_handler")? {
+    if should_continue("processing_handler")? {
         handlers.processing = Arc::new(LogAndContinue);
     }
-    if goes_on("production_handler")? {
+    if should_continue("production_handler")? {
         handlers.production = Arc::new(LogAndContinue);
     }
     handlers.processing_of_global_tables = config.flag("processing_handler_global").unwrap_or(false);

@@ -20,119 +20,125 @@ const MATCH_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     /// It recovers by retrying, aborting or rejoining.
-    GoesOn,
+    Recovers,
     /// It terminates with an actionable error.
-    Ends,
+    Fails,
 }
-use Class::{Ends, GoesOn};
+use Class::{Fails, Recovers};
 
 const CODES: [(i16, &[(i16, Class)]); 11] = [
     (
         api::PRODUCE,
         &[
-            (6, GoesOn),  // NOT_LEADER_OR_FOLLOWER
-            (7, GoesOn),  // REQUEST_TIMED_OUT
-            (19, GoesOn), // NOT_ENOUGH_REPLICAS
-            (20, GoesOn), // NOT_ENOUGH_REPLICAS_AFTER_APPEND
-            (45, GoesOn), // OUT_OF_ORDER_SEQUENCE_NUMBER
-            (47, GoesOn), // INVALID_PRODUCER_EPOCH
-            (48, GoesOn), // INVALID_TXN_STATE
-            (59, GoesOn), // UNKNOWN_PRODUCER_ID
-            (10, Ends),   // MESSAGE_TOO_LARGE
-            (29, Ends),   // TOPIC_AUTHORIZATION_FAILED
+            (6, Recovers),  // NOT_LEADER_OR_FOLLOWER
+            (7, Recovers),  // REQUEST_TIMED_OUT
+            (19, Recovers), // NOT_ENOUGH_REPLICAS
+            (20, Recovers), // NOT_ENOUGH_REPLICAS_AFTER_APPEND
+            (45, Recovers), // OUT_OF_ORDER_SEQUENCE_NUMBER
+            (47, Recovers), // INVALID_PRODUCER_EPOCH
+            (48, Recovers), // INVALID_TXN_STATE
+            (59, Recovers), // UNKNOWN_PRODUCER_ID
+            (10, Fails),    // MESSAGE_TOO_LARGE
+            (29, Fails),    // TOPIC_AUTHORIZATION_FAILED
         ],
     ),
     (
         api::FETCH,
         &[
-            (6, GoesOn),
-            (5, GoesOn),  // LEADER_NOT_AVAILABLE
-            (74, GoesOn), // FENCED_LEADER_EPOCH
-            (29, Ends),
+            (6, Recovers),
+            (5, Recovers),  // LEADER_NOT_AVAILABLE
+            (74, Recovers), // FENCED_LEADER_EPOCH
+            (29, Fails),
         ],
     ),
     (
         api::INIT_PRODUCER_ID,
         &[
-            (14, GoesOn), // COORDINATOR_LOAD_IN_PROGRESS
-            (15, GoesOn), // COORDINATOR_NOT_AVAILABLE
-            (16, GoesOn), // NOT_COORDINATOR
-            (51, GoesOn), // CONCURRENT_TRANSACTIONS
-            (53, Ends),   // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+            (14, Recovers), // COORDINATOR_LOAD_IN_PROGRESS
+            (15, Recovers), // COORDINATOR_NOT_AVAILABLE
+            (16, Recovers), // NOT_COORDINATOR
+            (51, Recovers), // CONCURRENT_TRANSACTIONS
+            (53, Fails),    // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         ],
     ),
     (
         api::ADD_PARTITIONS_TO_TXN,
         &[
-            (14, GoesOn),
-            (16, GoesOn),
-            (51, GoesOn),
-            (47, GoesOn),
-            (48, GoesOn),
-            (90, GoesOn),
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
         ],
     ),
     (
         api::ADD_OFFSETS_TO_TXN,
         &[
-            (14, GoesOn),
-            (16, GoesOn),
-            (51, GoesOn),
-            (47, GoesOn),
-            (48, GoesOn),
-            (90, GoesOn),
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
         ],
     ),
     (
         api::TXN_OFFSET_COMMIT,
         &[
-            (14, GoesOn),
-            (16, GoesOn),
-            (22, GoesOn),  // ILLEGAL_GENERATION
-            (25, GoesOn),  // UNKNOWN_MEMBER_ID
-            (82, GoesOn),  // FENCED_INSTANCE_ID
-            (113, GoesOn), // STALE_MEMBER_EPOCH
+            (14, Recovers),
+            (16, Recovers),
+            (22, Recovers),  // ILLEGAL_GENERATION
+            (25, Recovers),  // UNKNOWN_MEMBER_ID
+            (82, Recovers),  // FENCED_INSTANCE_ID
+            (113, Recovers), // STALE_MEMBER_EPOCH
         ],
     ),
     (
         api::END_TXN,
         &[
-            (14, GoesOn),
-            (16, GoesOn),
-            (51, GoesOn),
-            (47, GoesOn),
-            (48, GoesOn),
-            (90, GoesOn),
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
         ],
     ),
     (
         api::OFFSET_FETCH,
-        &[(88, GoesOn)], // UNSTABLE_OFFSET_COMMIT
+        &[(88, Recovers)], // UNSTABLE_OFFSET_COMMIT
     ),
     (
         api::FIND_COORDINATOR,
         &[
-            (14, GoesOn),
-            (15, GoesOn), // COORDINATOR_NOT_AVAILABLE
+            (14, Recovers),
+            (15, Recovers), // COORDINATOR_NOT_AVAILABLE
         ],
     ),
     (
         api::STREAMS_GROUP_HEARTBEAT,
         &[
-            (14, GoesOn),
-            (15, GoesOn),
-            (16, GoesOn),
-            (25, GoesOn),  // UNKNOWN_MEMBER_ID: joins again
-            (110, GoesOn), // FENCED_MEMBER_EPOCH: joins again
-            (69, GoesOn),  // GROUP_ID_NOT_FOUND: joins again
-            (30, Ends),    // GROUP_AUTHORIZATION_FAILED
-            (130, Ends),   // STREAMS_INVALID_TOPOLOGY
+            (14, Recovers),
+            (15, Recovers),
+            (16, Recovers),
+            (25, Recovers),  // UNKNOWN_MEMBER_ID: joins again
+            (110, Recovers), // FENCED_MEMBER_EPOCH: joins again
+            (69, Recovers),  // GROUP_ID_NOT_FOUND: joins again
+            (30, Fails),     // GROUP_AUTHORIZATION_FAILED
+            (130, Fails),    // STREAMS_INVALID_TOPOLOGY
         ],
     ),
     (
         // Sent periodically to verify the assignment. A failed request is repeated later.
         api::STREAMS_GROUP_DESCRIBE,
-        &[(14, GoesOn), (15, GoesOn), (16, GoesOn), (30, GoesOn), (69, GoesOn)],
+        &[
+            (14, Recovers),
+            (15, Recovers),
+            (16, Recovers),
+            (30, Recovers),
+            (69, Recovers),
+        ],
     ),
 ];
 
@@ -170,7 +176,7 @@ fn error_codes(s: &mut Scenario<'_>) -> Attempt {
         if !armed.wait_matched(1, MATCH_LIMIT) {
             return Err(format!("no answer of API {api_key} was seen").into());
         }
-        if class == Ends {
+        if class == Fails {
             let mut process = scene.take(0)?;
             if !process.wait_until_ended(MATCH_LIMIT) {
                 let sentence = format!("code {code} of API {api_key} must stop the instance, and did not");

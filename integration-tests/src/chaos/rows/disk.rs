@@ -34,7 +34,7 @@ pub(super) const ROWS: &[Row] = &[
         full_count: 75,
         seconds_each: 7.0,
         seconds_around: 15.0,
-        run: damaged,
+        run: corrupt_state,
     },
     Row {
         id: "R31",
@@ -92,7 +92,7 @@ fn rolled_back(s: &mut Scenario<'_>) -> Attempt {
 
 const KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "kafka-streams-process-metadata"];
 
-fn damaged(s: &mut Scenario<'_>) -> Attempt {
+fn corrupt_state(s: &mut Scenario<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
@@ -111,7 +111,7 @@ fn damaged(s: &mut Scenario<'_>) -> Attempt {
         let at = s.world.random(files.len() as u64) as usize;
         let file = files.get(at).ok_or("there is no file to damage")?;
         let random = s.world.random(u64::from(u32::MAX));
-        damage(file, (round as usize / KINDS.len()) % 3, random)?;
+        corrupt_file(file, (round as usize / KINDS.len()) % 3, random)?;
         scene.start(0, &[])?;
         let process = scene.process(0)?;
         if process.wait_until_running(Duration::from_secs(20)).is_none() && process.has_ended() {
@@ -241,7 +241,7 @@ pub(super) fn files_of(dir: &Path, text: &str) -> Attempt<Vec<PathBuf>> {
     Ok(found)
 }
 
-fn damage(file: &Path, how: usize, random: u64) -> Attempt {
+fn corrupt_file(file: &Path, how: usize, random: u64) -> Attempt {
     let length = fs::metadata(file)?.len();
     if how == 2 || length == 0 {
         return Ok(fs::remove_file(file)?);

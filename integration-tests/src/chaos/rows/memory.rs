@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[Row {
 /// The configured memory budget for stores.
 const BUDGET: usize = 64 << 20;
 /// The allowance for code, threads and client buffers.
-const BESIDES: u64 = 256 << 20;
+const OVERHEAD: u64 = 256 << 20;
 /// Limits too low for start-up, for resident and for allocated memory.
 const TOO_LITTLE: u64 = 4 << 20;
 const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
@@ -41,7 +41,7 @@ fn limited(s: &mut Scenario<'_>) -> Attempt {
         s.outcome.variant(limiter.name());
         if round % 2 == 0 {
             s.outcome.variant("enough");
-            scene.start_under(0, &limiter.runner(BUDGET as u64 + BESIDES)?)?;
+            scene.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
             scene.wait_until_running(0)?;
             std::thread::sleep(UNDER_LOAD);
             if scene.process(0)?.has_ended() {
@@ -60,7 +60,7 @@ fn limited(s: &mut Scenario<'_>) -> Attempt {
     })?;
     let note = format!(
         "peak under the limit of {} MiB: {} MiB",
-        (BUDGET as u64 + BESIDES) >> 20,
+        (BUDGET as u64 + OVERHEAD) >> 20,
         peak >> 20
     );
     s.outcome.notes.push(note);

@@ -32,7 +32,7 @@ pub(super) const ROWS: &[Row] = &[
         full_count: 100,
         seconds_each: 10.0,
         seconds_around: 15.0,
-        run: answer_lost,
+        run: response_lost,
     },
     Row {
         id: "R23",
@@ -75,9 +75,9 @@ const MATCH_LIMIT: Duration = Duration::from_secs(20);
 const GIVEN_UP: Duration = Duration::from_secs(60);
 
 /// Longer than the transaction timeout.
-const BEYOND_THE_TRANSACTION: Duration = Duration::from_secs(8);
+const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longer than an instance waits for a commit response, so that it has to determine the outcome.
-const BEYOND_THE_ANSWER: Duration = Duration::from_secs(14);
+const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
 fn end_lost(s: &mut Scenario<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
@@ -93,14 +93,14 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
                 s.outcome.variant("all commit responses lost for 8 s");
                 let armed = s.world.proxy.arm(end(Side::Answer).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
-                std::thread::sleep(BEYOND_THE_TRANSACTION);
+                std::thread::sleep(BEYOND_TRANSACTION_TIMEOUT);
                 Ok(())
             }
             1 | 5 => {
                 s.outcome.variant("commit request lost until the abort");
                 let armed = s.world.proxy.arm(end(Side::Request).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
-                std::thread::sleep(BEYOND_THE_ANSWER);
+                std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
                 Ok(())
             }
             _ => {
@@ -186,7 +186,7 @@ fn work_during_a_commit(s: &mut Scenario<'_>) -> Attempt {
             s.outcome.variant("producer replaced");
             let lost = s.world.proxy.arm(response(Action::Cut).times(u64::MAX));
             await_match(&lost, "no commit was seen")?;
-            std::thread::sleep(BEYOND_THE_ANSWER);
+            std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
             return Ok(());
         }
         s.outcome.variant("killed in the next transaction");
@@ -211,7 +211,7 @@ const OF_TRANSACTIONS: [i16; 5] = [
     api::PRODUCE,
 ];
 
-fn answer_lost(s: &mut Scenario<'_>) -> Attempt {
+fn response_lost(s: &mut Scenario<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 800);
         let apis = spoken(s, &OF_TRANSACTIONS)?;

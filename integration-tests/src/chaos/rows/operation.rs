@@ -108,7 +108,7 @@ fn purged(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// GROUP_, TOPIC_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
-const RIGHTS: [(i16, i16, &str); 3] = [
+const ACLS: [(i16, i16, &str); 3] = [
     (api::STREAMS_GROUP_HEARTBEAT, 30, "the group"),
     (api::PRODUCE, 29, "topics"),
     (api::INIT_PRODUCER_ID, 53, "the transactional id"),
@@ -116,9 +116,9 @@ const RIGHTS: [(i16, i16, &str); 3] = [
 
 fn denied(s: &mut Scenario<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
-        let apis = spoken(s, &RIGHTS.map(|(api_key, ..)| api_key))?;
-        let rights: Vec<_> = RIGHTS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();
-        let (api_key, code, what) = *rights[round as usize % rights.len()];
+        let apis = spoken(s, &ACLS.map(|(api_key, ..)| api_key))?;
+        let acls: Vec<_> = ACLS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();
+        let (api_key, code, what) = *acls[round as usize % acls.len()];
         s.outcome.variant(what);
         s.world.random_pause(200, 1_000);
         let refused = Rule::new(api_key, Side::Answer, Action::Rewrite(code)).client(&scene.clients());
@@ -147,7 +147,7 @@ fn killed_and_started(scene: &mut Scene, index: usize) -> Attempt {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_right_has_its_turn() {
-        assert!(super::ROWS[3].full_count >= super::RIGHTS.len() as u64);
+    fn full_run_covers_every_acl() {
+        assert!(super::ROWS[3].full_count >= super::ACLS.len() as u64);
     }
 }

@@ -117,8 +117,8 @@ pub(crate) fn refusals_say_what_to_do(kafka: &KafkaCluster) {
     let group = unique("refused");
     let mut hasty = Member::new(kafka, &group);
     hasty.session_ms = 1;
-    let answer = hasty.until_ready(|member| member.begin_join(b""));
-    let error = refused(answer, 26);
+    let response = hasty.until_ready(|member| member.begin_join(b""));
+    let error = refused(response, 26);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(error.message.contains("group.min.session.timeout.ms"), "{error}");
     assert!(error.message.contains(&group), "{error}");
@@ -126,14 +126,14 @@ pub(crate) fn refusals_say_what_to_do(kafka: &KafkaCluster) {
     let mut first = Member::new(kafka, &group).settled(b"all");
     let mut other = Member::new(kafka, &group);
     other.protocol = "range".into();
-    let answer = other.until_ready(|member| member.begin_join(b""));
-    let error = refused(answer, 23);
+    let response = other.until_ready(|member| member.begin_join(b""));
+    let error = refused(response, 23);
     assert_eq!(error.class, ErrorClass::Retry);
     assert!(error.message.contains("members of another kind"), "{error}");
     first.leave();
 
-    let answer = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
-    assert_eq!(refused(answer, 24).class, ErrorClass::Fatal);
+    let response = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
+    assert_eq!(refused(response, 24).class, ErrorClass::Fatal);
 }
 
 /// A join may take longer than the timeout of any other request.
@@ -165,10 +165,10 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
 
     // Existing members survive the restart. A pending join is lost and must be repeated.
-    let answer = first.until_ready(|member| member.begin_beat());
-    assert_eq!(answer.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
-    let answer = second.until_ready(|member| member.begin_join(b""));
-    assert_eq!(refused(answer, 25).class, ErrorClass::Migrated);
+    let response = first.until_ready(|member| member.begin_beat());
+    assert_eq!(response.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
+    let response = second.until_ready(|member| member.begin_join(b""));
+    assert_eq!(refused(response, 25).class, ErrorClass::Migrated);
     second.identity.member_id.clear();
     second.named();
     second.begin_join(b"");

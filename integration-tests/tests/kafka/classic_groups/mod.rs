@@ -37,7 +37,7 @@ fn run(access: &Access, scenarios: impl IntoIterator<Item = (&'static str, Scena
 }
 
 #[test]
-fn on_kafka_4_3() {
+fn scenarios_pass_on_kafka_4_3() {
     let server = KafkaServer::shared().unwrap();
     run(server.access(), EVERYWHERE);
 }
@@ -50,13 +50,13 @@ mod extended {
     }
 
     #[test]
-    fn on_kafka_2_8() {
+    fn scenarios_pass_on_kafka_2_8() {
         let server = KafkaServer::start_with(&config("2.8.2")).unwrap();
         run(server.access(), EVERYWHERE);
     }
 
     #[test]
-    fn on_kafka_3_9() {
+    fn scenarios_pass_on_kafka_3_9() {
         let mut server = KafkaServer::start_with(&config("3.9.1")).unwrap();
         let kafka = run(server.access(), EVERYWHERE);
         membership::a_join_waits_as_long_as_the_others_need(&kafka);
@@ -75,12 +75,12 @@ mod extended {
     }
 
     #[test]
-    fn with_the_versions_of_kafka_2_8_and_zookeeper() {
+    fn scenarios_pass_with_the_api_versions_of_kafka_2_8_and_zookeeper() {
         run_narrowed(&narrowed::KAFKA_2_8);
     }
 
     #[test]
-    fn with_the_versions_of_redpanda_24_3() {
+    fn scenarios_pass_with_the_api_versions_of_redpanda_24_3() {
         run_narrowed(&narrowed::REDPANDA_24_3);
     }
 }

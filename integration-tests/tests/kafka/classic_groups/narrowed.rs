@@ -83,10 +83,10 @@ fn serve(mut client: TcpStream, broker: u16, highest: &'static [(i16, i16)]) -> 
     let versions: Arc<Mutex<HashMap<i32, i16>>> = Arc::default();
     let (mut from, mut to, asked) = (server.try_clone()?, client.try_clone()?, versions.clone());
     thread::spawn(move || {
-        while let Ok(answer) = frame(&mut from) {
-            let version = asked.lock().unwrap().remove(&(&answer[..]).get_i32());
-            let answer = version.map_or(answer.clone(), |version| cut_down(answer, version, highest));
-            if write(&mut to, &answer).is_err() {
+        while let Ok(response) = frame(&mut from) {
+            let version = asked.lock().unwrap().remove(&(&response[..]).get_i32());
+            let response = version.map_or(response.clone(), |version| cut_down(response, version, highest));
+            if write(&mut to, &response).is_err() {
                 break;
             }
         }
@@ -121,9 +121,9 @@ pub(crate) fn write(to: &mut impl Write, frame: &[u8]) -> io::Result<()> {
     to.write_all(&[&length.to_be_bytes(), frame].concat())
 }
 
-pub(crate) fn cut_down(mut answer: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
-    let correlation = answer.get_i32();
-    let mut offered = ApiVersionsResponse::decode(&mut answer, version).unwrap();
+pub(crate) fn cut_down(mut response: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
+    let correlation = response.get_i32();
+    let mut offered = ApiVersionsResponse::decode(&mut response, version).unwrap();
     offered.api_keys.retain_mut(|api| {
         let highest = highest.iter().find(|(key, _)| *key == api.api_key);
         highest.is_some_and(|(_, highest)| {

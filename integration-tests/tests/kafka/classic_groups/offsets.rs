@@ -12,9 +12,9 @@ use crate::support::{TIMEOUT, unique, wait_for, waker};
 
 fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
-    let (answered, answer) = wait_for("an answer about offsets", || client.poll());
-    assert_eq!(answered, id);
-    answer
+    let (response_id, response) = wait_for("an answer about offsets", || client.poll());
+    assert_eq!(response_id, id);
+    response
 }
 
 pub(crate) fn they_are_fenced_by_the_generation(kafka: &KafkaCluster) {

@@ -73,7 +73,7 @@ impl Member {
     }
 
     pub(crate) fn turn(&mut self) {
-        let mut answer = None;
+        let mut heartbeat_response = None;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         while let Some((id, result)) = self.unread.pop().or_else(|| self.client.poll()) {
             if self.describing.take_if(|sent| *sent == id).is_some() {
@@ -83,13 +83,13 @@ impl Member {
                 });
                 self.machine.described(now, described);
             } else if self.heartbeat.take_if(|sent| *sent == id).is_some() {
-                answer = Some(result.map(|response| match response {
+                heartbeat_response = Some(result.map(|response| match response {
                     GroupResponse::Heartbeat(response) => response,
                     other => panic!("{other:?} answers a heartbeat"),
                 }));
             }
         }
-        for action in self.machine.step(now, answer) {
+        for action in self.machine.step(now, heartbeat_response) {
             match action {
                 Action::Send(request) => self.heartbeat = Some(self.client.send(GroupRequest::Heartbeat(request))),
                 Action::Describe => {
@@ -142,15 +142,15 @@ impl Member {
 
     fn ask(&mut self, request: GroupRequest) -> Result<GroupResponse> {
         let id = self.client.send(request);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         until("a request is answered", || {
-            answers.extend(self.client.poll());
-            answers.iter().any(|(answered, _)| *answered == id)
+            responses.extend(self.client.poll());
+            responses.iter().any(|(response_id, _)| *response_id == id)
         });
         // A heartbeat response may have arrived meanwhile, and the state machine needs it.
-        let (mut ours, others) = answers
+        let (mut ours, others) = responses
             .into_iter()
-            .partition::<Vec<_>, _>(|(answered, _)| *answered == id);
+            .partition::<Vec<_>, _>(|(response_id, _)| *response_id == id);
         self.unread.extend(others);
         assert_eq!(ours.len(), 1, "each request is answered once");
         ours.remove(0).1
@@ -199,7 +199,7 @@ fn until_shared(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
 }
 
 #[test]
-fn two_members_share_the_tasks_and_the_one_that_stays_gets_them_back() {
+fn two_members_split_the_tasks_and_the_remaining_one_takes_all() {
     let mut kafka = Kafka::start();
     let (topic, group) = (kafka.topic("shared", 4), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
@@ -215,7 +215,7 @@ fn two_members_share_the_tasks_and_the_one_that_stays_gets_them_back() {
 }
 
 #[test]
-fn offsets_are_committed_under_the_epoch_of_the_moment_and_read_back() {
+fn offsets_committed_with_the_current_epoch_can_be_fetched() {
     let mut kafka = Kafka::start();
     let (topic, group) = (kafka.topic("offsets", 2), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
@@ -327,7 +327,7 @@ fn internal_topics_are_created_and_a_missing_source_is_a_status() {
 }
 
 #[test]
-fn another_topology_under_the_same_group_is_fatal_and_says_so() {
+fn different_topology_in_the_same_group_is_fatal() {
     let mut kafka = Kafka::start();
     let (one, two, group) = (kafka.topic("one", 1), kafka.topic("two", 1), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &one);

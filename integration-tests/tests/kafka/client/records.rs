@@ -15,7 +15,7 @@ use super::support::{Kafka, done, partition, send, values};
 use crate::support::{TIMEOUT, waker};
 
 #[test]
-fn a_record_comes_back_as_it_was_sent() {
+fn record_round_trips_unchanged() {
     let mut kafka = Kafka::start();
     let topic = kafka.topic("round-trip", 2);
     let mut producer = kafka.producer(None);
@@ -85,7 +85,7 @@ fn a_record_comes_back_as_it_was_sent() {
 }
 
 #[test]
-fn partitions_are_read_apart_held_back_sought_and_given_up() {
+fn partitions_are_read_paused_sought_and_unassigned_independently() {
     let mut kafka = Kafka::start();
     let topic = kafka.topic("partitions", 2);
     let mut producer = kafka.producer(None);
@@ -117,7 +117,7 @@ fn partitions_are_read_apart_held_back_sought_and_given_up() {
 }
 
 #[test]
-fn who_has_more_to_read_does_not_wait_with_those_at_their_ends() {
+fn partition_with_a_backlog_is_not_delayed_by_idle_ones() {
     let mut kafka = Kafka::start();
     let topic = kafka.topic("ends", 5);
     let mut producer = kafka.producer(None);
@@ -146,7 +146,7 @@ fn who_has_more_to_read_does_not_wait_with_those_at_their_ends() {
 }
 
 #[test]
-fn an_offset_that_does_not_exist_is_corruption_and_the_policy_is_ours() {
+fn out_of_range_offset_is_reported_without_a_reset() {
     let mut kafka = Kafka::start();
     let topic = kafka.topic("range", 1);
     let from = partition(&topic, 0);

@@ -74,7 +74,7 @@ fn topics_are_created_counted_purged_and_deleted() {
 }
 
 #[test]
-fn an_illegal_topic_is_an_error_that_names_it_and_says_why() {
+fn illegal_topic_error_names_the_topic_and_the_reason() {
     let mut kafka = Kafka::start();
     let topic = TopicInfo {
         configs: vec![("no.such.setting".into(), "1".into())],
@@ -97,7 +97,7 @@ fn an_illegal_topic_is_an_error_that_names_it_and_says_why() {
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_reported_in_time() {
+fn unreachable_broker_is_reported_in_time() {
     let cluster = KafkaCluster::connect("127.0.0.1:1", &[]).unwrap();
     let start = Instant::now();
     let limit = Duration::from_secs(2);

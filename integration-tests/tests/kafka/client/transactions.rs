@@ -7,7 +7,7 @@ use super::{
 };
 use crate::support::{TIMEOUT, unique};
 
-fn nobody() -> GroupIdentity {
+fn non_member() -> GroupIdentity {
     GroupIdentity {
         group_id: "unused".into(),
         member_id: String::new(),
@@ -16,7 +16,7 @@ fn nobody() -> GroupIdentity {
 }
 
 fn commit(producer: &mut dyn Producer) {
-    done(|| producer.poll_commit(&[], &nobody()).unwrap());
+    done(|| producer.poll_commit(&[], &non_member()).unwrap());
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
 }
 
 #[test]
-fn a_newer_producer_with_the_same_id_fences_the_older_and_settles_its_transaction() {
+fn newer_producer_fences_the_older_and_aborts_its_transaction() {
     let mut kafka = Kafka::start();
     let (topic, id) = (kafka.topic("fence", 1), unique("id"));
     let mut old = kafka.producer(Some(&id));
@@ -63,7 +63,7 @@ fn a_newer_producer_with_the_same_id_fences_the_older_and_settles_its_transactio
     done(|| old.poll_flush().unwrap());
     let mut new = kafka.producer(Some(&id));
     let error = loop {
-        match old.poll_commit(&[], &nobody()) {
+        match old.poll_commit(&[], &non_member()) {
             Ok(Step::Pending) => {}
             Ok(Step::Done(())) => panic!("the zombie has committed"),
             Err(error) => break error,
@@ -106,11 +106,11 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
         member_epoch: identity.member_epoch + 7,
         ..identity.clone()
     };
-    let stranger = GroupIdentity {
+    let unknown_member = GroupIdentity {
         member_id: "stranger".into(),
         ..identity
     };
-    for wrong in [stale, stranger] {
+    for wrong in [stale, unknown_member] {
         let mut producer = kafka.producer(Some(&unique("id")));
         let handle = producer.topic(&output).unwrap();
         producer.begin_transaction().unwrap();

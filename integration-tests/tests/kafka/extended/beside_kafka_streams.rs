@@ -90,7 +90,7 @@ fn counts(observer: &Observer) -> PerKey {
 }
 
 #[test]
-fn an_application_changes_over_and_back_without_losing_a_count() {
+fn migration_and_rollback_keep_exact_counts() {
     let server = KafkaServer::start_with(&ServerConfig::new(1).version("3.9.1".parse().unwrap())).unwrap();
     let observer = server.observer().unwrap();
     for topic in ["in", "out"] {
@@ -194,7 +194,7 @@ fn joined(observer: &Observer, topic: &str, key: &str, value: &str, expected: &s
 }
 
 #[test]
-fn a_streams_group_with_several_joins_takes_whoever_comes_second() {
+fn streams_group_with_several_joins_accepts_either_library_second() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     for topic in ["prices", "names", "orders", "addresses", "clicks", "views", "joined"] {

@@ -8,7 +8,7 @@ use crate::support::counting_app;
 const SMOKE: [(&str, u64); 4] = [("R01", 5), ("R11", 2), ("R13", 2), ("R21", 5)];
 
 #[test]
-fn kills_bounces_and_lost_answers_lose_and_repeat_nothing() {
+fn kills_bounces_and_lost_responses_cause_no_loss_or_duplicates() {
     let mut world = World::start(&counting_app(), 1).unwrap();
     let mut violations = Vec::new();
     for (id, count) in SMOKE {

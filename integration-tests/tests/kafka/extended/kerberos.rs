@@ -53,7 +53,7 @@ fn start(realm: &Realm, port: u16, directory: &Path, keytab: Option<&Path>) -> A
 }
 
 #[test]
-fn an_application_shows_tickets_again_and_again_and_says_what_it_lacks() {
+fn application_reauthenticates_and_reports_missing_credentials() {
     let realm = Realm::start().unwrap();
     let ada = realm.keytab("ada").unwrap();
     let port = free_ports(1).unwrap()[0];

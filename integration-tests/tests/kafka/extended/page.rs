@@ -77,7 +77,7 @@ fn is_root() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_shows_operators_tasks_and_what_is_looked_up() {
+async fn page_shows_operators_tasks_and_lookup_results() {
     let cluster = MemoryCluster::new();
     cluster
         .create_topics(&["orders", "customers", "popular", "archive"], PARTITIONS)

@@ -126,14 +126,14 @@ impl StatefulSet {
     fn broker_outage(&mut self) {
         // A stall is reported after 30 s.
         let outage = seconds(32) + self.pods[0].liveness.window();
-        let unanswered = self
+        let dropped_responses = self
             .proxy
             .arm(Rule::new(api::PRODUCE, Side::Answer, Action::Drop).times(u64::MAX));
         self.until("work is uncommitted", |_, elapsed| {
-            unanswered.matched() > 0 && elapsed > seconds(2)
+            dropped_responses.matched() > 0 && elapsed > seconds(2)
         });
         self.server.kill_broker(0).unwrap();
-        drop(unanswered);
+        drop(dropped_responses);
         self.until("the outage is over", |_, elapsed| elapsed > outage);
         assert!(
             self.pods
