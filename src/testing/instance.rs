@@ -159,7 +159,7 @@ impl Instance {
         }
     }
 
-    /// Steps the ready actor with this index. Returns its name and the result.
+    /// Steps the ready actor with this index. Returns its name, its number and the result.
     pub(super) fn step(
         &mut self,
         nth_ready: usize,

@@ -286,7 +286,7 @@ impl ClassicMember for EarlierMember {
         if let Some(Ok(ClassicResponse::Joined(group))) = &mut response {
             group.protocol.clone_from(&self.preferred);
             for member in &mut group.members {
-                // A leader takes such a member for Kafka Streams, which checks its assignment itself.
+                // A leader treats such a member as Kafka Streams, which checks its own assignment.
                 hide_fingerprint(&mut member.subscription);
                 member.instance_id = None;
             }

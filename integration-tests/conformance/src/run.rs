@@ -185,7 +185,7 @@ impl Run<'_> {
         Ok(Some(out))
     }
 
-    /// Takes what was produced since the last event.
+    /// Collects the records produced since the last event.
     fn collect(&mut self, driver: &TopologyTestDriver) {
         let at = self.recorder.at();
         driver.for_each_produced(|record| self.produced.push(record_json(at, record)));

@@ -67,7 +67,7 @@ impl Row {
         rows::all()
     }
 
-    /// Runs the scenario and records failures in the outcome. A partial run starts at an arbitrary variant.
+    /// Runs the scenario and records failures in the outcome. Starts at a random variant.
     pub fn run(&self, world: &mut World, count: u64) -> Outcome {
         let first = world.random(self.full_count);
         self.run_from(world, first, count)

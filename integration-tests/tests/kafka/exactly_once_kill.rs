@@ -1,5 +1,5 @@
-//! Three instances, six partitions, exactly-once; one instance at a time is killed with `kill -9` and restarted at
-//! once, twenty times in a row, while records flow. Every key's committed output must be 1, 2, 3 ... n.
+//! Kills and immediately restarts one of three exactly-once instances, twenty times, while records flow through six
+//! partitions. Every key's committed output must be 1, 2, 3 ... n.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -207,7 +207,7 @@ pub(crate) fn serde<T: Like>(a: Args<'_>, field: &str) -> Result<LikeSerde<T>, S
     SerdeKind::parse(a.text_or(field, "string")).map(LikeSerde::new)
 }
 
-/// The serde of a topic, unless the step says otherwise.
+/// Returns the serde of a topic, unless the step overrides it.
 pub(crate) fn serde_of<T: Like>(case: &Json, a: Args<'_>, topic: &str, part: &str) -> Result<LikeSerde<T>, String> {
     let name = a
         .text(&format!("{part}_serde"))

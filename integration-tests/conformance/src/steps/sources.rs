@@ -76,7 +76,7 @@ impl Maker<'_> {
     }
 }
 
-/// How a step reads its topics. In the DSL its name is that of the source.
+/// Returns the `Consumed` options of a step. Their name becomes the name of the source node.
 pub(crate) fn consumed<V: Like>(case: &Json, a: Args<'_>, with_name: bool) -> Result<Consumed<Dyn, V>, BuildFailure> {
     let topics = a.list("topics");
     let first = a.text("topic").or_else(|| topics.first().copied()).unwrap_or_default();

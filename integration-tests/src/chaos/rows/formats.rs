@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Row] = &[Row {
     run: other_versions,
 }];
 
-/// As in `state/src/layout.rs`.
+/// The current format version, as in `state/src/layout.rs`.
 const PRESENT: u32 = 1;
 const MARKS: &str = "millstream-marks";
 const LAYOUT: &[u8] = b"\0layout counts";

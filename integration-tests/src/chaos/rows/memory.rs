@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Row] = &[Row {
 const BUDGET: usize = 64 << 20;
 /// The allowance for code, threads and client buffers.
 const OVERHEAD: u64 = 256 << 20;
-/// Limits too low for start-up, for resident and for allocated memory.
+/// Limits on resident and allocated memory that are too low for start-up.
 const TOO_LITTLE: u64 = 4 << 20;
 const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
 const UNDER_LOAD: Duration = Duration::from_secs(6);

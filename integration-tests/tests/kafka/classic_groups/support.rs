@@ -94,7 +94,7 @@ impl Member {
         })
     }
 
-    /// Obtains a member ID if necessary, and leaves a join in flight.
+    /// Obtains a member ID from the coordinator.
     pub(crate) fn named(&mut self) {
         match self.until_ready(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
