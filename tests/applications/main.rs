@@ -1,6 +1,7 @@
 //! Applications on the cluster in memory, in one program: what each file compares is independent of the others.
 
 mod asynchronous;
+mod at_least_once;
 mod backlogs;
 mod bad_state;
 mod cached_joins;
@@ -34,6 +35,7 @@ mod query_completeness;
 mod query_failover;
 mod refused_records;
 mod rolling;
+mod shop;
 mod slow_functions;
 mod source_patterns;
 mod source_tables;

@@ -29,6 +29,7 @@ struct Target {
     retention: Option<RetentionGuard>,
     /// The rank and the records of a changelog that is written during commits only.
     held: Option<(usize, RefCell<HeldRecords>)>,
+    new_timers_rank: Option<usize>,
     resolved: Cell<Option<Resolved>>,
     sticky: Cell<Sticky>,
 }
@@ -40,6 +41,7 @@ impl Target {
             written: None,
             retention: None,
             held: None,
+            new_timers_rank: None,
             resolved: Cell::new(None),
             sticky: Cell::new(Sticky::starting_at(task_partition)),
         }
@@ -199,6 +201,7 @@ impl TaskCollector {
                     .changelog_rank(&store.spec.name)
                     .filter(|_| !self.output.exactly_once);
                 target.held = rank.map(|rank| (rank, RefCell::default()));
+                target.new_timers_rank = topology.new_timers_rank(&store.spec.name);
             }
         }
         self
@@ -223,12 +226,17 @@ impl TaskCollector {
                 && held.borrow().memory > 0
             {
                 let topic = self.output.resolve(&target.resolved, &target.name)?.handle;
-                self.output.released.borrow_mut().push(Released {
-                    rank: *rank,
-                    name: target.name.clone(),
-                    topic,
-                    held: held.take(),
-                });
+                let mut held = held.take();
+                let new_timers = target.new_timers_rank.map(|rank| (rank, held.take_until_deleted()));
+                for (rank, held) in new_timers.into_iter().chain([(*rank, held)]) {
+                    let name = target.name.clone();
+                    self.output.released.borrow_mut().push(Released {
+                        rank,
+                        name,
+                        topic,
+                        held,
+                    });
+                }
             }
         }
         Ok(())
@@ -321,7 +329,13 @@ impl ChangeLogger for TaskCollector {
         }
         match self.output.admit(&target.name, &record) {
             Ok(false) => Ok(Admission::Accepted),
-            Ok(true) => Ok(Admission::Logged),
+            Ok(true) => {
+                // The probe has overtaken the held records, of which one may have the same key.
+                if let Some((_, held)) = &target.held {
+                    held.borrow_mut().push(&record);
+                }
+                Ok(Admission::Logged)
+            }
             // A missing partition is not the fault of this update.
             Err(e) if e.class == ErrorClass::Refused && !e.is_unknown_topic() => Ok(Admission::Rejected(e.message)),
             Err(e) => Err(log_error(&target.name, e)),

@@ -1,9 +1,9 @@
 //! Changelog records that wait for the commit under at-least-once.
 //!
-//! A timer fires without an input record. If its removal, or the state that it changed, reached the changelog while its output
-//! was lost in a crash, nothing would repeat that output. These records are therefore sent after all others are acknowledged,
-//! and those of downstream operators first.
+//! They are sent after all output is acknowledged, rank by rank. `Topology::changelog_rank` explains the order.
 use std::{cell::RefCell, sync::Arc};
+
+use rustc_hash::FxHashSet;
 
 use crate::{
     cluster::{ProducerRecord, Result, TopicHandle},
@@ -54,6 +54,24 @@ impl HeldRecords {
         })
     }
 
+    /// Removes and returns the records of each key that precede its first tombstone.
+    pub(super) fn take_until_deleted(&mut self) -> Self {
+        let (mut taken, mut rest, mut deleted) = (Self::default(), Self::default(), FxHashSet::default());
+        for record in self.iter() {
+            if record.value.is_none() {
+                deleted.insert(record.key);
+            }
+            let part = if deleted.contains(&record.key) {
+                &mut rest
+            } else {
+                &mut taken
+            };
+            part.push(&record);
+        }
+        *self = rest;
+        taken
+    }
+
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.records.clear();
@@ -91,4 +109,26 @@ pub(super) fn send_next(
     }
     released.retain(|part| part.rank != rank);
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_timers_are_separated_from_fired_and_renewed_ones() {
+        let mut held = HeldRecords::default();
+        for (key, value) in [("new", Some("1")), ("old", None), ("old", Some("2")), ("new", None)] {
+            held.push(&ProducerRecord {
+                topic: TopicHandle(0),
+                partition: 0,
+                key: Some(key.as_bytes()),
+                value: value.map(str::as_bytes),
+                timestamp: None,
+                headers: None,
+            });
+        }
+        assert_eq!(held.take_until_deleted().bytes, b"new1");
+        assert_eq!(held.bytes, b"oldold2new");
+    }
 }

@@ -1,5 +1,5 @@
 //! Stores with timers or a TTL: their rules, their indexes, and which records advance their clocks.
-use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millstream_state::StoreKind;
 
@@ -14,7 +14,6 @@ use crate::{
         TaskContext,
         deadlines::{DeadlinesGuard, Expiry, Run},
         factory::Hooks,
-        mutants::planted,
         time::Clock,
     },
     window::whole_millis,
@@ -221,25 +220,5 @@ impl Topology {
     #[doc(hidden)]
     pub fn has_deadlines(&self) -> bool {
         self.inner.stores.iter().any(StoreBuilder::has_deadlines)
-    }
-
-    /// Ranks the stores that timers or the expiry of a table change. No input would repeat those changes after a crash, so
-    /// without transactions they may be logged only after all output and the changes of higher rank are acknowledged.
-    #[doc(hidden)]
-    pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
-        if planted("TimerChangesNotHeld") {
-            return None;
-        }
-        let nodes = &self.inner.nodes;
-        sites(nodes, &self.inner.stores).iter().find_map(|site| {
-            let is_own = site.store.spec.name == *store;
-            if site.store.timer_keys.is_some() {
-                return nodes[site.owner]
-                    .stores
-                    .contains(store)
-                    .then_some(2 * site.owner + usize::from(!is_own));
-            }
-            (is_own && site.store.retracts).then_some(2 * site.owner)
-        })
     }
 }

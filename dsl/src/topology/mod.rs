@@ -2,6 +2,7 @@
 mod assemble;
 mod build;
 mod call_site;
+mod changelog_order;
 mod clocks;
 mod config;
 mod deadlines;

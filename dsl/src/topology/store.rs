@@ -45,6 +45,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) ttl: Option<super::Ttl>,
     /// The deletion of an expired row is forwarded.
     pub(crate) retracts: bool,
+    /// Its operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
+    pub(crate) repeats_output: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,
 }
@@ -65,6 +67,7 @@ impl StoreBuilder {
             keys: None,
             ttl: None,
             retracts: false,
+            repeats_output: false,
             timer_keys: None,
         }
     }
@@ -81,6 +84,11 @@ impl StoreBuilder {
         let serdes = Arc::new(serdes);
         self.text = Some(serdes.clone());
         self.serdes = Some(serdes);
+        self
+    }
+    #[must_use]
+    pub(crate) fn repeating_output(mut self) -> Self {
+        self.repeats_output = true;
         self
     }
     /// A config of the changelog topic.

@@ -50,6 +50,7 @@ fn held_store(operator: &str) -> StoreBuilder {
         logging: true,
         logged_headers: LoggedHeaders::Never,
     })
+    .repeating_output()
 }
 
 impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {

@@ -118,7 +118,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(factory) = &factory else { return };
             writer.add_processor(name, parents, factory.clone());
-            writer.add_store(operator_store(name.clone()), std::slice::from_ref(name));
+            writer.add_store(
+                operator_store(name.clone()).repeating_output(),
+                std::slice::from_ref(name),
+            );
         };
         let name: Arc<str> = format!("{name}-ranks").into();
         let node = self

@@ -1,0 +1,37 @@
+//! The order in which changelogs are written without transactions.
+//!
+//! After a crash, a task restores whatever reached its changelogs and repeats the input since the last commit. A store that
+//! is ahead of that input can suppress any output: an ID is already known, a count is past its threshold, a window has
+//! expired. A store's changes are therefore logged only after everything they caused is acknowledged: first the output, then
+//! the changes of downstream stores.
+use std::sync::Arc;
+
+use super::{StoreBuilder, Topology};
+use crate::engine::mutants::planted;
+
+impl Topology {
+    /// Returns the place of a changelog in a commit: higher ranks are acknowledged first. None: it need not wait.
+    #[doc(hidden)]
+    pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
+        let (nodes, built) = (&self.inner.nodes, self.store_named(store)?);
+        let mut users = (0..nodes.len()).filter(|n| nodes[*n].stores.contains(store));
+        let writer = users.next()?;
+        let has_effects =
+            users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
+        // A timer that has fired stays in its changelog until the state that it changed is logged.
+        let rank = 3 * writer + usize::from(built.timer_keys.is_none());
+        (has_effects && !built.repeats_output && !planted("TimerChangesNotHeld")).then_some(rank)
+    }
+
+    /// Returns the rank of the timers that a store has gained. They precede their operator's state, which could otherwise
+    /// keep a repeated record from setting them again. None: the store has no timers.
+    #[doc(hidden)]
+    pub fn new_timers_rank(&self, store: &Arc<str>) -> Option<usize> {
+        self.store_named(store)?.timer_keys.as_ref()?;
+        Some(self.changelog_rank(store)? + 2)
+    }
+
+    fn store_named(&self, name: &Arc<str>) -> Option<&StoreBuilder> {
+        self.inner.stores.iter().find(|store| store.spec.name == *name)
+    }
+}

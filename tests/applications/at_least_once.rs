@@ -1,0 +1,134 @@
+//! After a failure under at-least-once, no store keeps the repeated input from repeating an output that was lost.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+
+use crate::{
+    shop::{HOUR, Shop, ago, topology},
+    support::until,
+};
+
+type Stream = KStream<String, i64>;
+
+/// Sends the values 1 to 100, a second apart, through `operators`. Their results wait in the record cache of a count
+/// when the application fails. Returns the count after a restart, with and without the state directory.
+async fn results_after_a_failure(operators: fn(&Stream) -> Stream) -> [i64; 2] {
+    let version = |is_fixed: bool| {
+        topology(|builder| {
+            let input: Stream = builder.stream("in");
+            let valid = input.try_map_values(move |n| if *n > 0 || is_fixed { Ok(*n) } else { Err("negative") });
+            let results = operators(&valid.filter(|_, n| *n > 0));
+            results.group_by_key().count_with("results").to_stream().to("out");
+        })
+    };
+    let mut counts = [0; 2];
+    for (keeps_directory, count) in [true, false].into_iter().zip(&mut counts) {
+        let (mut shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR) / 1_000 * 1_000);
+        shop.write("in", (1..=100).map(|n| ("ann", n, t + n * 1_000)));
+        let app = shop.app().commit_interval(hours(1));
+        let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+        until("the input is processed", || app.metrics().records_processed >= 100).await;
+        // Lets the producer deliver what it has been given.
+        tokio::time::sleep(millis(300)).await;
+        shop.write("in", [("ann", -1, t)]);
+        until("the application fails", || app.error().is_some()).await;
+        app.close(CloseOptions::default()).await.ok();
+        if !keeps_directory {
+            shop.dir = tempfile::tempdir().unwrap();
+        }
+        shop.run(version(true)).await;
+        *count = BTreeMap::from_iter(shop.output()).get("ann").copied().unwrap_or(0);
+    }
+    counts
+}
+
+async fn assert_no_loss(results: i64, operators: fn(&Stream) -> Stream) {
+    let counts = results_after_a_failure(operators).await;
+    assert!(counts.iter().all(|count| *count >= results), "{counts:?} of {results}");
+}
+
+#[tokio::test]
+async fn a_record_that_is_repeated_after_a_failure_is_not_its_own_duplicate() {
+    assert_no_loss(100, |input| input.deduplicate_with(|_, id| *id, hours(1), "once")).await;
+}
+
+/// Forwards each new maximum.
+struct Maximum;
+
+impl FixedKeyProcessor<String, i64, i64> for Maximum {
+    fn process(
+        &mut self,
+        ctx: &FixedKeyContext<'_, '_, String, i64>,
+        record: FixedKeyRecord<'_, String, i64>,
+    ) -> Result<(), BoxError> {
+        let store: KeyValueStore<String, i64> = ctx.store("maximum")?;
+        if store.get(record.key())? < Some(*record.value()) {
+            store.put(record.key(), record.value())?;
+            ctx.forward(record)?;
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_processor_repeats_its_output() {
+    assert_no_loss(100, |input| {
+        let store = Store::<String, i64>::key_value("maximum").caching(false);
+        input.process_values_with(|| Maximum, Processing::new().with_store(store))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_keyed_function_repeats_its_output() {
+    assert_no_loss(100, |input| {
+        input.process_keyed("maximum", |maximum: &mut i64, event, out| {
+            if let KeyedEvent::Record(n) = event
+                && *n > *maximum
+            {
+                *maximum = *n;
+                out.emit(*n);
+            }
+        })
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_count_reaches_its_threshold_again() {
+    assert_no_loss(1, |input| {
+        let counts = input.group_by_key().count_with(Materialized::named("n").caching(false));
+        counts.to_stream().map_values(|n| n.unwrap_or(0)).filter(|_, n| *n == 3)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_rolling_feature_reaches_its_threshold_again() {
+    assert_no_loss(1, |input| {
+        let mut features = Rolling::<i64>::named("recent").grace(hours(1));
+        let [count] = features.count("count", [hours(1)]);
+        let counts = input.group_by_key().rolling(features, move |_, result| result[count]);
+        counts.filter(|_, n| *n == 1)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_join_finds_its_matching_records_again() {
+    assert_no_loss(100, |input| {
+        input.join_stream(&input.map_values(|n| *n), |n, _| *n, JoinWindows::of(millis(100)))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_versioned_table_accepts_its_updates_again() {
+    assert_no_loss(100, |input| {
+        let table = input.to_table_with(Materialized::named("versions").versioned(seconds(1)));
+        table.to_stream().map_values(|n| n.unwrap_or(0))
+    })
+    .await;
+}

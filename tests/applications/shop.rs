@@ -1,0 +1,67 @@
+//! A cluster and a state directory for successive runs of one application. Keys are strings and values are numbers.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::UNIX_EPOCH;
+
+use millstream::prelude::*;
+use tempfile::{TempDir, tempdir};
+
+use crate::support::PATIENCE;
+
+pub(crate) const HOUR: i64 = 3_600_000;
+
+pub(crate) fn ago(ms: i64) -> i64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - ms
+}
+
+pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
+    let builder = StreamsBuilder::new();
+    define(&builder);
+    builder.build().unwrap()
+}
+
+pub(crate) struct Shop {
+    pub(crate) cluster: MemoryCluster,
+    pub(crate) dir: TempDir,
+}
+
+impl Shop {
+    pub(crate) fn new(topics: &[&str], partitions: i32) -> Self {
+        let cluster = MemoryCluster::new();
+        cluster.create_topics(topics, partitions).unwrap();
+        Self {
+            cluster,
+            dir: tempdir().unwrap(),
+        }
+    }
+
+    /// Default settings, so at-least-once.
+    pub(crate) fn app(&self) -> KafkaStreamsBuilder {
+        KafkaStreams::builder("shop").state_dir(self.dir.path())
+    }
+
+    /// Starts, processes all input, and closes.
+    pub(crate) async fn run_as(&self, app: KafkaStreamsBuilder, topology: Topology) -> millstream::Result<()> {
+        let app = app.start_on(self.cluster.clone(), topology).await?;
+        let result = app.until_caught_up(PATIENCE).await;
+        app.error().map_or(result, Err)?;
+        app.close(CloseOptions::default()).await
+    }
+
+    pub(crate) async fn run(&self, topology: Topology) {
+        self.run_as(self.app(), topology).await.unwrap();
+    }
+
+    /// Key, value and timestamp.
+    pub(crate) fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
+        let mut writer = self.cluster.writer(topic, StringSerde, I64Serde).unwrap();
+        for (key, value, time) in records {
+            writer.send_at(key, value, time).unwrap();
+        }
+        writer.flush().unwrap();
+    }
+
+    pub(crate) fn output(&self) -> Vec<(String, i64)> {
+        self.cluster.read("out", StringSerde, I64Serde).unwrap()
+    }
+}
