@@ -639,7 +639,8 @@ impl Core {
                 self.table.borrow_mut().rewrite(&update, &value, timestamp);
             }
             let new = timestamp.map(|timestamp| (value.as_slice(), timestamp));
-            let old = update.old().filter(|_| beneath.shows(&row_key));
+            // Earlier rows of this flush may have expired a deleted row, but downstream operators still have it.
+            let old = update.old().filter(|_| new.is_none() || beneath.shows(&row_key));
             if f.is_some() && new.is_none() && old.is_none() {
                 if self.logged_ahead.get() {
                     let context = &update.context;
