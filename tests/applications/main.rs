@@ -10,6 +10,7 @@ mod clock_input;
 mod closing;
 mod commit_overlap;
 mod decoded_aggregates;
+mod deferred_results;
 mod due_work;
 mod early_queries;
 mod failures;

@@ -252,7 +252,10 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
     /// Where the row is that asked: as the subscription says, or as the user does.
     fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, Answer>> {
         let Some(choose) = self.joined.partitioner.clone() else {
-            return Arc::new(|_: &str, _: &Vec<u8>, answer: &Answer, _: i32| answer.partition.map(|p| vec![p]));
+            // Earlier versions wrote partition -1 outside a record. Such a response is partitioned by its key.
+            return Arc::new(|_: &str, _: &Vec<u8>, answer: &Answer, _: i32| {
+                answer.partition.filter(|p| *p >= 0).map(|p| vec![p])
+            });
         };
         let serde = self.key.clone();
         Arc::new(move |topic: &str, key: &Vec<u8>, _: &Answer, count: i32| {

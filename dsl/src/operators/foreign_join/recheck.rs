@@ -89,7 +89,7 @@ impl<K: 'static, V: 'static, KO: 'static> Recheck<K, V, KO> {
             hash: Some(hash128(&bytes)),
             instruction: Instruction::KeepAndAnswer,
             primary_key: record.key_bytes.unwrap_or_default().to_vec(),
-            partition: Some(cx.partition()),
+            partition: Some(cx.task_partition()),
         };
         if record.key_bytes.is_none() {
             write_key(&*self.key, record.key, &mut subscription.primary_key).map_err(unwritten)?;

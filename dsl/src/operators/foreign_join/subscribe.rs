@@ -95,7 +95,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         };
         let subscription = &mut scratch.subscription;
         subscription.hash = hash;
-        subscription.partition = Some(cx.partition());
+        subscription.partition = Some(cx.task_partition());
         match change.key_bytes {
             Some(bytes) if self.reuse_key_bytes => {
                 subscription.primary_key.clear();
