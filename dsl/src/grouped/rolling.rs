@@ -39,6 +39,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let mut builder = self.builder().borrow_mut();
         // The nodes of the repartition have explicit names, so later operators can keep their numbers.
         builder.counter = index;
+        builder.keyed_operators.push(name.clone());
         builder.check_name(&name);
         if let Some(problem) = features.problem() {
             builder.argument(&name, problem);

@@ -231,6 +231,34 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
     }
 }
 
+/// Returns the input of the keyed operator `name`: repartitioned if its key may have changed, and otherwise checked for
+/// co-partitioning at start-up.
+#[track_caller]
+pub(crate) fn keyed_input<K: 'static, V: 'static>(
+    stream: &KStream<K, V>,
+    name: &Arc<str>,
+    key: Option<SharedSerde<K>>,
+    value: Option<SharedSerde<V>>,
+) -> KStream<K, V> {
+    stream.builder.borrow_mut().keyed_operators.push(name.clone());
+    if !stream.repartition_required {
+        return stream.clone();
+    }
+    let parts = RepartitionParts {
+        name: name.clone(),
+        key,
+        value,
+        partitions: None,
+        partitioner: None,
+        shareable: false,
+    };
+    // The nodes are named after the operator, so later generated names need not change.
+    let counter = stream.builder.borrow().counter;
+    let input = repartition(stream, parts);
+    stream.builder.borrow_mut().counter = counter;
+    input
+}
+
 /// `KSTREAM.*-[0-9]{10}`: such names keep generated names of the nodes around the topic.
 fn is_generated(name: &str) -> bool {
     let Some((head, digits)) = name.rsplit_once('-') else {

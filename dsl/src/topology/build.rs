@@ -9,6 +9,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         event_time: builder.event_time,
         wrapper: builder.wrapper.clone(),
         stand_ins: builder.stand_ins.clone(),
+        keyed_operators: builder.keyed_operators.clone(),
         generated_names: builder.generated_names.clone(),
         ..TopologyWriter::default()
     };

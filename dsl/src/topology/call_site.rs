@@ -26,10 +26,14 @@ impl CallSite {
         Violation {
             kind,
             name: name.clone(),
-            message: match self.0 {
-                Some(location) => format!("{message} (at {location})"),
-                None => message,
-            },
+            message: self.locate(message),
+        }
+    }
+
+    pub(super) fn locate(self, text: String) -> String {
+        match self.0 {
+            Some(location) => format!("{text} (at {location})"),
+            None => text,
         }
     }
 }

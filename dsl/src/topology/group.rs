@@ -38,6 +38,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             asked_copartitions: asked_copartitions(&writer),
             order_plan,
             clocks,
+            keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
             stores: writer.stores,

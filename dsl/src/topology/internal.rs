@@ -56,6 +56,8 @@ pub(crate) struct Builder {
     pub(crate) generated_names: Vec<Arc<str>>,
     /// Names that Kafka Streams takes for sources, and the sources they stand for.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
+    /// Operators that reject inputs with different partition counts.
+    pub(crate) keyed_operators: Vec<Arc<str>>,
     /// Source streams by topics, so that two streams of one topic become one source.
     pub(crate) stream_sources: Vec<StreamSource>,
 }
@@ -74,6 +76,7 @@ impl Default for Builder {
             join_topics: HashMap::new(),
             generated_names: Vec::new(),
             stand_ins: HashMap::new(),
+            keyed_operators: Vec::new(),
             stream_sources: Vec::new(),
         }
     }

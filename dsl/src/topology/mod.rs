@@ -19,6 +19,7 @@ mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
 mod java_tree;
+mod keyed_inputs;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
@@ -46,6 +47,8 @@ pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
+#[doc(hidden)]
+pub use keyed_inputs::KeyedInputs;
 #[doc(hidden)]
 pub use keys::StoreKeys;
 pub use node::{SinkTarget, SourceTopics};
@@ -90,6 +93,7 @@ pub(crate) struct TopologyData {
     pub(crate) globals: Vec<(u32, Vec<usize>)>,
     /// Topics of each rule.
     pub(crate) asked_copartitions: Vec<Vec<TopicRef>>,
+    pub(crate) keyed_inputs: Vec<KeyedInputs>,
     pub(crate) global_stores: Vec<StoreDefinition>,
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_stores_built: Vec<StoreBuilder>,

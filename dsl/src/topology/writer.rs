@@ -31,6 +31,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) warnings: Vec<String>,
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
+    /// Operators that reject inputs with different partition counts.
+    pub(crate) keyed_operators: Vec<Arc<str>>,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
     pub(crate) violations: Vec<Violation>,
@@ -72,6 +74,18 @@ impl TopologyWriter {
     #[track_caller]
     fn record_site(&mut self, name: &Arc<str>) {
         self.sites.insert(name.clone(), CallSite::caller().or(self.site));
+    }
+    /// Returns the name by which the user knows a node, with its source line if that is known.
+    pub(super) fn located(&self, index: usize) -> String {
+        let node = &self.nodes[index];
+        let is_own = |store: &&Arc<str>| !self.nodes[..index].iter().any(|other| other.stores.contains(store));
+        let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
+        let name = names.find(|name| !has_index(name)).unwrap_or(&node.name);
+        self.sites
+            .get(&node.name)
+            .copied()
+            .unwrap_or_default()
+            .locate(name.to_string())
     }
     /// A source.
     #[track_caller]

@@ -8,6 +8,7 @@
 //! The check also detects state without a group, whose input would be processed twice.
 
 mod operator;
+mod partitioning;
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,6 +57,8 @@ type Attempt<T = ()> = std::result::Result<T, Failure>;
 /// Prepares the group for this topology. Every step starts by reading the cluster's current state.
 pub(crate) struct Deployment {
     config: Arc<StreamsConfig>,
+    /// Taken once its keyed operators have passed their check.
+    unchecked: Option<Topology>,
     /// The description of the topology.
     declared: Arc<TopologyDescription>,
     /// `declared`, with the existing partition counts of repartition topics whose input has grown.
@@ -75,6 +78,7 @@ impl Deployment {
         Self {
             description: declared.clone(),
             declared,
+            unchecked: Some(topology.clone()),
             config: config.clone(),
             source: read_from_its_beginning(topology),
             began: None,
@@ -103,6 +107,10 @@ impl Deployment {
 
     fn attempt(&mut self, operator: &mut Operator<'_>) -> Attempt {
         self.fetch_partition_counts(operator)?;
+        if let Some(topology) = &self.unchecked {
+            partitioning::check(topology, &self.config.application_id, &self.description, operator)?;
+            self.unchecked = None;
+        }
         if self.config.group.is_classic() {
             return self.in_classic_group(operator);
         }

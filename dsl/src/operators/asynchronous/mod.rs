@@ -17,7 +17,7 @@ use {
     pool::Function,
 };
 
-use super::{RepartitionParts, repartition};
+use super::repartition::keyed_input;
 use crate::{
     engine::BoxError,
     options::{Async, CallError, CallOrder, asynchronous as options},
@@ -227,7 +227,11 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         processor: P,
         options: Async<K, V, Vec<P::Out>>,
     ) -> KStream<K, P::Out> {
-        let (processor, stream) = (Arc::new(processor), self.partitioned_for(&options));
+        let (key, value) = options.serdes.clone().unzip();
+        let (processor, stream) = (
+            Arc::new(processor),
+            keyed_input(self, &options.settings.name, key, value),
+        );
         let kind = Kind::<K, V, Vec<P::Out>, P::State, K, P::Out> {
             function: single(move |(call, mut state): Input<K, V, P::State>| {
                 let processor = processor.clone();
@@ -261,28 +265,5 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
             derived: self.new_value(),
             forward: |children, cx, record| children.forward(cx, record),
         }
-    }
-
-    #[track_caller]
-    fn partitioned_for<W>(&self, options: &Async<K, V, W>) -> Self {
-        if !self.repartition_required {
-            return self.clone();
-        }
-        let ((key, value), name) = (options.serdes.clone().unzip(), options.settings.name.clone());
-        let counter = self.builder.borrow().counter;
-        let stream = repartition(
-            self,
-            RepartitionParts {
-                name,
-                key,
-                value,
-                partitions: None,
-                partitioner: None,
-                shareable: false,
-            },
-        );
-        // Its nodes are named after the operator, so later generated names need not change.
-        self.builder.borrow_mut().counter = counter;
-        stream
     }
 }

@@ -8,7 +8,7 @@ pub use context::{KeyedContext, KeyedEvent};
 use millstream_state::StoreBackend;
 use processor::{Function, KeyedProcessor};
 
-use super::{Processing, RepartitionParts, repartition};
+use super::{Processing, repartition::keyed_input};
 use crate::{
     engine::BoxError,
     processor::process_node,
@@ -204,22 +204,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, O> {
         let keyed: Keyed<K, S> = keyed.into();
         self.builder.borrow_mut().check_name(&keyed.name);
-        let mut input = self.clone();
-        if self.repartition_required {
-            // All its nodes are named, so adding the operator need not rename later ones.
-            let counter = self.builder.borrow().counter;
-            let (name, key) = (keyed.name.clone(), keyed.key.clone());
-            let parts = RepartitionParts {
-                name,
-                key,
-                value: None,
-                partitions: None,
-                partitioner: None,
-                shareable: false,
-            };
-            input = repartition(self, parts);
-            self.builder.borrow_mut().counter = counter;
-        }
+        let input = keyed_input(self, &keyed.name, keyed.key.clone(), None);
         let mut processing = Processing::new();
         let stores = keyed.stores(&mut self.builder.borrow_mut(), input.key_serde.as_ref());
         stores.into_iter().flatten().for_each(|store| processing.add(store));
@@ -229,7 +214,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         if input.sources.len() < 2 {
             return output;
         }
-        // Merged topics must bring equal keys to one task.
+        // Existing groups were created with this rule, which also gives merged repartition topics one partition count.
         let sources: Vec<_> = input.sources.iter().cloned().collect();
         let copartition = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| writer.copartition(&sources);
         self.builder

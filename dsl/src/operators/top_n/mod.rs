@@ -10,7 +10,7 @@ mod rank;
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use self::local::Ranking;
-use super::{Numeric, RepartitionParts, repartition};
+use super::{Numeric, repartition::keyed_input};
 use crate::{
     options::Materialized,
     serde::{DefaultSerde, SharedSerde, framing::PairsSerde},
@@ -106,14 +106,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Returns the top lists of all tasks, partitioned by group.
     #[track_caller]
     fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Option<Ranking<K, V, G>>) -> KStream<G, Vec<u8>> {
-        let parts = RepartitionParts {
-            name: name.clone(),
-            key: ranking.as_ref().map(|ranking| ranking.group.clone()),
-            value: Some(Vec::<u8>::default_serde()),
-            partitions: None,
-            partitioner: None,
-            shareable: false,
-        };
+        let (topic, key) = (name, ranking.as_ref().map(|ranking| ranking.group.clone()));
         let factory = ranking.map(local::operator);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(factory) = &factory else { return };
@@ -137,9 +130,6 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             sources: self.sources.clone(),
             repartition_required: true,
         };
-        let index = self.builder.borrow().counter;
-        let lists = repartition(&lists, parts);
-        self.builder.borrow_mut().counter = index;
-        lists
+        keyed_input(&lists, topic, key, Some(Vec::<u8>::default_serde()))
     }
 }

@@ -1,0 +1,52 @@
+//! Finds the operators that keep state by key and read several topics, which must therefore be co-partitioned.
+//!
+//! Joins declare their topics to the group. These requirements are checked at start-up instead, because a group rejects a
+//! member that declares more than the group was created with.
+use super::{InternalTopic, TopicRef, Topology, TopologyWriter, node::NodeKind, ordering::reachable};
+
+/// An operator that is correct only if equal keys of its topics are in the same partition.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct KeyedInputs {
+    /// Its name and source line.
+    pub operator: String,
+    pub topics: Vec<TopicRef>,
+    pub changelog: Option<InternalTopic>,
+    /// False for operators of Kafka Streams, which accepts any partition counts here, and for `deduplicate`.
+    pub is_required: bool,
+}
+
+impl Topology {
+    #[doc(hidden)]
+    pub fn keyed_inputs(&self) -> &[KeyedInputs] {
+        &self.inner.keyed_inputs
+    }
+}
+
+pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
+    let (nodes, mut found) = (&writer.nodes, Vec::<KeyedInputs>::new());
+    for store in writer.stores.iter().filter(|store| !store.repeats_output) {
+        let Some(index) = nodes.iter().position(|node| node.stores.contains(&store.spec.name)) else {
+            continue;
+        };
+        let read = |n: usize| match &nodes[n].kind {
+            NodeKind::Source { topics, .. } => topics.refs(),
+            _ => Vec::new(),
+        };
+        let topics: Vec<_> = reachable(index, |n| nodes[n].parents.clone())
+            .into_iter()
+            .flat_map(read)
+            .collect();
+        let is_required = writer.keyed_operators.contains(&nodes[index].name);
+        let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
+        if topics.len() > 1 && !found.iter().any(is_known) {
+            found.push(KeyedInputs {
+                operator: writer.located(index),
+                topics,
+                changelog: store.define().changelog,
+                is_required,
+            });
+        }
+    }
+    found
+}

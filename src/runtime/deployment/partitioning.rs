@@ -1,0 +1,61 @@
+//! Checks that the topics of each keyed operator have equal partition counts.
+
+use std::collections::BTreeMap;
+
+use super::{Attempt, Operator, REQUEST_LIMIT, Failure};
+use crate::{
+    cluster::{
+        TopologyDescription,
+        derivation::{all_inputs, derive},
+    },
+    dsl::{engine::Topology, topology::TopicRef},
+    error::{Error, ErrorKind},
+};
+
+/// An operator that already has state only warns: its results are right if the topics have no key in common.
+pub(super) fn check(
+    topology: &Topology,
+    application_id: &str,
+    description: &TopologyDescription,
+    operator: &mut Operator<'_>,
+) -> Attempt {
+    if topology.keyed_inputs().is_empty() {
+        return Ok(());
+    }
+    let declared = description
+        .subtopologies
+        .iter()
+        .flat_map(|part| &part.repartition_source_topics);
+    let declared = declared.filter(|topic| topic.partitions > 0);
+    let mut counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
+    counts.extend(
+        operator
+            .admin
+            .partition_counts(&all_inputs(description), REQUEST_LIMIT)?,
+    );
+    derive(description, &mut counts);
+    for keyed in topology.keyed_inputs() {
+        let names = keyed.topics.iter().map(|topic| topic.full_name(application_id));
+        let known: Vec<_> = names.filter_map(|name| counts.get_key_value(&name)).collect();
+        if known.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+            continue;
+        }
+        let list: Vec<_> = known
+            .iter()
+            .map(|(name, count)| format!("{name} has {count}"))
+            .collect();
+        let message = format!(
+            "{} keeps state by key, but its topics differ in their number of partitions ({}), so equal keys reach \
+             different tasks; call repartition() before it",
+            keyed.operator,
+            list.join(", ")
+        );
+        let changelog = keyed.changelog.iter().cloned().map(TopicRef::Internal);
+        let changelog: Vec<_> = changelog.map(|topic| topic.full_name(application_id)).collect();
+        if keyed.is_required && operator.with_records(&changelog)?.is_empty() {
+            return Err(Failure::Final(Error::new(ErrorKind::IncorrectlyPartitioned, message)));
+        }
+        tracing::warn!("{message}");
+    }
+    Ok(())
+}
