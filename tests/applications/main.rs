@@ -20,6 +20,7 @@ mod global_tables;
 mod http;
 mod internal_topics;
 mod json_errors;
+mod keyed_operators;
 mod log_identity;
 mod long_work;
 mod memory_cluster;

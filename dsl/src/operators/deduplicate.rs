@@ -1,31 +1,42 @@
-//! Each record once, where a source repeats some: `deduplicate`.
-use std::sync::Arc;
-use std::time::Duration;
+//! Drops the records that a source repeats: `deduplicate`.
+//!
+//! After a key change the operator runs twice. The first stage stays in the task of the input, where its store has the IDs of
+//! applications that ran without the repartition. It also finds the duplicates that got different keys.
+use std::{sync::Arc, time::Duration};
 
 use crate::{
-    engine::BoxError,
+    engine::{BoxError, NodeFactory},
     processor::{FixedKey, FixedKeyContext, FixedKeyProcessor, FixedKeyRecord, process_node},
-    serde::{BytesSerde, DefaultSerde},
+    serde::{BytesSerde, DefaultSerde, SharedSerde, write_key},
     store::{Store, WindowStore},
     stream::{KStream, Named},
+    topology::{Builder, TopologyWriter},
 };
 
-use super::Processing;
+use super::{Processing, repartition::added_repartition};
 
 /// What identifies a record.
 type Identify<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
-struct Deduplicate<K, V, I> {
+struct Rule<K, V, I> {
     by: Identify<K, V, I>,
-    within_ms: i64,
-    name: Arc<str>,
-    /// When each was seen first.
+    id: SharedSerde<I>,
+    within: Duration,
+}
+
+struct Deduplicate<K, V, I> {
+    rule: Arc<Rule<K, V, I>>,
+    store: Arc<str>,
+    /// Present in a first stage that leaves duplicates with equal keys to the second. Only that one knows which records were
+    /// forwarded, but without ordering it may get them too late.
+    key: Option<SharedSerde<K>>,
+    /// When each ID was forwarded, with the bytes of `key`.
     seen: Option<WindowStore<I, Vec<u8>>>,
 }
 
 impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplicate<K, V, I> {
     fn init(&mut self, ctx: &FixedKeyContext<'_, '_, K, V>) -> Result<(), BoxError> {
-        self.seen = Some(ctx.store(&self.name)?);
+        self.seen = Some(ctx.store(&self.store)?);
         Ok(())
     }
 
@@ -35,23 +46,92 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
         record: FixedKeyRecord<'_, K, V>,
     ) -> Result<(), BoxError> {
         let seen = self.seen.as_ref().ok_or("the processor has not been started")?;
-        let (id, time) = ((self.by)(record.key(), record.value()), record.timestamp());
-        let (from, to) = (
-            time.saturating_sub(self.within_ms).max(0),
-            time.saturating_add(self.within_ms),
-        );
-        if seen.fetch(&id, from, to, false)?.next().transpose()?.is_some() {
-            return Ok(());
+        let (id, time) = ((self.rule.by)(record.key(), record.value()), record.timestamp());
+        if self.rule.id.is_null(&id) {
+            return Ok(ctx.forward(record)?);
         }
-        seen.put(&id, Some(&Vec::new()), time)?;
+        let mut key = Vec::new();
+        if let Some(serde) = &self.key {
+            write_key(&**serde, record.key(), &mut key)?;
+        }
+        let within_ms = i64::try_from(self.rule.within.as_millis()).unwrap_or(i64::MAX);
+        let (from, to) = (time.saturating_sub(within_ms).max(0), time.saturating_add(within_ms));
+        let original = seen.fetch(&id, from, to, false)?.next().transpose()?;
+        match original {
+            Some((_, original)) if key.is_empty() || key != original => return Ok(()),
+            Some(_) => {}
+            None => {
+                seen.put(&id, Some(&key), time)?;
+            }
+        }
         Ok(ctx.forward(record)?)
     }
 }
 
+impl<K: 'static, V: 'static, I: DefaultSerde> Rule<K, V, I> {
+    fn store(&self, name: String) -> Store<I, Vec<u8>> {
+        // Twice the time: a record may be late by as much, and looks as far back from there.
+        Store::window(name, self.within.saturating_mul(2), self.within, false).with(I::default_serde(), BytesSerde)
+    }
+
+    fn stage(self: &Arc<Self>, store: &Arc<str>, key: Option<SharedSerde<K>>) -> Arc<dyn NodeFactory> {
+        let (rule, store) = (self.clone(), store.clone());
+        process_node::<K, V, K, V, _>(move || {
+            FixedKey(Deduplicate {
+                rule: rule.clone(),
+                store: store.clone(),
+                key: key.clone(),
+                seen: None,
+            })
+        })
+    }
+
+    /// Lets the operator at the end of `stream` become two stages, if `build()` finds that safe.
+    #[track_caller]
+    fn offer_repartition(self: Arc<Self>, stream: &KStream<K, V>) {
+        let (builder, name) = (&mut *stream.builder.borrow_mut(), &stream.name);
+        let key = available_serde(builder, name, stream.key_serde.as_ref());
+        let Some((key, value)) = key.zip(available_serde(builder, name, stream.value_serde.as_ref())) else {
+            return;
+        };
+        let local = self.store(format!("{name}-store")).resolve(builder);
+        let by_key = self.store(format!("{name}-by-key-store")).resolve(builder);
+        let topic = added_repartition(builder, &format!("{name}-by-key"), key.clone(), value);
+        let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            let first: Arc<str> = format!("{name}-local").into();
+            let key = writer.event_time.ordering_slack().map(|_| key.clone());
+            writer.add_processor(&first, parents, self.stage(&local.spec.name, key));
+            writer.add_store(local.clone(), std::slice::from_ref(&first));
+            let source = topic(first, writer);
+            writer.add_processor(name, &[source], self.stage(&by_key.spec.name, None));
+            writer.add_store(by_key.clone(), std::slice::from_ref(name));
+        };
+        if let Some(node) = builder.nodes.get_mut(stream.node.0) {
+            node.write_repartitioned = Some(Box::new(write));
+        }
+    }
+}
+
+#[track_caller]
+fn available_serde<T: 'static>(
+    builder: &mut Builder,
+    name: &Arc<str>,
+    inherited: Option<&SharedSerde<T>>,
+) -> Option<SharedSerde<T>> {
+    if inherited.is_none() && !builder.has_serde::<T>() {
+        return None;
+    }
+    builder.resolve_serde(name, None, inherited)
+}
+
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Drops a record if one with the same ID was forwarded at most `within` before or after it. Use this for sources
-    /// that redeliver records, such as connectors to message queues. A duplicate must be in the same partition as the
-    /// original, as records with equal keys are. Duplicates that arrive more than `within` late may be missed.
+    /// that redeliver records, such as connectors to message queues. A duplicate must have the key of the original,
+    /// or be in its partition. Duplicates that arrive more than `within` late may be missed. Records with a null ID pass.
+    ///
+    /// If the key may have changed, the stream is repartitioned, and IDs are stored on both sides of the topic. Call
+    /// [`repartition`](Self::repartition) first to store them once. `build()` warns instead if a type has no serde, or if
+    /// the repartition would move another store or a merge to other tasks.
     ///
     /// The comparison uses event time. IDs are kept in a state store, so they survive restarts.
     ///
@@ -102,20 +182,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .builder
             .borrow_mut()
             .name_or(named.into().name(), "KSTREAM-DEDUPLICATE-");
-        let seen: Arc<str> = format!("{name}-store").into();
-        // Twice the time: a record may be late by as much, and looks as far back from there.
-        let store = Store::<I, Vec<u8>>::window(seen.clone(), within.saturating_mul(2), within, false);
-        let store = store.with(I::default_serde(), BytesSerde);
-        let by: Identify<K, V, I> = Arc::new(by);
-        let within_ms = i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
-        let factory = process_node::<K, V, K, V, FixedKey<Deduplicate<K, V, I>>>(move || {
-            FixedKey(Deduplicate {
-                by: by.clone(),
-                within_ms,
-                name: seen.clone(),
-                seen: None,
-            })
+        let rule = Arc::new(Rule {
+            by: Arc::new(by),
+            id: I::default_serde(),
+            within,
         });
-        self.add_processor(name, self.same(), factory, Processing::new().with_store(store))
+        let store = rule.store(format!("{name}-store"));
+        let factory = rule.stage(store.name(), None);
+        // The result still counts as re-keyed, so later operators keep their repartition topics.
+        let once = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
+        if self.repartition_required {
+            rule.offer_repartition(&once);
+        }
+        once
     }
 }

@@ -231,6 +231,34 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
     }
 }
 
+/// Returns a function that writes a repartition topic after a node and returns its source. The topic keeps null keys, and
+/// changes no generated name or sub-topology ID.
+pub(super) fn added_repartition<K: 'static, V: 'static>(
+    builder: &mut Builder,
+    name: &str,
+    key: SharedSerde<K>,
+    value: SharedSerde<V>,
+) -> impl Fn(Arc<str>, &mut TopologyWriter) -> Arc<str> + use<K, V> {
+    let counter = builder.counter;
+    let names = Names::new(builder, name);
+    builder.counter = counter;
+    let (source, topic) = (names.source.clone(), InternalTopic::repartition(&names.topic, None));
+    let plan = Plan {
+        key,
+        value,
+        reuse_key_bytes: false,
+        lend_key_bytes: true,
+        partitioner: None,
+    };
+    let write = write_topic(names, topic, Some(plan));
+    move |parent, writer| {
+        writer.kept_null_keys.insert(source.clone());
+        writer.added_sources.push(source.clone());
+        write(&source, &[parent], writer);
+        source.clone()
+    }
+}
+
 /// Returns the input of the keyed operator `name`: repartitioned if its key may have changed, and otherwise checked for
 /// co-partitioning at start-up.
 #[track_caller]

@@ -1,7 +1,10 @@
 //! From the logical graph to the topology: a node is written when all its parents are, earliest made first.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::{BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter, optimize};
+use super::{
+    BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter, holding::holding, optimize,
+    ordering::reachable,
+};
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
@@ -15,7 +18,11 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     };
     merge_sources(builder);
     optimize::optimize(builder, &mut writer);
-    write_all(builder, &mut writer);
+    let mut draft = None;
+    if builder.nodes.iter().any(|node| node.write_repartitioned.is_some()) {
+        write_all(builder, draft.insert(writer.clone()), None);
+    }
+    write_all(builder, &mut writer, draft.as_ref());
     let mut violations = builder.all_violations(&writer);
     violations.append(&mut writer.violations);
     if violations.is_empty() {
@@ -73,7 +80,25 @@ fn move_children(builder: &mut Builder, from: GraphId, to: GraphId) {
     }
 }
 
-fn write_all(builder: &Builder, writer: &mut TopologyWriter) {
+/// Whether a repartition topic at this operator leaves all other state in its tasks, and the topology valid.
+fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
+    let (nodes, Some(&index)) = (&draft.nodes, draft.by_name.get(name)) else {
+        return false;
+    };
+    let below = reachable(index, |n| nodes[n].children.clone());
+    // Another input would move to the new sub-topology too, which can change partition counts.
+    let is_own = |parent: &usize| *parent == index || below.contains(parent);
+    let can_move = |n: &usize| nodes[*n].stores.is_empty() && nodes[*n].parents.iter().all(is_own);
+    // An ordered topic rejects the results of async calls that other records can overtake.
+    let above = reachable(index, |n| nodes[n].parents.clone());
+    let merges = above.iter().any(|n| nodes[*n].parents.len() > 1);
+    let mut calls = above.iter().filter_map(|n| holding(&nodes[*n]));
+    let reorders = calls.any(|call| !call.allows_reordering && (merges || !call.keeps_order));
+    below.iter().all(can_move) && !(draft.event_time.ordered && reorders)
+}
+
+/// `draft` is the topology without optional repartition topics.
+fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&TopologyWriter>) {
     let mut written = vec![false; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes.get(id.0).map_or(0, |n| n.priority), id);
     let mut queue = BTreeSet::from([priority(Builder::ROOT)]);
@@ -85,7 +110,11 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter) {
         }
         if !node.removed {
             writer.site = Some(node.site);
-            node.write.write(&node.name, &parent_names(builder, id), writer);
+            let repartitioned = node.write_repartitioned.as_ref();
+            let repartitioned = repartitioned.filter(|_| draft.is_some_and(|draft| can_repartition(draft, &node.name)));
+            repartitioned
+                .unwrap_or(&node.write)
+                .write(&node.name, &parent_names(builder, id), writer);
             writer.site = None;
         }
         if let Some(flag) = written.get_mut(id.0) {
@@ -95,7 +124,7 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter) {
     }
 }
 
-fn parent_names(builder: &Builder, id: GraphId) -> Vec<std::sync::Arc<str>> {
+fn parent_names(builder: &Builder, id: GraphId) -> Vec<Arc<str>> {
     let parents = builder
         .nodes
         .get(id.0)

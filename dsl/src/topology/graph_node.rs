@@ -45,6 +45,8 @@ pub(crate) struct GraphNode {
     pub(crate) parents: Vec<GraphId>,
     pub(crate) children: Vec<GraphId>,
     pub(crate) write: Box<dyn WriteNode>,
+    /// Replaces `write` where the operator can get a repartition topic without harm to a running application.
+    pub(crate) write_repartitioned: Option<Box<dyn WriteNode>>,
     pub(crate) removed: bool,
     /// Nodes are written in this order, once their parents are.
     pub(crate) priority: usize,
@@ -64,6 +66,7 @@ impl GraphNode {
             parents: Vec::new(),
             children: Vec::new(),
             write: Box::new(write),
+            write_repartitioned: None,
             removed: false,
             priority: 0,
             role: Role::Plain,

@@ -9,7 +9,8 @@ use super::{
 };
 
 pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
-    let groups = components(&writer.nodes);
+    let mut groups = components(&writer.nodes);
+    groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
     let mut subtopologies = Vec::new();
     let mut globals = Vec::new();
     for (id, members) in groups.iter().enumerate() {

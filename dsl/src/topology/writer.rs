@@ -23,7 +23,7 @@ pub(crate) struct Copartition {
 }
 
 /// Takes nodes, stores and topics.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct TopologyWriter {
     pub(crate) nodes: Vec<Node>,
     pub(crate) by_name: HashMap<Arc<str>, usize>,
@@ -45,6 +45,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) self_joins: HashSet<Arc<str>>,
     /// Sources of repartition topics that keep records without a key.
     pub(crate) kept_null_keys: HashSet<Arc<str>>,
+    /// Sources whose sub-topologies are numbered last, so that the others keep their IDs and local state.
+    pub(crate) added_sources: Vec<Arc<str>>,
     /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
     /// Generated names of stores, also of those that were not made, and names of topics that nobody has chosen for them.

@@ -2,6 +2,7 @@
 
 mod asynchronous;
 mod build_errors;
+mod deduplicate;
 mod default_serdes;
 mod drawing;
 mod driver;
