@@ -41,6 +41,7 @@ mod shop;
 mod slow_functions;
 mod source_patterns;
 mod source_tables;
+mod speed_dependence;
 mod standbys;
 mod startup;
 mod state_directory;

@@ -28,6 +28,7 @@ mod ordering;
 mod origin;
 mod serdes;
 mod source_table;
+mod speed_dependence;
 mod store;
 mod time_dependence;
 mod time_flow;

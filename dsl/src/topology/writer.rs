@@ -392,6 +392,7 @@ impl TopologyWriter {
         self.check_copartitions();
         self.check_holders();
         self.check_idle_time();
+        self.warn_about_speed();
         if self.config.require_explicit_names {
             self.check_explicit_names();
         }

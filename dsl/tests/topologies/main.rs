@@ -15,6 +15,7 @@ mod own_serdes;
 mod processors;
 mod rolling;
 mod shorthands;
+mod speed_warnings;
 mod stores;
 mod stream_time;
 mod suppress;

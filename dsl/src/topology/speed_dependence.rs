@@ -1,0 +1,127 @@
+//! Warns about operators whose results can depend on the relative speed of tasks: one warning for each cause.
+use std::collections::BTreeSet;
+
+use millstream_state::StoreKind;
+
+use super::{
+    TopicRef, TopologyWriter,
+    node::{Node, NodeKind},
+    ordering::{internal_sink, reachable},
+    time_flow::timing,
+};
+
+/// Returns the internal topic that a node reads.
+fn internal_source(node: &Node) -> Option<TopicRef> {
+    let NodeKind::Source { topics, .. } = &node.kind else {
+        return None;
+    };
+    topics
+        .refs()
+        .pop()
+        .filter(|topic| matches!(topic, TopicRef::Internal(_)))
+}
+
+impl TopologyWriter {
+    pub(super) fn warn_about_speed(&mut self) {
+        let (mut unordered, mut affected) = (Vec::new(), BTreeSet::new());
+        for index in 0..self.nodes.len() {
+            let Some(topic) = internal_source(&self.nodes[index]) else {
+                continue;
+            };
+            let (topic, operators) = (topic.name(), self.sensitive_after(index));
+            if operators.is_empty() {
+                continue;
+            }
+            if topic.ends_with("-repartition") {
+                unordered.push(topic.to_string());
+                affected.extend(operators);
+            } else if topic.to_lowercase().contains("-subscription-response") {
+                self.warn_about_foreign_key_join(index, &operators);
+            }
+        }
+        if !self.event_time.ordered && !affected.is_empty() {
+            self.warnings.push(format!(
+                "with several threads or instances, the results of {} can depend on processing speed, because records \
+                 arrive through {} in any order; add `builder.event_time(EventTime::ordered());`",
+                self.list(&affected),
+                unordered.join(", ")
+            ));
+        }
+    }
+
+    fn warn_about_foreign_key_join(&mut self, responses: usize, operators: &BTreeSet<usize>) {
+        let child = |n: usize| self.nodes[n].children.first().copied().unwrap_or(n);
+        // The source of the responses feeds the resolver, and that the result.
+        let join = self.located(child(child(responses)));
+        self.warnings.push(format!(
+            "the results of {} can depend on processing speed, because only the final table is defined after the \
+             foreign-key join {join}, not its updates or their times; to enrich a stream, use \
+             `stream.select_key(foreign_key).join(&table, ..)` with EventTime::ordered() instead",
+            self.list(operators)
+        ));
+    }
+
+    /// Returns the first node that uses a store, which is the one that writes a table.
+    fn first_user(&self, store: &str) -> Option<usize> {
+        self.nodes
+            .iter()
+            .position(|node| node.stores.iter().any(|name| **name == *store))
+    }
+
+    /// Returns the order-sensitive operators that a source affects through records, internal topics and tables.
+    fn sensitive_after(&self, source: usize) -> BTreeSet<usize> {
+        let nodes = &self.nodes;
+        let affected = reachable(source, |from| {
+            let topic = internal_sink(&nodes[from]);
+            let reads = |n: &usize| {
+                (topic.is_some() && internal_source(&nodes[*n]) == topic)
+                    || nodes[*n]
+                        .stores
+                        .iter()
+                        .any(|store| self.first_user(store) == Some(from) && *n != from)
+            };
+            (0..nodes.len())
+                .filter(reads)
+                .chain(nodes[from].children.clone())
+                .collect()
+        });
+        // The sides of a join or cogroup share their clock, and count as one operator.
+        let clock = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
+        let first_side = |n: usize| {
+            (0..n)
+                .find(|side| clock(n).is_some() && clock(*side) == clock(n))
+                .unwrap_or(n)
+        };
+        affected
+            .into_iter()
+            .filter(|n| self.is_sensitive(*n))
+            .map(first_side)
+            .collect()
+    }
+
+    fn is_sensitive(&self, index: usize) -> bool {
+        let node = &self.nodes[index];
+        let observes_order = matches!(&node.kind, NodeKind::Processor { factory } if factory.observes_order());
+        // Unlimited windows never close.
+        let has_clock = timing(node).is_some_and(|timing| !timing.is_window || timing.span_ms != Some(0));
+        let mut stores = self
+            .stores
+            .iter()
+            .filter(|store| node.stores.contains(&store.spec.name));
+        stores.any(|store| match store.spec.kind {
+            // It only delays the updates of a table.
+            StoreKind::Suppress => false,
+            _ if self.first_user(&store.spec.name) != Some(index) => has_clock || observes_order,
+            StoreKind::Window { .. } | StoreKind::Session { .. } => has_clock || observes_order,
+            _ => has_clock || store.timer_keys.is_some() || store.ttl.is_some_and(|ttl| !ttl.by_clock),
+        })
+    }
+
+    fn list(&self, operators: &BTreeSet<usize>) -> String {
+        operators
+            .iter()
+            .map(|n| self.located(*n))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+}

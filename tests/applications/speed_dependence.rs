@@ -1,0 +1,47 @@
+//! Rolling features after a key change, where one partition is slower than the other.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use millstream::{partition_of, prelude::*};
+
+use crate::shop::{HOUR, Shop, ago, topology};
+
+/// Returns the number of wrong features on two threads, and the warnings of the topology.
+async fn wrong_features(event_time: EventTime) -> (usize, Vec<String>) {
+    let topology = topology(|builder| {
+        builder.event_time(event_time);
+        let mut features = Rolling::<i64>::named("recent");
+        let [hour] = features.count("count", [hours(1)]);
+        let grouped = builder.stream::<String, i64>("in").group_by(|_, n| {
+            std::thread::sleep(millis(20 * (*n as u64 % 2)));
+            "all".to_owned()
+        });
+        grouped
+            .rolling(features, move |n, features| features[hour] - (n + 1))
+            .to("out");
+    });
+    let key = |partition| {
+        (0..)
+            .map(|n| format!("k{n}"))
+            .find(|k| partition_of(k.as_bytes(), 2) == partition)
+    };
+    let (shop, t, warnings) = (Shop::new(&["in", "out"], 2), ago(HOUR), topology.warnings().to_vec());
+    shop.write("in", (0..100).map(|n| (key(n as i32 % 2).unwrap(), n, t + n * 10_000)));
+    let app = shop.app().processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    shop.run_as(app.stream_threads(2), topology).await.unwrap();
+    let errors = shop.output();
+    (100 - errors.iter().filter(|(_, error)| *error == 0).count(), warnings)
+}
+
+#[tokio::test]
+async fn two_threads_give_right_features_or_a_warning() {
+    let (wrong, warnings) = wrong_features(EventTime::default()).await;
+    assert!(
+        wrong == 0 || warnings.iter().any(|warning| warning.contains("recent")),
+        "{wrong}"
+    );
+}
+
+#[tokio::test]
+async fn two_threads_give_right_features_with_ordering() {
+    assert_eq!(wrong_features(EventTime::ordered()).await, (0, Vec::new()));
+}
