@@ -60,7 +60,7 @@ pub(crate) struct InputNote {
     pub(super) position: Option<i64>,
     pub(super) committed: Option<i64>,
     pub(super) end: Option<i64>,
-    /// Time of the next record; where it has not arrived, of the newest one that was processed.
+    /// The time of the next record, or an estimate if it has not been fetched.
     pub(super) next_ms: Option<i64>,
     pub(super) latency: Samples,
 }
@@ -79,12 +79,24 @@ impl InputNote {
         }
     }
 
-    fn see(&mut self, input: &InputProgress<'_>, end: Option<i64>) {
+    fn see(&mut self, input: &InputProgress<'_>, end: Option<i64>, now_ms: i64) {
+        let has_skipped = self.position.is_some() && self.position != input.position;
+        let is_at_end = input.position.zip(end).is_some_and(|(position, end)| position >= end);
+        self.next_ms = input.next_ms.or(if is_at_end {
+            // Whatever follows is written from now on, however old the last record is.
+            Some(now_ms)
+        } else if self.processed != input.processed {
+            input.newest_ms
+        } else if has_skipped {
+            // The partition has only markers at present.
+            Some(now_ms)
+        } else {
+            self.next_ms.or(input.newest_ms)
+        });
         self.processed = input.processed;
         self.position = input.position;
         self.committed = input.committed;
         self.end = end;
-        self.next_ms = input.next_ms.or(input.newest_ms);
     }
 
     /// One sample, if there was any record in the commit.
@@ -109,7 +121,7 @@ impl TaskNote {
         self.inputs.get_mut(at)
     }
 
-    fn see(&mut self, task: Option<&Task>, consumer: &dyn Consumer) {
+    fn see(&mut self, task: Option<&Task>, consumer: &dyn Consumer, now_ms: i64) {
         self.is_running = task.is_some();
         let Some(task) = task else { return };
         self.stream_time_ms = Some(task.graph().stream_time()).filter(|time| *time >= 0);
@@ -119,7 +131,7 @@ impl TaskNote {
             .retain(|known| task.partitions().any(|p| *p == known.partition));
         for input in task.progress() {
             if let Some(note) = self.input(input.partition) {
-                note.see(&input, consumer.end(input.partition));
+                note.see(&input, consumer.end(input.partition), now_ms);
             }
         }
     }
@@ -178,7 +190,7 @@ impl Notes {
         let mut before = std::mem::take(&mut note.tasks);
         for (id, task) in tasks {
             let mut known = before.remove(&id).unwrap_or_default();
-            known.see(task, consumer);
+            known.see(task, consumer, now.wall_ms);
             known.holdup = task.and_then(|task| task.holdup(now.elapsed));
             note.tasks.insert(id, known);
         }

@@ -32,6 +32,7 @@ mod named_instances;
 mod offset_reset;
 mod old_state;
 mod ordered;
+mod ordered_lag;
 mod queries;
 mod query_completeness;
 mod query_failover;

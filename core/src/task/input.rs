@@ -133,7 +133,11 @@ impl Input {
             processed: self.processed(),
             position: self.position.or(head.as_ref().map(|record| record.offset)),
             committed: self.committed.as_ref().map(|(offset, _)| *offset),
-            next_ms: self.head_timestamp.or(head.map(|record| record.timestamp)).filter(time),
+            next_ms: self
+                .head_timestamp
+                .or(head.map(|record| record.timestamp))
+                .or(self.order.next_time())
+                .filter(time),
             newest_ms: Some(self.partition_time).filter(time),
         }
     }

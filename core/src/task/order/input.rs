@@ -40,6 +40,12 @@ impl InputOrder {
         }
     }
 
+    /// Returns the time of the next record that a merge holds.
+    pub(in crate::task) fn next_time(&self) -> Option<i64> {
+        let Self::Merge(merge) = self else { return None };
+        merge.peek().map(|(stamp, _)| stamp.time())
+    }
+
     /// Adds its entries to those of the offset metadata.
     pub(in crate::task) fn added_to(&self, mut entries: Vec<(String, i64)>) -> Vec<(String, i64)> {
         entries.push(match self {

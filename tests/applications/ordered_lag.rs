@@ -1,0 +1,55 @@
+//! The lag in seconds of an ordered repartition topic.
+
+use millstream::prelude::*;
+
+use crate::shop::{HOUR, ago};
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+/// Markers wait in a partition whose last record is an hour old. No record that old is waiting.
+#[tokio::test(flavor = "multi_thread")]
+async fn markers_do_not_make_a_quiet_task_an_hour_late() -> Outcome {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered());
+    let cards = builder
+        .stream::<String, String>("payments")
+        .group_by(|_, card| card.clone());
+    let _ = cards.count_with("per-card");
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["payments"], 4)?;
+    let mut payments = cluster.writer("payments", StringSerde, StringSerde)?;
+    let an_hour_ago = ago(HOUR);
+    for n in 0..40 {
+        payments.send_at(format!("old {n}"), format!("card {n}"), an_hour_ago + n)?;
+    }
+    payments.flush()?;
+    let state = tempfile::tempdir()?;
+    let app = KafkaStreams::builder("quiet")
+        .state_dir(state.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .stream_threads(2)
+        .start_on(cluster.clone(), builder.build()?)
+        .await?;
+    app.until_caught_up(seconds(120)).await?;
+    tokio::time::sleep(seconds(3)).await;
+
+    let mut too_high = Vec::new();
+    for n in 0..200 {
+        if n % 10 == 0 {
+            payments.send(format!("new {n}"), "card 0")?;
+            payments.flush()?;
+        }
+        tokio::time::sleep(millis(25)).await;
+        for task in app.metrics_handle().report().tasks {
+            let ages = task.partitions.iter().filter_map(|partition| partition.lag_seconds);
+            too_high.extend(ages.filter(|age| *age > 1_800.0).map(|age| (task.task.clone(), age)));
+        }
+    }
+    assert!(
+        too_high.is_empty(),
+        "{} samples, such as {:?}",
+        too_high.len(),
+        too_high.first()
+    );
+    Ok(())
+}
