@@ -4,6 +4,7 @@
 //! The rows and how far they go are committed together, so that a restart goes on where the last run stopped. An error ends the
 //! instance: its joins would go on with rows that get older and older.
 
+mod dead_letters;
 mod filler;
 
 use std::{
@@ -77,6 +78,7 @@ impl Globals {
 }
 
 /// What the machine is made from, on the thread that steps it.
+#[derive(Clone)]
 pub(crate) struct GlobalMaker {
     b: Arc<Blueprint>,
     globals: Arc<Globals>,
@@ -161,7 +163,7 @@ impl GlobalRunner {
                 self.stage = Stage::Opening(clients, now.elapsed);
                 Ok(Next::Again)
             }
-            Stage::Opening(clients, since) => match Filler::open(b, clients, now) {
+            Stage::Opening(clients, since) => match Filler::open(&self.maker, clients, now) {
                 Ok(filler) => {
                     let Stage::Opening(clients, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
                         return Ok(Next::Again);

@@ -16,6 +16,7 @@ mod early_queries;
 mod failures;
 mod final_results;
 mod foreign_key_deletions;
+mod global_dead_letters;
 mod global_tables;
 mod http;
 mod internal_topics;

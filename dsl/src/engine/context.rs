@@ -557,12 +557,7 @@ impl TaskContext {
 
     /// Provenance headers of KIP-1034, so that existing tools understand them.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
-        let Some(topic) = self
-            .handlers
-            .dead_letter_topic
-            .as_ref()
-            .filter(|_| !self.in_global.get())
-        else {
+        let Some(topic) = &self.handlers.dead_letter_topic else {
             return Ok(());
         };
         let headers = context.headers.clone();

@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
-use super::{super::updater::soft, Clients, passes};
+use super::{super::updater::soft, Clients, GlobalMaker, dead_letters::DeadLetters, passes};
 use crate::{
     clock::Now,
     cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
-    dsl::engine::{
-        Collector, CollectorError, DroppedRecords, OutgoingRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph,
-    },
+    dsl::engine::{DroppedRecords, SourceIndex, TaskEnvironment, TaskGraph},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
@@ -102,6 +100,9 @@ pub(super) struct Filler {
     task: Arc<str>,
     /// The last round has heard of the end of a partition.
     heard_of_end: bool,
+    dead_letters: Rc<DeadLetters>,
+    /// Rows and positions wait for their dead letters, so that a crash repeats a letter instead of losing it.
+    needs_commit: bool,
     records: u64,
     dropped: DroppedRecords,
 }
@@ -125,7 +126,8 @@ struct Bounds {
 
 impl Filler {
     /// Asks the brokers what there is, opens the stores and begins to read where they stand.
-    pub(super) fn open(b: &Blueprint, clients: &mut Clients, now: Now) -> Result<Self> {
+    pub(super) fn open(maker: &GlobalMaker, clients: &mut Clients, now: Now) -> Result<Self> {
+        let (b, dead_letters) = (&*maker.b, Rc::new(DeadLetters::new(maker.clone())));
         let topics = topics(b, clients)?;
         let specs: Vec<StoreSpec> = b.topology.global_stores().iter().map(|s| s.spec.clone()).collect();
         let state = GlobalState::open(&b.engine, &specs).map_err(|e| unusable(e, "opened"))?;
@@ -135,7 +137,7 @@ impl Filler {
                 application_id: b.config.application_id.as_str().into(),
                 task_id: TASK.into(),
                 partition: -1,
-                collector: Rc::new(NoOutput),
+                collector: dead_letters.clone(),
                 state: state.state().clone(),
                 handlers: b.config.handlers.clone(),
                 wall_clock_ms: now.wall_ms,
@@ -146,6 +148,7 @@ impl Filler {
                     .task(TASK)
                     .caused_by(*e)
             })?;
+        graph.track_effects();
         let mut inputs = Vec::new();
         let mut deletions_kept = TombstoneRetention::default();
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));
@@ -182,6 +185,8 @@ impl Filler {
             inputs,
             task: TASK.into(),
             heard_of_end: false,
+            dead_letters,
+            needs_commit: false,
             records: 0,
             dropped: DroppedRecords::default(),
         })
@@ -241,7 +246,7 @@ impl Filler {
     }
 
     pub(super) fn is_filled(&self) -> bool {
-        self.inputs.iter().all(|i| i.position >= i.target)
+        !self.needs_commit && self.inputs.iter().all(|i| i.position >= i.target)
     }
 
     pub(super) fn reader(&self) -> Result<GlobalReader> {
@@ -260,7 +265,8 @@ impl Filler {
             .map_err(|e| at_no_record(*e, &self.task))?;
         let mut moved = false;
         self.heard_of_end = false;
-        for index in 0..self.inputs.len() {
+        let readable = if self.needs_commit { 0 } else { self.inputs.len() };
+        for index in 0..readable {
             moved |= self.read(index, clients, b.config.restore_batch_records)?;
         }
         if let Err(e) = clients.consumer.serve()
@@ -270,7 +276,9 @@ impl Filler {
         }
         let whole = self.heard_of_end && self.inputs.iter().all(|i| i.at_end);
         let noted = whole && self.state.state().is_whole_at_ms(now.wall_ms);
-        if moved || noted {
+        self.needs_commit |= moved || noted;
+        if self.needs_commit && self.dead_letters.poll_flush() {
+            self.needs_commit = false;
             self.graph.flush_caches().map_err(|e| at_no_record(*e, &self.task))?;
             self.state.commit().map_err(|e| unusable(e, "written"))?;
         }
@@ -465,21 +473,4 @@ fn at_no_record(error: crate::dsl::engine::ProcessError, task: &Arc<str>) -> Err
         .operator(error.node.clone())
         .task(task.clone())
         .caused_by(error)
-}
-
-/// What fills a global store writes nothing else.
-struct NoOutput;
-
-impl Collector for NoOutput {
-    fn send(&self, _: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
-        Err(no_output())
-    }
-
-    fn partition_count(&self, _: SinkTopic<'_>) -> std::result::Result<i32, CollectorError> {
-        Err(no_output())
-    }
-}
-
-fn no_output() -> CollectorError {
-    CollectorError("the processor of a global store has no output".into())
 }

@@ -1,0 +1,38 @@
+//! Dead letters for the records of a global table.
+
+use millstream::prelude::*;
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> Outcome {
+    let builder = StreamsBuilder::new();
+    let limits = builder.global_table(Consumed::<String, i64>::topic("rules").value_serde(json()));
+    let payments = builder.stream::<String, i64>("payments");
+    payments
+        .join_global(&limits, |_, _| "limit".to_owned(), |cents, limit| cents <= limit)
+        .to("approved");
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["rules", "payments", "approved", "dead"], 1)?;
+    cluster.write("rules", StringSerde, StringSerde, [("limit", "500"), ("limit", "5,5")])?;
+    let handlers = Handlers {
+        deserialization: std::sync::Arc::new(LogAndContinue),
+        dead_letter_topic: Some("dead".into()),
+        ..Handlers::default()
+    };
+    let state = tempfile::tempdir()?;
+    let starting = KafkaStreams::builder("rules")
+        .state_dir(state.path())
+        .handlers(handlers);
+    let app = starting.start_on(cluster.clone(), builder.build()?).await?;
+    app.until_caught_up(seconds(120)).await?;
+    let report = app.metrics_handle().report();
+    app.close(CloseOptions::default()).await?;
+    assert_eq!(
+        cluster.read("dead", StringSerde, StringSerde)?.len(),
+        1,
+        "{:?}",
+        report.dropped
+    );
+    Ok(())
+}
