@@ -56,6 +56,8 @@ pub struct TaskContext {
     headers_may_change: Cell<bool>,
     /// The bytes of the record that is processed, if they are kept; updates that wait share them.
     source: RefCell<Option<Rc<SourceRecord>>>,
+    /// The key of a buffered record, for a row that was restored without its source bytes.
+    buffered_key: RefCell<Option<Rc<SourceRecord>>>,
     no_topic: Rc<str>,
     no_headers: Headers,
     stream_punctuations: PunctuationQueue,
@@ -143,6 +145,7 @@ impl TaskContext {
             in_global: Cell::new(false),
             headers_may_change: Cell::new(false),
             source: RefCell::new(None),
+            buffered_key: RefCell::new(None),
             no_topic,
             no_headers: Headers::new(),
             stream_punctuations: PunctuationQueue::default(),
@@ -187,7 +190,7 @@ impl TaskContext {
             });
         }
     }
-    /// Returns the partition of the record being processed; -1 inside a punctuation.
+    /// Returns the partition of the record being processed, or the task's for a deferred result; -1 inside a punctuation.
     pub fn partition(&self) -> i32 {
         self.partition.get()
     }
@@ -366,6 +369,30 @@ impl TaskContext {
         let place = (context.topic.clone(), context.partition, context.offset);
         self.scoped(place, context.source.clone(), f)
     }
+    /// Like [`with_context`](Self::with_context), for a record that leaves a buffer.
+    pub(crate) fn with_buffered<T>(&self, context: &RecordContext, key: &[u8], f: impl FnOnce() -> T) -> T {
+        let key = context.source.is_none().then(|| self.key_only(key)).flatten();
+        let outer = self.buffered_key.replace(key);
+        let result = self.with_context(context, f);
+        self.buffered_key.replace(outer);
+        result
+    }
+    /// Runs `f` for a result that time has made due. It has its own key and the task's partition, but no topic or offset.
+    pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
+        let place = (self.no_topic.clone(), self.task_partition.get(), -1);
+        self.scoped(place, self.key_only(key), f)
+    }
+    fn key_only(&self, key: &[u8]) -> Option<Rc<SourceRecord>> {
+        let key = self.keeps_source.then(|| key.to_vec());
+        key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
+    }
+    /// The bytes that handlers and dead letters show.
+    fn failed_record(&self) -> Option<Rc<SourceRecord>> {
+        self.source
+            .borrow()
+            .clone()
+            .or_else(|| self.buffered_key.borrow().clone())
+    }
     pub(crate) fn punctuating<T>(&self, _now: i64, f: impl FnOnce() -> T) -> T {
         self.scoped((self.no_topic.clone(), -1, -1), None, f)
     }
@@ -532,7 +559,7 @@ impl TaskContext {
             return Err(error);
         }
         let topic = self.topic();
-        let source = self.source.borrow().clone().unwrap_or_default();
+        let source = self.failed_record().unwrap_or_default();
         let context = ErrorContext {
             task_id: &self.task_id,
             node: &error.node,
@@ -571,7 +598,8 @@ impl TaskContext {
         let letter = Letter {
             topic: topic.clone(),
             node: error.node.clone(),
-            source: self.source.borrow().clone(),
+            source: self.failed_record(),
+            is_source_record: context.topic.is_some() && self.source.borrow().is_some(),
             timestamp: context.timestamp,
             headers,
         };

@@ -21,6 +21,8 @@ pub(super) struct Letter {
     /// The operator that failed.
     pub(super) node: Arc<str>,
     pub(super) source: Option<Rc<SourceRecord>>,
+    /// False if `source` is only the key of a deferred result.
+    pub(super) is_source_record: bool,
     pub(super) timestamp: i64,
     pub(super) headers: Headers,
 }
@@ -109,7 +111,7 @@ impl Effects {
         } else if self.in_source_record.get() {
             self.held.borrow_mut().push(letter);
             Ok(())
-        } else if letter.source.is_some() {
+        } else if letter.is_source_record {
             // It comes out of a store, so it has been written to one.
             letter.send_as("had-effects", collector)
         } else {

@@ -20,17 +20,18 @@ pub struct ErrorContext<'a> {
     pub task_id: &'a str,
     /// The operator that failed.
     pub node: &'a str,
-    /// Source topic; `None` inside a punctuation.
+    /// Source topic; `None` inside a punctuation, and for a deferred result: a timer, an expired row, a final window or an
+    /// unmatched join record.
     pub topic: Option<&'a str>,
-    /// Source partition; -1 inside a punctuation.
+    /// Source partition, or the task's for a deferred result; -1 inside a punctuation.
     pub partition: i32,
-    /// Source offset; -1 inside a punctuation.
+    /// Source offset; -1 without a topic.
     pub offset: i64,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
     /// Headers of the record.
     pub headers: &'a Headers,
-    /// Key bytes of the source record, where they are known.
+    /// Key bytes of the source record or the deferred result, where they are known.
     pub source_key: Option<&'a [u8]>,
     /// Value bytes of the source record, where they are known.
     pub source_value: Option<&'a [u8]>,

@@ -201,7 +201,7 @@ impl ClosedWindows {
         let mut goes_on = true;
         while goes_on && next.get() <= to {
             if let Some(row) = fetched.pop_front() {
-                rows.emit(cx, &row, headers)?;
+                cx.deferred(&row.key, || rows.emit(cx, &row, headers))?;
                 count.set(count.get() + 1);
                 goes_on = has_time();
             } else {

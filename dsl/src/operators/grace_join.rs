@@ -223,7 +223,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             key_bytes: self.waiting.key.has_unique_encoding().then_some(row.key),
             is_copy: true,
         };
-        cx.with_context(row.context, || self.join.answer(cx, &record))
+        cx.with_buffered(row.context, row.key, || self.join.answer(cx, &record))
     }
 }
 
@@ -246,7 +246,7 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let emit = |row: &Waited<'_>| {
             let (timestamp, headers) = (row.context.timestamp, &row.context.headers);
-            cx.with_context(row.context, || {
+            cx.with_buffered(row.context, row.key, || {
                 let result = self
                     .emit(cx, row)
                     .or_else(|error| cx.operator_failed(error, timestamp, headers));

@@ -307,7 +307,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     continue;
                 }
-                self.emit_row(cx, record.headers, (&place, row), read, &Err)?;
+                cx.deferred(place.key, || {
+                    self.emit_row(cx, record.headers, (&place, row), read, &Err)
+                })?;
                 // Only when all its values are out: a failure before repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
                 if !has_time() {
@@ -368,7 +370,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                             let result = cx.operator_failed(error, place.time, headers);
                             result.or_else(|error| settle(cx, error, place.time, headers))
                         };
-                        self.emit_row(cx, headers, (&place, row), &mut buffers.read, &failed)?;
+                        cx.deferred(place.key, || {
+                            self.emit_row(cx, headers, (&place, row), &mut buffers.read, &failed)
+                        })?;
                         waiting.remove(row_key, &cx.update_context(place.time, headers))?;
                         if !has_time() {
                             return Ok(());

@@ -192,7 +192,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             headers: &row.context.headers,
             key_bytes: self.serdes.key.has_unique_encoding().then_some(row.key),
         };
-        cx.with_context(row.context, || self.children.forward(cx, change))
+        cx.with_buffered(row.context, row.key, || self.children.forward(cx, change))
     }
 }
 

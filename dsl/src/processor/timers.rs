@@ -165,8 +165,8 @@ impl<K: 'static> Timers<K> {
         timestamp: i64,
         f: impl FnOnce(Timer<'_, K>) -> ProcessResult,
     ) -> ProcessResult {
-        let decoded = split(row_key).and_then(|(key, name)| Ok((self.key.deserialize(key)?, name)));
-        let (key, name) = decoded.map_err(|error| {
+        let decoded = split(row_key).and_then(|(bytes, name)| Ok((self.key.deserialize(bytes)?, bytes, name)));
+        let (key, key_bytes, name) = decoded.map_err(|error| {
             let error = error.of_stored::<K>();
             self.failed(|store| StoreFailure::Deserialize { store, error })
         })?;
@@ -174,13 +174,14 @@ impl<K: 'static> Timers<K> {
             return Ok(());
         };
         self.firing.set(Some(due));
-        let result = f(Timer {
+        let timer = Timer {
             key: &key,
             name,
             due,
             timestamp,
             headers: &Headers::new(),
-        });
+        };
+        let result = cx.deferred(key_bytes, || f(timer));
         self.firing.set(None);
         result
     }

@@ -266,7 +266,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
         let ttl = scope.context().expiry(&self.store);
         if let Some(ttl) = &ttl {
             let (forwarder, rows) = (forwarder.clone(), ttl.rows.clone());
-            ttl.on_due(move |cx, key, time| forwarder.expire(cx, &rows, key, time));
+            ttl.on_due(move |cx, key, time| cx.deferred(key, || forwarder.expire(cx, &rows, key, time)));
         }
         let rows = Rows {
             ttl,

@@ -4,6 +4,7 @@ mod asynchronous;
 mod build_errors;
 mod deduplicate;
 mod default_serdes;
+mod deferred_results;
 mod drawing;
 mod driver;
 mod handlers;
