@@ -31,10 +31,11 @@ struct WindowAggregate<K, V, A> {
 pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     windows: SharedWindows,
     fold: Fold<K, V, A>,
-    plan: WindowPlan<K, A>,
+    mut plan: WindowPlan<K, A>,
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
     let size_ms = windows.size_ms();
+    plan.windows = Some(windows.clone());
     let span_ms = if windows.closes() {
         size_ms.saturating_add(windows.grace_ms())
     } else {

@@ -306,10 +306,7 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowResults<K, V, A> {
         let rows = rows.into_iter().map(|row| ClosedRow {
             time: row.start,
             key: row.key,
-            window: Window {
-                start: row.start,
-                end: row.start.saturating_add(self.plan.size_ms),
-            },
+            window: self.plan.window(row.start),
             value: row.value,
             timestamp: row.timestamp,
         });

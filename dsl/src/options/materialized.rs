@@ -476,6 +476,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 key,
                 value,
                 size_ms: extent.size_ms,
+                windows: None,
                 // Kafka Streams' stores of sliding windows have an index by key.
                 order_on_close: if extent.cached_on_close {
                     RowOrder::ByStart

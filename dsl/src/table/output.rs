@@ -15,7 +15,7 @@ use crate::{
         Change, DropReason, NodeScope, ProcessError, ProcessResult, TableChildren, TaskContext, deadlines::Expiry,
     },
     serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into, write, write_key},
-    window::{Emission, EmitStrategy, Window, Windowed},
+    window::{Emission, EmitStrategy, SharedWindows, Window, Windowed},
 };
 
 use super::{
@@ -482,6 +482,8 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) reuse_key_bytes: bool,
     /// Length of the windows, to know the end of a row read from the store.
     pub(crate) size_ms: i64,
+    /// The definition of aligned windows, which may give a row another end.
+    pub(crate) windows: Option<SharedWindows>,
     /// How readers see the rows where windows are emitted when they close.
     pub(crate) order_on_close: RowOrder,
 }
@@ -493,6 +495,7 @@ impl<K, V> Clone for WindowPlan<K, V> {
             value: self.value.clone(),
             reuse_key_bytes: self.reuse_key_bytes,
             size_ms: self.size_ms,
+            windows: self.windows.clone(),
             order_on_close: self.order_on_close,
         }
     }
@@ -513,14 +516,14 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
         if strategy == EmitStrategy::OnWindowClose {
             store.set_order(self.order_on_close);
         }
-        let (key, size_ms) = (self.key.clone(), self.size_ms);
+        let plan = self.clone();
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
-            decode_key: Box::new(move |bytes| Ok((windowed_key(&*key, bytes, size_ms)?, None))),
+            decode_key: Box::new(move |bytes| Ok((plan.windowed_key(bytes)?, None))),
             without_headers: false,
             time_of: None,
             decoded: OnceCell::new(),
@@ -574,23 +577,30 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
     }
 }
 
-/// `key ++ start(8) ++ seq(4)` as window stores have it.
-fn windowed_key<K>(serde: &dyn crate::serde::Serde<K>, bytes: &[u8], size_ms: i64) -> Result<Windowed<K>, SerdeError> {
-    let parts = bytes
-        .split_last_chunk::<4>()
-        .and_then(|(rest, _)| rest.split_last_chunk::<8>());
-    let Some((key, start)) = parts else {
-        return Err(SerdeError::new(format!(
-            "{} bytes are too short for a row of a window store",
-            bytes.len()
-        )));
-    };
-    let start = i64::from_be_bytes(*start);
-    Ok(Windowed {
-        key: serde.deserialize(key)?,
-        window: Window {
+impl<K, V> WindowPlan<K, V> {
+    /// Returns the window of a stored row.
+    pub(crate) fn window(&self, start: i64) -> Window {
+        let custom = self.windows.as_ref().and_then(|windows| windows.starting_at(start));
+        custom.unwrap_or(Window {
             start,
-            end: start.saturating_add(size_ms),
-        },
-    })
+            end: start.saturating_add(self.size_ms),
+        })
+    }
+
+    /// `key ++ start(8) ++ seq(4)` as window stores have it.
+    fn windowed_key(&self, bytes: &[u8]) -> Result<Windowed<K>, SerdeError> {
+        let parts = bytes
+            .split_last_chunk::<4>()
+            .and_then(|(rest, _)| rest.split_last_chunk::<8>());
+        let Some((key, start)) = parts else {
+            return Err(SerdeError::new(format!(
+                "{} bytes are too short for a row of a window store",
+                bytes.len()
+            )));
+        };
+        Ok(Windowed {
+            key: self.key.deserialize(key)?,
+            window: self.window(i64::from_be_bytes(*start)),
+        })
+    }
 }

@@ -48,7 +48,8 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn each<E>(&self, timestamp: i64, f: impl FnMut(Window) -> Result<(), E>) -> Result<(), E>;
-    /// Length of a window in milliseconds; `i64::MAX` without an end.
+    /// Length of a window in milliseconds; `i64::MAX` without an end. If lengths vary, return the longest: a final result is
+    /// emitted this long, plus the grace period, after the start of its window.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

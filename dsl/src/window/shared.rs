@@ -1,7 +1,12 @@
 //! Windows whose type does not matter any more.
-use std::{any::Any, ops::ControlFlow, sync::Arc};
+use std::{
+    any::Any,
+    ops::ControlFlow,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
-use super::{TimeWindows, Window, Windows};
+use super::{TimeWindows, UnlimitedWindows, Window, Windows};
 
 /// `Windows` without the generic function, so that it can be a trait object.
 trait AnyWindows: Send + Sync {
@@ -11,6 +16,7 @@ trait AnyWindows: Send + Sync {
     fn closes(&self) -> bool;
     fn problem(&self) -> Option<String>;
     fn tumbles(&self) -> bool;
+    fn is_custom(&self) -> bool;
 }
 impl<W: Windows> AnyWindows for W {
     fn each(&self, timestamp: i64, f: &mut dyn FnMut(Window) -> ControlFlow<()>) {
@@ -35,6 +41,10 @@ impl<W: Windows> AnyWindows for W {
     fn tumbles(&self) -> bool {
         let windows = (self as &dyn Any).downcast_ref::<TimeWindows>();
         windows.is_some_and(TimeWindows::tumbles)
+    }
+    fn is_custom(&self) -> bool {
+        let windows = self as &dyn Any;
+        !windows.is::<TimeWindows>() && !windows.is::<UnlimitedWindows>()
     }
 }
 
@@ -74,6 +84,15 @@ impl SharedWindows {
     pub(crate) fn tumbles(&self) -> bool {
         self.0.tumbles()
     }
+    /// Returns the custom window that begins at `start`. Stores keep only the start, and custom windows can vary in length.
+    pub(crate) fn starting_at(&self, start: i64) -> Option<Window> {
+        let find = || {
+            self.each(start, |window| if window.start == start { Err(window) } else { Ok(()) })
+                .err()
+        };
+        // A panic of custom windows is reported for the records that cause it.
+        self.0.is_custom().then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
+    }
     /// The start of the first window that holds `timestamp`.
     pub(crate) fn first_start(&self, timestamp: i64) -> Option<i64> {
         self.each(timestamp, |window| Err(window.start)).err()
@@ -83,7 +102,7 @@ impl SharedWindows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::window::{UnlimitedWindows, millis};
+    use crate::window::millis;
 
     #[test]
     fn only_tumbling_windows_are_asked_for_ahead_of_their_records() {

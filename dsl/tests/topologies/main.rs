@@ -2,6 +2,7 @@
 
 mod asynchronous;
 mod build_errors;
+mod custom_windows;
 mod deduplicate;
 mod default_serdes;
 mod deferred_results;
