@@ -132,3 +132,30 @@ async fn a_versioned_table_accepts_its_updates_again() {
     })
     .await;
 }
+
+/// If the table were restored without its row, the repeated updates would add their values a second time.
+#[tokio::test]
+async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
+    let version = |is_fixed: bool| {
+        topology(|builder| {
+            let input: Stream = builder.stream("in");
+            let valid = input.try_map_values(move |n| if *n > 0 || is_fixed { Ok(*n) } else { Err("negative") });
+            let rows = valid
+                .filter(|_, n| *n > 0)
+                .to_table_with(Materialized::named("rows").caching(false));
+            let all = rows.group_by(|_, n| ("all".to_owned(), *n));
+            all.reduce(|sum, n| sum + n, |sum, n| sum - n).to_stream().to("out");
+        })
+    };
+    let (shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR));
+    shop.write("in", (1..=100).map(|n| ("ann", n, t)));
+    let app = shop.app().commit_interval(hours(1));
+    let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+    let logged = || shop.cluster.read("shop-rows-changelog", StringSerde, BytesSerde);
+    until("the table is logged", || logged().is_ok_and(|rows| rows.len() == 100)).await;
+    shop.write("in", [("ann", -1, t)]);
+    until("the application fails", || app.error().is_some()).await;
+    app.close(CloseOptions::default()).await.ok();
+    shop.run(version(true)).await;
+    assert_eq!(shop.output().last(), Some(&("all".to_owned(), 100)));
+}

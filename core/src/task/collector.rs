@@ -27,9 +27,11 @@ struct Target {
     name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
-    /// The rank and the records of a changelog that is written during commits only.
+    /// The rank and the records of a changelog that waits for the acknowledgement of its effects.
     held: Option<(usize, RefCell<HeldRecords>)>,
     new_timers_rank: Option<usize>,
+    /// The stores whose caches must be empty before held records are sent between commits. None: they never are.
+    affected: Option<Vec<StoreIndex>>,
     resolved: Cell<Option<Resolved>>,
     sticky: Cell<Sticky>,
 }
@@ -42,6 +44,7 @@ impl Target {
             retention: None,
             held: None,
             new_timers_rank: None,
+            affected: None,
             resolved: Cell::new(None),
             sticky: Cell::new(Sticky::starting_at(task_partition)),
         }
@@ -194,7 +197,8 @@ impl TaskCollector {
             .subtopologies()
             .iter()
             .filter(|part| part.id == self.task.subtopology);
-        for (target, store) in self.changelogs.iter_mut().zip(parts.flat_map(|part| &part.stores)) {
+        let stores: Vec<_> = parts.flat_map(|part| &part.stores).collect();
+        for (target, store) in self.changelogs.iter_mut().zip(&stores) {
             if let Some(target) = target {
                 target.retention = RetentionGuard::of(store, may_write);
                 let rank = topology
@@ -202,6 +206,12 @@ impl TaskCollector {
                     .filter(|_| !self.output.exactly_once);
                 target.held = rank.map(|rank| (rank, RefCell::default()));
                 target.new_timers_rank = topology.new_timers_rank(&store.spec.name);
+                target.affected = rank
+                    .and_then(|_| topology.stores_affected_by(&store.spec.name))
+                    .map(|names| {
+                        let affected = (0..).zip(&stores).filter(|(_, store)| names.contains(&store.spec.name));
+                        affected.map(|(index, _)| StoreIndex(index)).collect()
+                    });
             }
         }
         self
@@ -220,9 +230,11 @@ impl TaskCollector {
         held.map(|(_, held)| held.borrow().memory).sum()
     }
 
-    pub(super) fn release_changes(&self) -> Result<(), ClusterError> {
+    /// Releases the held records of each changelog for whose affected stores `is_ready` holds.
+    pub(super) fn release_changes(&self, is_ready: impl Fn(Option<&[StoreIndex]>) -> bool) -> Result<(), ClusterError> {
         for target in self.changelogs.iter().flatten() {
             if let Some((rank, held)) = &target.held
+                && is_ready(target.affected.as_deref())
                 && held.borrow().memory > 0
             {
                 let topic = self.output.resolve(&target.resolved, &target.name)?.handle;

@@ -1,4 +1,4 @@
-//! Changelog records that wait for the commit under at-least-once.
+//! Changelog records that wait for their effects under at-least-once.
 //!
 //! They are sent after all output is acknowledged, rank by rank. `Topology::changelog_rank` explains the order.
 use std::{cell::RefCell, sync::Arc};
@@ -79,7 +79,7 @@ impl HeldRecords {
     }
 }
 
-/// Held records that belong to the commit in progress.
+/// Held records that only wait for the acknowledgement of higher ranks.
 pub(super) struct Released {
     pub(super) rank: usize,
     pub(super) name: Arc<str>,

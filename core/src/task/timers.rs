@@ -30,7 +30,18 @@ impl Task {
             .timers
             .collector
             .as_ref()
-            .map_or(Ok(()), |collector| collector.release_changes())?)
+            .map_or(Ok(()), |collector| collector.release_changes(|_| true))?)
+    }
+
+    /// Between commits, releases the held changelog records whose effects have all been given to the producer.
+    pub fn release_sent_changes(&self) -> Result<()> {
+        let Some(collector) = &self.timers.collector else {
+            return Ok(());
+        };
+        let state = self.graph.state();
+        Ok(collector.release_changes(|affected| {
+            affected.is_some_and(|stores| stores.iter().all(|store| state.cached_updates(*store) == 0))
+        })?)
     }
 
     /// Starts the wall-clock timers once the input that was waiting is processed, because it may cancel overdue ones.

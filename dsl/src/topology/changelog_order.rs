@@ -6,7 +6,9 @@
 //! the changes of downstream stores.
 use std::sync::Arc;
 
-use super::{StoreBuilder, Topology};
+use millstream_state::StoreKind;
+
+use super::{StoreBuilder, Topology, holding::holding, ordering::reachable};
 use crate::engine::mutants::planted;
 
 impl Topology {
@@ -29,6 +31,38 @@ impl Topology {
     pub fn new_timers_rank(&self, store: &Arc<str>) -> Option<usize> {
         self.store_named(store)?.timer_keys.as_ref()?;
         Some(self.changelog_rank(store)? + 2)
+    }
+
+    /// Returns the other stores that can receive the effects of a change. If their caches are empty, the change may be
+    /// logged between commits. None: some effects are written only by a commit.
+    #[doc(hidden)]
+    pub fn stores_affected_by(&self, store: &Arc<str>) -> Option<Vec<Arc<str>>> {
+        let nodes = &self.inner.nodes;
+        let users = |store: Arc<str>| (0..nodes.len()).filter(move |n| nodes[*n].stores.contains(&store));
+        let written = |n: usize| {
+            nodes[n]
+                .stores
+                .iter()
+                .filter(move |store| users((*store).clone()).next() == Some(n))
+        };
+        let next = |n: usize| {
+            written(n)
+                .cloned()
+                .flat_map(users)
+                .chain(nodes[n].children.clone())
+                .collect()
+        };
+        let mut affected = Vec::new();
+        for n in reachable(users(store.clone()).next()?, next) {
+            for other in written(n).filter_map(|name| self.store_named(name)) {
+                if other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress || holding(&nodes[n]).is_some()
+                {
+                    return None;
+                }
+                affected.extend(Some(other.spec.name.clone()).filter(|name| name != store));
+            }
+        }
+        Some(affected)
     }
 
     fn store_named(&self, name: &Arc<str>) -> Option<&StoreBuilder> {

@@ -54,6 +54,19 @@ impl StreamThread {
         needed && (self.commit_requested || now.elapsed >= self.next_commit)
     }
 
+    /// Lets changelogs catch up with the output while the thread is idle. A table that is restored behind its output
+    /// retracts old values a second time.
+    pub(super) fn log_held_changes(&self, now: Now) -> Result<()> {
+        if self.output.accepts_changes(now.elapsed) {
+            let mut tasks = self.slots.values().filter_map(Slot::running);
+            tasks.try_for_each(|task| task.release_sent_changes())?;
+        }
+        match self.output.send_released() {
+            Err(error) if error.class == ErrorClass::Retry => Ok(()),
+            sent => Ok(sent?),
+        }
+    }
+
     pub(super) fn anything_to_commit(&self) -> bool {
         self.output.in_transaction() || self.slots.values().filter_map(Slot::running).any(|t| t.needs_commit())
     }

@@ -295,11 +295,11 @@ impl StreamThread {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        Ok(if work.any || is_migrating {
-            Next::Again
-        } else {
-            Next::WaitUntil(self.wake_at(now, work.wake_at))
-        })
+        if work.any || is_migrating {
+            return Ok(Next::Again);
+        }
+        self.log_held_changes(now)?;
+        Ok(Next::WaitUntil(self.wake_at(now, work.wake_at)))
     }
 
     /// Reports a rejected membership without waiting for the first producer, which may never become ready either.

@@ -9,6 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     sync::Arc,
+    time::Duration,
 };
 
 use rustc_hash::FxHashMap;
@@ -50,6 +51,7 @@ pub struct Output {
     pub(super) exactly_once: bool,
     /// Changelog records that the next flush sends last.
     pub(super) released: RefCell<Vec<super::held_changes::Released>>,
+    next_release: Cell<Duration>,
     /// Counts producers: handles of topics belong to one of them.
     generation: Cell<u32>,
     in_transaction: Cell<bool>,
@@ -84,6 +86,7 @@ impl Output {
             wait_for_room: RefCell::new(wait_for_room),
             exactly_once,
             released: RefCell::default(),
+            next_release: Cell::default(),
             generation: Cell::new(0),
             in_transaction: Cell::new(false),
             error: RefCell::new(None),
@@ -327,7 +330,25 @@ impl Output {
         if self.exactly_once {
             return self.in_transaction();
         }
-        !matches!(self.with(|p| p.poll_flush()), Ok(Step::Done(())))
+        !self.released.borrow().is_empty() || !matches!(self.with(|p| p.poll_flush()), Ok(Step::Done(())))
+    }
+
+    /// Returns whether tasks may release held changelog records outside a commit. It does so at most every 250 ms, because
+    /// waiting for acknowledgements cuts batches short.
+    pub fn accepts_changes(&self, now: Duration) -> bool {
+        let is_due = now >= self.next_release.get() && self.released.borrow().is_empty() && self.refusals.is_empty();
+        if is_due {
+            self.next_release.set(now + Duration::from_millis(250));
+        }
+        is_due
+    }
+
+    /// Sends the released changelog records of the next rank, if all earlier records are acknowledged.
+    pub fn send_released(&self) -> Result<()> {
+        if !self.released.borrow().is_empty() && matches!(self.noting(self.with(|p| p.poll_flush()))?, Step::Done(())) {
+            super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))?;
+        }
+        Ok(())
     }
 
     /// Delivery reports; an undeliverable record shows here.
