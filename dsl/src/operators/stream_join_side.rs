@@ -307,9 +307,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     continue;
                 }
-                cx.deferred(place.key, || {
-                    self.emit_row(cx, record.headers, (&place, row), read, &Err)
-                })?;
+                cx.deferred(place.key, || self.emit_row(cx, record.headers, (&place, row), read))?;
                 // Only when all its values are out: a failure before repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
                 if !has_time() {
@@ -366,12 +364,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     row_key.clone_into(&mut from);
                     if end(place.time, if place.side == plan.side { own } else { other }) < time.clock.now() {
-                        let failed = |error| {
-                            let result = cx.operator_failed(error, place.time, headers);
-                            result.or_else(|error| settle(cx, error, place.time, headers))
-                        };
                         cx.deferred(place.key, || {
-                            self.emit_row(cx, headers, (&place, row), &mut buffers.read, &failed)
+                            self.emit_row(cx, headers, (&place, row), &mut buffers.read)
                         })?;
                         waiting.remove(row_key, &cx.update_context(place.time, headers))?;
                         if !has_time() {
@@ -390,14 +384,13 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         Ok(())
     }
 
-    /// The results of a row without a partner. `failed` gets the error of a single result.
+    /// The results of a row without a partner. The handlers get the error of each result.
     fn emit_row(
         &self,
         cx: &TaskContext,
         headers: &Headers,
         (place, row): (&WaitingRow<'_>, &[u8]),
         Read { key, own, other }: &mut Read<K, V, VO>,
-        failed: &dyn Fn(Box<ProcessError>) -> ProcessResult,
     ) -> ProcessResult {
         let plan = &*self.plan;
         let store = plan.waiting_store.as_deref().unwrap_or_default();
@@ -425,7 +418,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 };
                 self.children.forward(cx, unmatched)
             });
-            sent.or_else(failed)?;
+            sent.or_else(|error| cx.operator_failed(error, place.time, headers))
+                .or_else(|error| settle(cx, error, place.time, headers))?;
         }
         Ok(())
     }

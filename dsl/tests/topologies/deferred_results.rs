@@ -101,6 +101,14 @@ fn the_dead_letter_of_an_unmatched_record_names_its_key() {
 }
 
 #[test]
+fn a_joiner_that_fails_on_an_unmatched_record_does_not_cost_the_next_record() {
+    assert_own_dead_letter(3, |input| {
+        let joiner = |n: &i64, _: Option<&i64>| if *n < 0 { panic!("negative") } else { *n };
+        input.left_join_stream(&input.filter(|_, _| false), joiner, JoinWindows::of(minutes(1)))
+    });
+}
+
+#[test]
 fn the_dead_letter_of_an_expired_row_names_its_key() {
     assert_own_dead_letter(MINUTE + 3, |input| {
         let rows = input.to_table_with(Materialized::named("rows").ttl(minutes(1)));
