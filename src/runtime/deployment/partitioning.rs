@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Attempt, Operator, REQUEST_LIMIT, Failure};
+use super::{Attempt, Failure, Operator, REQUEST_LIMIT};
 use crate::{
     cluster::{
         TopologyDescription,
@@ -53,7 +53,7 @@ pub(super) fn check(
         let changelog = keyed.changelog.iter().cloned().map(TopicRef::Internal);
         let changelog: Vec<_> = changelog.map(|topic| topic.full_name(application_id)).collect();
         if keyed.is_required && operator.with_records(&changelog)?.is_empty() {
-            return Err(Failure::Final(Error::new(ErrorKind::IncorrectlyPartitioned, message)));
+            return Err(Failure::Fatal(Error::new(ErrorKind::IncorrectlyPartitioned, message)));
         }
         tracing::warn!("{message}");
     }
