@@ -8,7 +8,7 @@ use millstream::prelude::*;
 const PARTITIONS: i32 = 6;
 const START_MS: i64 = 1_700_000_040_000;
 const USAGE: &str =
-    "usage: ordering count|rekeyed-windows|filtered-windows|final-windows|timers ordered|unordered [RECORDS]";
+    "usage: ordering count|rekeyed-windows|filtered-windows|final-windows|join|timers ordered|unordered [RECORDS]";
 
 fn define(workload: &str, input: &KStream<i64, i64>) -> Option<()> {
     let minute = TimeWindows::of(minutes(1));
@@ -27,6 +27,14 @@ fn define(workload: &str, input: &KStream<i64, i64>) -> Option<()> {
         "final-windows" => {
             let windows = input.group_by_key().windowed_by(minute);
             by_key(windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+        }
+        "join" => {
+            let (left, right) = (
+                input.filter(|_, n| n / 1_000 % 2 == 0),
+                input.filter(|_, n| n / 1_000 % 2 == 1),
+            );
+            left.join_stream(&right, |a, b| a + b, JoinWindows::of(seconds(6)))
+                .to("out");
         }
         "timers" => {
             let fired = input.process_keyed("timers", |count: &mut i64, event, out| match event {
@@ -50,7 +58,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [workload, order, rest @ ..] = &arguments[..] else {
         return Err(USAGE.into());
     };
-    let records: i64 = rest.first().map_or(Ok(300_000), |text| text.parse())?;
+    let records: i64 = rest.first().map_or(Ok(100_000), |text| text.parse())?;
     let builder = StreamsBuilder::new();
     builder.event_time(match order.as_str() {
         "ordered" => EventTime::ordered(),
