@@ -184,6 +184,30 @@ fn a_sum_after_suppress_is_right_or_has_a_warning() {
     );
 }
 
+#[test]
+fn a_join_with_a_view_of_the_same_table_has_a_warning_whose_remedy_works() {
+    let joined = |follows_advice: bool| {
+        topology(|_, input| {
+            let rows = input
+                .map_values(|n| Some(*n).filter(|n| *n > 0))
+                .to_table_opt_with(Materialized::named("rows"));
+            let view = |name: &str| match follows_advice {
+                true => rows.filter_with(|_, _| true, Materialized::named(name).caching(false)),
+                false => rows.filter(|_, _| true),
+            };
+            view("left").join(&view("right"), |a, b| a + b).to_stream().to("out");
+        })
+    };
+    assert!(joined(false).warnings()[0].contains("both sides"));
+    assert!(joined(true).warnings().is_empty());
+    let driver = TopologyTestDriver::new(&joined(true)).unwrap();
+    for amount in [5_i64, 0] {
+        driver.pipe("in", "ann".to_owned(), amount).unwrap();
+    }
+    let results = driver.read::<String, Option<i64>>("out").unwrap();
+    assert_eq!(results, [("ann".to_owned(), Some(10)), ("ann".to_owned(), None)]);
+}
+
 mod extended {
     use super::*;
 

@@ -63,13 +63,16 @@ impl<K, V, A> Fold<K, V, A> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
-    /// What the old value of the first update is said to be, as in Kafka Streams: the initial result, unless it is null.
+    /// Returns the old value of a key's first update. Kafka Streams gives the initial value, which was never a row.
     pub(crate) fn old_of_first(
         &self,
         cx: &TaskContext,
         node: &Arc<str>,
         serde: &SharedSerde<A>,
     ) -> Result<Option<A>, Box<ProcessError>> {
+        if cx.time.exact.get() {
+            return Ok(None);
+        }
         Ok(self.first(cx, node)?.filter(|initial| !serde.is_null(initial)))
     }
 }

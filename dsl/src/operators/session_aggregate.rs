@@ -186,7 +186,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             let admitted = self.store.admit(key, session.start, session.end, bytes, &context);
             admitted.map_err(failed)?;
         }
-        if session.start != session.end || session.start != record.timestamp {
+        let is_single = session.start == session.end && session.start == record.timestamp;
+        if !is_single {
             for row in found.rows() {
                 let (start, end) = row.session();
                 self.store.put(key, start, end, None, &context).map_err(failed)?;
@@ -202,7 +203,13 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             cx.drop_record(&self.node, DropReason::Late);
         }
         let Some(decoded) = decoded else {
-            return self.forward(cx, key, session, new.as_ref(), None);
+            // A session of one timestamp is replaced without a tombstone. Kafka Streams omits its old value.
+            let replaced = found
+                .rows()
+                .next()
+                .filter(|_| is_single && self.output.send_old && cx.time.exact.get());
+            let old = replaced.map(|row| self.read(row.value)).transpose()?;
+            return self.forward(cx, key, session, new.as_ref(), old.as_ref());
         };
         let row_key = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()];
         let stored = bytes.map_or(0, <[u8]>::len);

@@ -560,6 +560,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             }
             writer.copartition(&copartitioned);
+            writer.warn_about_joined_views(name);
         };
         let node = builder.add(&[self.node, other.node], GraphNode::new(name.clone(), write));
         KTable {

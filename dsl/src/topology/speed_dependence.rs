@@ -49,6 +49,27 @@ impl TopologyWriter {
         }
     }
 
+    /// Warns if a side of a table join reads a store that is written upstream of it. One update then changes both rows before
+    /// either side is notified.
+    pub(crate) fn warn_about_joined_views(&mut self, join: &str) {
+        let (nodes, Some(&index)) = (&self.nodes, self.by_name.get(join)) else {
+            return;
+        };
+        let shared = nodes[index].parents.iter().find_map(|side| {
+            let upstream = reachable(*side, |n| nodes[n].parents.clone());
+            let mut read = nodes[*side].stores.iter();
+            read.find(|store| self.first_user(store).is_some_and(|writer| upstream.contains(&writer)))
+        });
+        if let Some(store) = shared {
+            self.warnings.push(format!(
+                "both sides of {} change with the store {store}, so, as in Kafka Streams, the join can miss a deletion or \
+                 retract a wrong value; compute the result with map_values instead, or derive both sides from that table \
+                 with a Materialized::named(..).caching(false) of their own",
+                self.located(index)
+            ));
+        }
+    }
+
     fn warn_about_foreign_key_join(&mut self, responses: usize, operators: &BTreeSet<usize>) {
         let child = |n: usize| self.nodes[n].children.first().copied().unwrap_or(n);
         // The source of the responses feeds the resolver, and that the result.

@@ -48,7 +48,7 @@ pub(super) fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize>
         // Without windows, the parts of a cogroup have only their store and their output in common.
         None => {
             !own.stores.is_empty()
-                && other.stores == own.stores
+                && other.stores.first() == own.stores.first()
                 && !own.children.is_empty()
                 && other.children == own.children
         }

@@ -162,10 +162,10 @@ impl TimedOperator for Expiry {
         if !self.clock.is_scheduled() {
             return cx.fire(Scope::EventTime, has_time).map(drop);
         }
-        let outer = self.run.firing_at.get();
+        // Another store that this operator writes may have been advanced further.
+        let outer = self.run.firing_at.replace(Some(self.clock.now()));
         let result = cx.effects.apart(|| {
             while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
-                self.run.firing_at.set(Some(due));
                 self.step(cx, due)?;
                 if !has_time() {
                     break;
