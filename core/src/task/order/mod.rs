@@ -63,7 +63,7 @@ impl TaskOrder {
     /// Returns the stamp that the clock of a lane may advance to.
     ///
     /// Stamps never go back. After a rewind they are still in the future, so the records' timestamps replace them.
-    #[inline]
+    #[inline(always)]
     fn clock_limit(&self, lane: &Lane, outlook: &Outlook, inputs: &[Input]) -> u128 {
         let limit = outlook.limit(self.slack_ms);
         let Some(wall_ms) = self.distrusted_after.filter(|wall_ms| limit.time() > *wall_ms) else {
@@ -145,6 +145,8 @@ impl Task {
         }));
     }
 
+    // Inlined, it would slow down the loops of tasks without ordering.
+    #[inline(never)]
     pub(super) fn process_in_order(
         &mut self,
         max: usize,

@@ -136,7 +136,9 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
         self.children
             .forward(cx, record)
             .map_err(|error| marked(error, Asked::Yes))?;
-        self.delayed.note_source_time(cx, record.timestamp);
+        if !self.delayed.0.is_empty() {
+            self.delayed.note_source_time(cx, record.timestamp);
+        }
         // The record may have set timers in the past.
         self.gate.open(cx, record.timestamp).map(drop)
     }
