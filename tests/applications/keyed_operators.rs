@@ -120,3 +120,27 @@ async fn rolling_features_with_state_start_despite_different_sizes() {
     .await;
     assert_eq!(shop.output().len(), 41);
 }
+
+#[tokio::test]
+async fn a_cogroup_of_repartitioned_topics_of_different_sizes_has_one_row_per_key() {
+    for event_time in [EventTime::default(), EventTime::ordered().max_delay(millis(50))] {
+        let (shop, t) = (Shop::new(&["in", "out"], 3), ago(HOUR));
+        shop.cluster.create_topics(&["other"], 1).unwrap();
+        for topic in ["in", "other"] {
+            shop.write(topic, (0..12).map(|n| (format!("{topic} {n}"), n, t)));
+        }
+        shop.run(topology(|builder| {
+            builder.event_time(event_time);
+            let [a, b] = ["other", "in"].map(|topic| {
+                let rekeyed = builder.stream::<String, i64>(topic).select_key(|_, n| n.to_string());
+                rekeyed.group_by_key_with(Grouped::named(topic))
+            });
+            let both = a.cogroup(|_, _, n: i64| n + 1).cogroup(&b, |_, _, n| n + 1);
+            let counts = both.windowed_by(TimeWindows::of(hours(1))).aggregate(|| 0).to_stream();
+            counts.map(|w, n| (w.key.clone(), n.unwrap_or(0))).to("out");
+        }))
+        .await;
+        let counts = std::collections::BTreeMap::from_iter(shop.output());
+        assert_eq!(Vec::from_iter(counts.into_values()), [2; 12]);
+    }
+}

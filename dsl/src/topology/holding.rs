@@ -128,6 +128,27 @@ impl TopologyWriter {
                  call afterwards"
             ));
         }
+        let bypasses = |user: &usize| {
+            let parents = |n: usize| {
+                if n == index {
+                    Vec::new()
+                } else {
+                    nodes[n].parents.clone()
+                }
+            };
+            reachable(*user, parents).iter().any(|n| nodes[*n].parents.is_empty())
+        };
+        let is_raced = |store: &&Arc<str>| {
+            (0..nodes.len())
+                .filter(|n| nodes[*n].stores.contains(store))
+                .any(|n| bypasses(&n))
+        };
+        if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
+            return Some(format!(
+                "the store {store} is used both by results of {name} and by records that do not wait for the call, so \
+                 their order depends on its latency; repartition both branches with EventTime::ordered()"
+            ));
+        }
         let is_at_risk = |n: &usize| !self.event_time.ordered && !below.contains(n) && self.needs_order(*n);
         let target = beyond(nodes, index).into_iter().find(is_at_risk)?;
         Some(format!(

@@ -2,7 +2,9 @@
 //!
 //! Joins declare their topics to the group. These requirements are checked at start-up instead, because a group rejects a
 //! member that declares more than the group was created with.
-use super::{InternalTopic, TopicRef, Topology, TopologyWriter, node::NodeKind, ordering::reachable};
+use std::collections::BTreeSet;
+
+use super::{InternalTopic, TopicRef, Topology, TopologyWriter, node::NodeKind, ordering::reachable, time_flow::parts};
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
 #[doc(hidden)]
@@ -33,10 +35,10 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
             NodeKind::Source { topics, .. } => topics.refs(),
             _ => Vec::new(),
         };
-        let topics: Vec<_> = reachable(index, |n| nodes[n].parents.clone())
-            .into_iter()
-            .flat_map(read)
+        let upstream: BTreeSet<usize> = parts(nodes, index)
+            .flat_map(|part| reachable(part, |n| nodes[n].parents.clone()))
             .collect();
+        let topics: Vec<_> = upstream.into_iter().flat_map(read).collect();
         let is_required = writer.keyed_operators.contains(&nodes[index].name);
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
         if topics.len() > 1 && !found.iter().any(is_known) {

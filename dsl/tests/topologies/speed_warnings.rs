@@ -119,3 +119,30 @@ fn results_that_do_not_depend_on_speed_give_no_warning() {
     };
     assert_eq!(warnings(EventTime::default(), repartitioned, &[converging]), [""; 0]);
 }
+
+#[test]
+fn records_that_bypass_an_async_call_into_its_store_are_a_cause() {
+    let uses: [fn(&Stream, &Stream); 3] = [
+        |called, other| drop(called.merge(other).group_by_key().count()),
+        |called, other| drop(other.join(&called.to_table(), |n, _| *n)),
+        |called, other| {
+            let both = called.group_by_key().cogroup(|_, _, n: i64| n + 1);
+            drop(both.cogroup(&other.group_by_key(), |_, _, n| n * 2).aggregate(|| 0));
+        },
+    ];
+    for (n, define) in uses.into_iter().enumerate() {
+        for repartitions in [false, true] {
+            let builder = StreamsBuilder::new();
+            builder.event_time(EventTime::ordered());
+            let echo = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
+            let called = builder.stream("in").map_values_async(echo, Async::named("echo"));
+            let other: Stream = builder.stream("other");
+            match repartitions {
+                true => define(&called.repartition(), &other.repartition()),
+                false => define(&called, &other),
+            }
+            let found = builder.build().unwrap().warnings().to_vec();
+            assert_eq!(found.len(), usize::from(!repartitions), "{n}: {found:?}");
+        }
+    }
+}

@@ -1,13 +1,17 @@
 //! Lists the orders in which a group may have stored the topology's copartition groups.
 //!
 //! The coordinator admits a member only if its description matches the group's, list by list, but does not reveal the
-//! copartition groups. Kafka Streams sends them in the order of its hash sets, and Millstream 0.1 sorted them. All
-//! orders are equivalent, so a rejected member tries the next one.
+//! copartition groups. Kafka Streams sends them in the order of its hash sets, and Millstream 0.1 sorted them. A
+//! rejected member tries the next order. Kafka Streams also omits some groups, such as that of a repartitioned cogroup, so
+//! a new group gets its list only if that is complete.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    cluster::{CopartitionGroup, SubtopologyDescription, TopologyDescription, derivation::inputs},
+    cluster::{
+        CopartitionGroup, SubtopologyDescription, TopologyDescription,
+        derivation::{inputs, members},
+    },
     dsl::engine::Topology,
 };
 
@@ -26,13 +30,27 @@ pub(crate) fn arrangements(
         }
         Arc::new(arranged)
     };
-    let mut all = vec![in_java_order(false)];
-    for other in [description.clone(), in_java_order(true)] {
+    let java = in_java_order(false);
+    let mut all = Vec::from_iter((!covers(&java, description)).then(|| description.clone()));
+    for other in [java, description.clone(), in_java_order(true)] {
         if !all.contains(&other) {
             all.push(other);
         }
     }
     all
+}
+
+/// Whether each copartition group of `required` is part of one in `arranged`.
+fn covers(arranged: &TopologyDescription, required: &TopologyDescription) -> bool {
+    fn groups(s: &SubtopologyDescription) -> impl Iterator<Item = BTreeSet<&str>> {
+        s.copartition_groups
+            .iter()
+            .map(|group| members(s, group).into_iter().collect())
+    }
+    let mut pairs = arranged.subtopologies.iter().zip(&required.subtopologies);
+    pairs.all(|(arranged, required)| {
+        groups(required).all(|group| groups(arranged).any(|other| other.is_superset(&group)))
+    })
 }
 
 fn group(s: &SubtopologyDescription, names: &[String]) -> CopartitionGroup {
