@@ -5,6 +5,7 @@ mod cluster_events;
 mod kerberos;
 mod kubernetes;
 mod large_state;
+mod ordered_topologies;
 mod page;
 mod providers;
 mod schema_registry;

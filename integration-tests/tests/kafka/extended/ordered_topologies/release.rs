@@ -1,0 +1,67 @@
+//! Builds `payments-app` against an earlier release from the Git history.
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::LazyLock,
+};
+
+use millstream_integration_tests::kafka::cache_dir;
+
+const COMMIT: &str = "3e764761";
+
+/// `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt program, for a checkout without history.
+pub(super) static RELEASED_APP: LazyLock<PathBuf> =
+    LazyLock::new(|| env::var_os("MILLSTREAM_TEST_RELEASED_APP").map_or_else(build, PathBuf::from));
+
+fn build() -> PathBuf {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directory = cache_dir().unwrap().join(format!("release-{COMMIT}"));
+    let (library, app) = (directory.join("millstream"), directory.join("app"));
+    for path in [&library, &app] {
+        fs::create_dir_all(path).unwrap();
+    }
+    // The files get the time of the commit, so extracting them again causes no rebuild.
+    let archive = directory.join("source.tar");
+    let mut git = Command::new("git");
+    run(git
+        .current_dir(tests.join(".."))
+        .args(["archive", COMMIT, "-o"])
+        .arg(&archive));
+    run(Command::new("tar").current_dir(&library).arg("-xf").arg(&archive));
+    let main = tests.join("src/bin/payments-app/main.rs");
+    let manifest = format!(
+        r#"
+        [workspace]
+        [package]
+        name = "payments-app"
+        edition = "2024"
+        [[bin]]
+        name = "payments-app"
+        path = {main:?}
+        [dependencies]
+        millstream = {{ path = "../millstream", default-features = false, features = ["rocksdb"] }}
+        clap = {{ version = "4", features = ["derive"] }}
+        serde = {{ version = "1", features = ["derive"] }}
+        serde_json = "1"
+        tokio = "1"
+        tracing-subscriber = {{ version = "0.3", default-features = false, features = ["fmt"] }}
+        [profile.dev]
+        debug = false
+        incremental = false
+        "#
+    );
+    fs::write(app.join("Cargo.toml"), manifest).unwrap();
+    fs::copy(library.join("Cargo.lock"), app.join("Cargo.lock")).unwrap();
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(&app).env_remove("RUSTC_WORKSPACE_WRAPPER");
+    run(cargo.args(["build", "--quiet", "--target-dir", "target"]));
+    app.join("target/debug/payments-app")
+}
+
+fn run(command: &mut Command) {
+    assert!(
+        command.status().unwrap().success(),
+        "{command:?} failed; building release {COMMIT} needs the full Git history, or set MILLSTREAM_TEST_RELEASED_APP"
+    );
+}

@@ -1,0 +1,108 @@
+//! An application that release 3e764761 stopped with unfinished work continues exactly.
+use std::collections::BTreeMap;
+
+use millstream_integration_tests::kafka::KafkaServer;
+
+use super::{
+    current_app,
+    deployment::{Deployment, Settings},
+    input::Input,
+    release::RELEASED_APP,
+};
+use crate::support::until;
+
+/// Starts two instances of the release. The input turns skewed at `skewed_from`, a minute, so that some of the release's
+/// timers, rows and windows become due in partitions that get no further record.
+fn start_release(server: &KafkaServer, skewed_from: i64) -> Deployment {
+    // The release omits alerts with a record cache, and unmatched payments with a shorter grace period.
+    let settings = Settings {
+        cache_bytes: 0,
+        grace_minutes: 3,
+    };
+    let mut app = Deployment::new(server, Input::generate(skewed_from * 60..190 * 60), settings);
+    app.produce_until(50);
+    (0..2).for_each(|instance| app.start(instance, &RELEASED_APP));
+    app.wait_for_minute(50);
+    app
+}
+
+/// Blocks the async calls and produces the input before `minute`. Records that wait behind the calls stay unread.
+fn build_up_work(app: &mut Deployment, minute: i64) {
+    app.set_outage(true);
+    app.produce_until(minute);
+    until("calls are held and ordered records are unread", || {
+        stored_rows(app, "score-held-records") >= 100 && unread_ordered_records(app) > 0
+    });
+}
+
+fn assert_work_is_pending(app: &Deployment) {
+    let stores = ["declined-timers", "logins", "hourly", "sessions", "score-held-records"];
+    let (rows, unread) = (stores.map(|store| stored_rows(app, store)), unread_ordered_records(app));
+    println!("at the upgrade: {rows:?} rows in {stores:?}, {unread} unread ordered records");
+    assert!(!rows.contains(&0) && unread > 0);
+}
+
+fn stored_rows(app: &Deployment, store: &str) -> usize {
+    let changelog = app.observer.read_committed(&format!("{}-{store}-changelog", app.name));
+    let rows = changelog.unwrap().into_iter().map(|r| ((r.partition, r.key), r.value));
+    rows.collect::<BTreeMap<_, _>>().values().flatten().count()
+}
+
+fn unread_ordered_records(app: &Deployment) -> usize {
+    let (prefix, topics) = (format!("{}-ordered-", app.name), app.observer.topics().unwrap());
+    let unread = topics.iter().filter(|topic| topic.starts_with(&prefix)).map(|topic| {
+        let committed = app.observer.committed(&app.name, topic).unwrap();
+        let mut records = app.observer.read_committed(topic).unwrap();
+        records.retain(|r| {
+            r.offset
+                >= committed[r.partition as usize]
+                    .as_ref()
+                    .map_or(0, |(offset, _)| *offset)
+        });
+        // Markers have no key.
+        records.iter().filter(|record| record.key.is_some()).count()
+    });
+    unread.sum()
+}
+
+#[test]
+fn a_stopped_application_continues_exactly() {
+    let server = KafkaServer::shared().unwrap();
+    let mut app = start_release(&server, 63);
+    build_up_work(&mut app, 63);
+    (0..2).for_each(|instance| app.stop(instance));
+    assert_work_is_pending(&app);
+    app.set_outage(false);
+    // The third instance has no local state, so it restores the release's changelogs.
+    (0..3).for_each(|instance| app.start(instance, current_app()));
+    app.finish_and_compare();
+}
+
+#[test]
+fn a_rolling_upgrade_continues_exactly() {
+    let server = KafkaServer::shared().unwrap();
+    let mut app = start_release(&server, 133);
+    build_up_work(&mut app, 63);
+    app.stop(0);
+    app.start(0, current_app());
+    app.set_outage(false);
+    app.wait_for_minute(63);
+    app.produce_until(70);
+    until("the new instance has tasks", || app.processed(0) > 0);
+
+    let before = [0, 1].map(|instance| app.processed(instance));
+    for minute in [80, 100, 123] {
+        app.produce_until(minute);
+        app.wait_for_minute(minute);
+    }
+    until("both versions have processed records in one group", || {
+        (0..2).all(|instance| app.processed(instance) > before[instance])
+    });
+
+    build_up_work(&mut app, 133);
+    app.stop(1);
+    assert_work_is_pending(&app);
+    app.start(1, current_app());
+    app.set_outage(false);
+    app.finish_and_compare();
+}
