@@ -41,24 +41,33 @@ struct Args {
     end_file: PathBuf,
 }
 
-/// Prints the instance's progress as `AppEvent::State` lines.
+/// Prints an `AppEvent`.
 #[expect(clippy::print_stdout, reason = "standard output is the protocol of this program")]
+fn print(event: &serde_json::Value) {
+    println!("{event}");
+}
+
 fn report(app: &KafkaStreams, start: Instant) {
     let metrics = app.metrics();
-    let event = serde_json::json!({
+    print(&serde_json::json!({
         "event": "state",
         "state": app.state().to_string(),
         "after_ms": start.elapsed().as_millis(),
         "restored_records": metrics.records_restored,
         "processed_records": metrics.records_processed,
-    });
-    println!("{event}");
+    }));
 }
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let (args, start) = (Args::parse(), Instant::now());
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let result = run(Args::parse(), Instant::now()).await;
+    let error = result.as_ref().err().map(ToString::to_string);
+    print(&serde_json::json!({"event": "ended", "error": error}));
+    result
+}
+
+async fn run(args: Args, start: Instant) -> Result<(), BoxError> {
     let builder = KafkaStreams::builder(args.application_id)
         .bootstrap_servers(args.bootstrap)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)

@@ -16,7 +16,7 @@ use super::{
     expected::{Expected, OUTPUTS},
     input::{Event, Input, PARTITIONS, SOURCES},
 };
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, unique, wait_for};
 
 pub(super) struct Settings {
     pub(super) cache_bytes: usize,
@@ -141,9 +141,13 @@ impl Deployment {
         self.produce_until(i64::from(i32::MAX));
         let expected = Expected::of(&self.input, self.settings.grace_minutes);
         fs::write(self.directory.path().join("end"), "").unwrap();
-        until("all instances catch up and stop", || {
-            self.instances.values_mut().all(AppProcess::has_ended)
-        });
+        for (instance, process) in &self.instances {
+            let error = wait_for("the instance catches up and stops", || match process.events().pop() {
+                Some(AppEvent::Ended { error }) => Some(error),
+                _ => None,
+            });
+            assert_eq!(error, None, "instance {instance}");
+        }
         let differences = OUTPUTS.iter().filter_map(|output| {
             let records = self.observer.read_committed(&format!("{}-{output}", self.name));
             expected.difference(output, records.unwrap())
