@@ -22,6 +22,9 @@ jobs:
         options: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '[""]' || '["--all", "--containers"]') }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build an earlier release.
+          fetch-depth: 0
       - name: Select the minimum supported Rust version
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: cargo xtask test --keep-going ${{ matrix.options }}
