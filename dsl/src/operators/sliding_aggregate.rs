@@ -204,7 +204,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         };
         if !around.left_exists {
             let base = match (&around.left, around.previous) {
-                (Some(known), Some(previous)) if left.start <= previous => Base::Result(known.value, timestamp),
+                (Some(known), Some(previous)) if left.start <= previous => Base::Neighbour(known.value, timestamp),
                 _ => Base::Initial,
             };
             self.update(cx, step, left, base, buffer)?;

@@ -24,6 +24,8 @@ pub(crate) enum Base<'a> {
     Initial,
     /// A result with its timestamp.
     Result(&'a [u8], i64),
+    /// The window is new, and starts with the result of another sliding window.
+    Neighbour(&'a [u8], i64),
 }
 
 /// Store and output of an aggregation in windows of time.
@@ -158,7 +160,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let kept = decoded.and_then(|decoded| decoded.take(row_key));
         let (old, timestamp) = match base {
             Base::Initial => (None, record.timestamp),
-            Base::Result(bytes, time) => (
+            Base::Result(bytes, time) | Base::Neighbour(bytes, time) => (
                 Some(kept.map_or_else(|| self.read(bytes), Ok)?),
                 time.max(record.timestamp),
             ),
@@ -166,7 +168,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         // The function takes the old result by value, so whoever wants to see it gets one read a second time.
         let shown = match base {
             _ if !self.emission.send_old || !self.at_update() => None,
-            Base::Result(bytes, _) => Some(self.read(bytes)?),
+            Base::Neighbour(..) if cx.time.exact.get() => None,
+            Base::Result(bytes, _) | Base::Neighbour(bytes, _) => Some(self.read(bytes)?),
             Base::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
         };
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
