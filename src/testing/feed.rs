@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     random::Random,
     report::SeenRecord,
+    run::micros,
     simulator::{Input, Plan},
 };
 use crate::{
@@ -52,7 +53,10 @@ impl Feed {
                 times[n] = times[n - 1];
             }
         }
-        let ahead = times.into_iter().zip(input).rev().collect();
+        let scheduled = |(time, record): (u64, Input)| (record.written_at.map_or(time, micros), record);
+        let mut ahead: Vec<_> = times.into_iter().zip(input).map(scheduled).collect();
+        ahead.sort_by_key(|(time, _)| *time);
+        ahead.reverse();
         Ok(Self {
             plain: cluster.producer(&config(None), Arc::new(Awake))?,
             aborting,

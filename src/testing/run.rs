@@ -156,14 +156,17 @@ impl<'a> Simulation<'a> {
         self.advance(lasting, |_| Ok(false))?;
         let calm_at = self.calm();
         let within = calm_at + self.plan.recovery_bound_us();
-        let mut left = None;
+        let (mut left, mut idle_since) = (None, None);
         let recovered = self.advance(within, |sim| {
             left = sim.checker.left_over(sim.plan, true)?;
             // A killed instance's write is not fenced, and may add records to a repartition topic.
             if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_under_way() {
                 left = Some("a produce request has not arrived".into());
             }
-            Ok(left.is_none() && sim.feed.next_us() == u64::MAX && sim.instances.iter().all(Instance::is_running))
+            let is_idle = left.is_none() && sim.feed.next_us() == u64::MAX;
+            let is_idle = is_idle && sim.instances.iter().all(Instance::is_running);
+            idle_since = is_idle.then(|| idle_since.unwrap_or(sim.now()));
+            Ok(idle_since.is_some_and(|since| sim.now() >= since + micros(sim.plan.settling)))
         })?;
         if !recovered {
             let left = left.unwrap_or_else(|| "not all instances are running".into());

@@ -52,6 +52,8 @@ pub(super) struct Plan {
     pub(super) cut_off_commits: bool,
     /// Input is fed in timestamp order, and results are compared with the test driver's.
     pub(super) sorted: bool,
+    /// How long all input must have been processed before the run ends.
+    pub(super) settling: Duration,
     /// A setting that cannot be.
     refused: Option<String>,
     #[cfg(feature = "mutants")]
@@ -66,6 +68,8 @@ pub(super) struct Input {
     pub(super) value: Option<Vec<u8>>,
     /// None: the time at which it is fed.
     pub(super) timestamp: Option<i64>,
+    /// None: at a random time in the fault period.
+    pub(super) written_at: Option<Duration>,
 }
 
 impl Simulator {
@@ -88,6 +92,7 @@ impl Simulator {
                 denials: false,
                 cut_off_commits: false,
                 sorted: false,
+                settling: Duration::ZERO,
                 refused: None,
                 #[cfg(feature = "mutants")]
                 mutant: None,
@@ -158,12 +163,31 @@ impl Simulator {
                     key,
                     value,
                     timestamp,
+                    written_at: None,
                 }),
                 (Err(e), _) | (_, Err(e)) => {
                     self.plan.refused.get_or_insert(format!("a record for {topic}: {e}"));
                 }
             }
         }
+        self
+    }
+
+    /// Sets when the record that was added last is produced. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn written_at(mut self, time: Duration) -> Self {
+        if let Some(input) = self.plan.input.last_mut() {
+            input.written_at = Some(time);
+        }
+        self
+    }
+
+    /// Ends the run only after no input has been left for this long. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settling(mut self, duration: Duration) -> Self {
+        self.plan.settling = duration;
         self
     }
 
@@ -323,7 +347,7 @@ impl Plan {
     pub(super) fn recovery_bound_us(&self) -> u64 {
         let time_outs = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
         // Requests that are still under way may arrive, and fence somebody, twenty seconds later.
-        time_outs + micros(self.config.effective_commit_interval()) + 60_000_000
+        time_outs + micros(self.config.effective_commit_interval()) + micros(self.settling) + 60_000_000
     }
 
     /// The time of the newest record, if all of them have one of their own. Data of long ago is not old in the world it is from:

@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
     #[arg(long, conflicts_with_all = ["classic", "history"])]
     lifecycle: bool,
-    /// Simulate random topologies with ordered repartition, and compare their results with the test driver's.
+    /// The same as --combinations --mode ordered.
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
     event_time: bool,
     /// Compare async operators, timers and rolling features with naive models. Each suite runs all the seeds.
@@ -29,6 +29,15 @@ pub(crate) struct Options {
     /// With --operators: run only this suite.
     #[arg(long, requires = "operators")]
     suite: Option<String>,
+    /// Compare random combinations of all operators with a model. Each mode runs all the seeds.
+    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
+    combinations: bool,
+    /// With --combinations: run only this mode.
+    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered"])]
+    mode: Option<String>,
+    /// Print the topology and the input of the first seed of a combination, and a minimal case if it fails.
+    #[arg(long, conflicts_with = "trace")]
+    plan: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -74,6 +83,9 @@ pub(crate) fn run(options: &Options) -> Result {
     simulate.args(options.event_time.then_some("--event-time"));
     simulate.args(options.operators.then_some("--operators"));
     simulate.args(options.suite.iter().flat_map(|suite| ["--suite", suite]));
+    simulate.args(options.combinations.then_some("--combinations"));
+    simulate.args(options.mode.iter().flat_map(|mode| ["--mode", mode]));
+    simulate.args(options.plan.then_some("--plan"));
     simulate.args(["--threads", &options.threads.to_string()]);
     let switches = [(options.keep_going, "--keep-going"), (options.trace, "--trace")];
     simulate.args(switches.iter().filter(|(on, _)| *on).map(|(_, name)| name));

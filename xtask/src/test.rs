@@ -84,7 +84,7 @@ const SIMULATIONS: [&str; 6] = [
     "--seeds 1000",
     "--seeds 500 --classic",
     "--seeds 1000 --lifecycle",
-    "--seeds 200 --event-time",
+    "--seeds 3000 --combinations",
     "--seeds 500 --operators",
     "--seeds 3000 --teeth",
 ];

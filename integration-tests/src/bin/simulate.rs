@@ -9,7 +9,9 @@ use clap::Parser;
 use millstream_integration_tests::applications::Application;
 use millstream_integration_tests::history::{History, Invariant, check};
 use millstream_integration_tests::simulation::{
-    Batch, CLASSIC_SEEDS, Tally, event_time, history, lifecycle,
+    Batch, CLASSIC_SEEDS, Tally,
+    combinations::{Combination, Mode},
+    history, lifecycle,
     operators::{SUITES, Suite},
     run_batch, scenario,
 };
@@ -31,7 +33,7 @@ struct Arguments {
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
     #[arg(long, conflicts_with_all = ["classic", "history"])]
     lifecycle: bool,
-    /// Simulate random topologies with ordered repartition, and compare their results with the test driver's.
+    /// The same as --combinations --mode ordered.
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
     event_time: bool,
     /// Compare async operators, timers and rolling features with naive models. Each suite runs all the seeds.
@@ -40,6 +42,15 @@ struct Arguments {
     /// With --operators: run only this suite.
     #[arg(long, requires = "operators")]
     suite: Option<String>,
+    /// Compare random combinations of all operators with a model. Each mode runs all the seeds.
+    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
+    combinations: bool,
+    /// With --combinations: run only this mode.
+    #[arg(long, requires = "combinations")]
+    mode: Option<Mode>,
+    /// Print the topology and the input of the first seed of a combination instead, and a minimal case if it fails.
+    #[arg(long, conflicts_with = "trace")]
+    plan: bool,
     /// Threads; 0: one for each core.
     #[arg(long, default_value_t = 0)]
     threads: usize,
@@ -64,7 +75,7 @@ fn main() -> ExitCode {
         arguments.from += CLASSIC_SEEDS;
     }
     if arguments.event_time {
-        arguments.from += event_time::FIRST_SEED;
+        (arguments.combinations, arguments.mode) = (true, Some(Mode::Ordered));
     }
     if arguments.lifecycle {
         arguments.from += lifecycle::FIRST_SEED;
@@ -76,6 +87,9 @@ fn main() -> ExitCode {
             .without_time()
             .init();
     }
+    if arguments.combinations {
+        return code(combinations(&arguments));
+    }
     if arguments.operators {
         return code(operators(&arguments));
     }
@@ -85,6 +99,19 @@ fn main() -> ExitCode {
         return code(millstream_integration_tests::simulation::teeth::all_are_found(&seeds));
     }
     code(run(&arguments))
+}
+
+fn combinations(arguments: &Arguments) -> bool {
+    let passes = |mode: Mode| {
+        run(&Arguments {
+            from: arguments.from + mode.first_seed(),
+            ..arguments.clone()
+        })
+    };
+    let modes = Mode::ALL
+        .into_iter()
+        .filter(|mode| arguments.mode.is_none_or(|chosen| chosen == *mode));
+    modes.filter(|mode| !passes(*mode)).count() == 0
 }
 
 fn operators(arguments: &Arguments) -> bool {
@@ -110,6 +137,15 @@ fn operators(arguments: &Arguments) -> bool {
 
 fn run(arguments: &Arguments) -> bool {
     match &arguments.history {
+        _ if arguments.plan => {
+            let text = Combination::of(arguments.from).map(Combination::explain);
+            println!(
+                "{}",
+                text.as_deref()
+                    .unwrap_or("FAILED: --plan needs a seed of --combinations")
+            );
+            text.is_some_and(|text| !text.contains("FAILED"))
+        }
         Some(file) if !arguments.trace => checked(file),
         _ if arguments.trace && arguments.from >= lifecycle::FIRST_SEED => {
             let (text, passed) = traced(arguments.from);
@@ -198,8 +234,13 @@ fn traced(seed: u64) -> (String, bool) {
             Err(violation) => (format!("{violation}\nFAILED"), false),
         };
     }
+    if let Some(combination) = Combination::of(seed) {
+        return match combination.run(true) {
+            Ok(runs) => (runs.iter().filter_map(|(run, _)| run.trace()).collect(), true),
+            Err(violation) => (format!("{violation}\nFAILED"), false),
+        };
+    }
     let run = match seed {
-        event_time::FIRST_SEED.. => event_time::simulator(seed).map(|simulator| simulator.trace(seed)),
         lifecycle::FIRST_SEED.. => lifecycle::run(seed, true),
         _ => scenario(seed).map(|scenario| scenario.simulator.trace(seed)),
     };
@@ -257,6 +298,9 @@ fn many(arguments: &Arguments) -> bool {
         println!("FAILED seed {seed}: {violation}")
     });
     report(&tally, start.elapsed().as_secs_f64());
+    if let Some(mode) = Mode::of(arguments.from) {
+        println!("{}", tally.pairs.report(mode == Mode::Ordered));
+    }
     verdict(arguments, &tally)
 }
 
@@ -291,6 +335,9 @@ fn verdict(arguments: &Arguments, tally: &Tally) -> bool {
     for (seed, (scenario, violation)) in &tally.failures {
         println!("FAILED {scenario}: {violation}");
         println!("  replay: cargo xtask simulate --from {seed} --trace");
+        if Mode::of(*seed).is_some() {
+            println!("  minimal case: cargo xtask simulate --from {seed} --plan");
+        }
     }
     let draws_applications = arguments.from < lifecycle::FIRST_SEED;
     if tally.compared == 0 || (draws_applications && tally.runs >= LARGE / 2 && tally.compared <= 100 * tally.runs) {

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use millstream::testing::{Failure, Run};
 
-use super::{MUST_HAPPEN, Scenario, event_time, history, lifecycle, operators, orderly, scenario};
+use super::combinations::{self, Combination, Mode, Pairs};
+use super::{MUST_HAPPEN, Scenario, history, lifecycle, operators, orderly, scenario};
 use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
-const EVENT_TIME: &str = "event time";
 
 /// Which seeds, and on how many threads.
 #[derive(Clone, Debug)]
@@ -44,6 +44,8 @@ pub struct Tally {
     pub recoveries_ms: Vec<u64>,
     /// How often each kind of event happened.
     pub happened: BTreeMap<&'static str, u64>,
+    /// The pairs of operators in the random combinations that passed.
+    pub pairs: Pairs,
     /// Seeds that failed: scenario and sentence.
     pub failures: BTreeMap<u64, (String, String)>,
 }
@@ -81,8 +83,8 @@ impl Tally {
             &lifecycle::MUST_HAPPEN
         } else if self.is_operators() {
             &operators::MUST_HAPPEN
-        } else if self.scenarios.contains_key(EVENT_TIME) {
-            &event_time::MUST_HAPPEN
+        } else if self.is_combinations() {
+            &combinations::MUST_HAPPEN
         } else {
             &MUST_HAPPEN[..]
         };
@@ -91,7 +93,7 @@ impl Tally {
 
     /// Invariants for which nothing was compared.
     pub fn never_checked(&self) -> Vec<Invariant> {
-        if self.is_lifecycle() || self.is_operators() || self.scenarios.contains_key(EVENT_TIME) {
+        if self.is_lifecycle() || self.is_operators() || self.is_combinations() {
             // These have a model of their own, whose checks are counted as events.
             return Vec::new();
         }
@@ -113,6 +115,10 @@ impl Tally {
             .any(|suite| self.scenarios.contains_key(suite.name))
     }
 
+    fn is_combinations(&self) -> bool {
+        Mode::ALL.iter().any(|mode| self.scenarios.contains_key(mode.name()))
+    }
+
     fn is_lifecycle(&self) -> bool {
         self.scenarios.contains_key(LIFECYCLE)
     }
@@ -122,10 +128,7 @@ impl Tally {
         *self.scenarios.entry(name.to_owned()).or_default() += 1;
         match run.and_then(|run| run.map_err(|failure| failure.to_string())) {
             Ok(run) => {
-                self.steps += run.steps();
-                self.virtual_ms += run.virtual_ms();
-                self.compared += run.happened().get(checked).unwrap_or(&0);
-                merge_counts(&mut self.happened, run.happened().clone());
+                self.add_run(&run, run.happened().get(checked).copied().unwrap_or(0));
                 true
             }
             Err(violation) => {
@@ -133,6 +136,13 @@ impl Tally {
                 false
             }
         }
+    }
+
+    fn add_run(&mut self, run: &Run, compared: u64) {
+        self.steps += run.steps();
+        self.virtual_ms += run.virtual_ms();
+        self.compared += compared;
+        merge_counts(&mut self.happened, run.happened().clone());
     }
 
     fn add(&mut self, seed: u64) -> bool {
@@ -143,9 +153,13 @@ impl Tally {
                 .inspect(|(_, compared)| self.compared += compared);
             return self.add_checked(seed, suite.name, "", run.map(|(run, _)| Ok(run)));
         }
-        if seed >= event_time::FIRST_SEED {
-            let run = event_time::simulator(seed).map(|simulator| simulator.run(seed));
-            return self.add_checked(seed, EVENT_TIME, event_time::RESULT_CHECKED, run);
+        if let Some((mode, combination)) = Mode::of(seed).zip(Combination::of(seed)) {
+            let run = combination.run(false).map(|[live, (backlog, compared)]| {
+                self.add_run(&live.0, live.1 + compared);
+                self.pairs.merge(combination.pairs());
+                Ok(backlog)
+            });
+            return self.add_checked(seed, mode.name(), "", run);
         }
         if seed >= lifecycle::FIRST_SEED {
             return self.add_checked(seed, LIFECYCLE, lifecycle::RESULT_CHECKED, lifecycle::run(seed, false));
@@ -180,6 +194,7 @@ impl Tally {
         self.virtual_ms += other.virtual_ms;
         self.recoveries_ms.extend(other.recoveries_ms);
         self.failures.extend(other.failures);
+        self.pairs.merge(other.pairs);
         merge_counts(&mut self.happened, other.happened);
         merge_counts(&mut self.scenarios, other.scenarios);
         merge_counts(&mut self.checked, other.checked);

@@ -3,7 +3,7 @@
 //! Kafka.
 
 mod batch;
-pub mod event_time;
+pub mod combinations;
 mod events;
 mod input;
 pub mod lifecycle;

@@ -8,8 +8,9 @@ use millstream::dsl::serde::{Serde, SerdeError};
 use millstream::prelude::OptionSerde;
 use millstream::testing::{Faults, Mutant};
 
+use super::combinations::{Combination, Mode};
 use super::scenarios::scenario_with;
-use super::{Scenario, Tally, event_time, history, run_seed, scenario};
+use super::{Scenario, Tally, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
@@ -78,9 +79,11 @@ pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
     let start = Instant::now();
     let found = seeds.clone().find_map(|seed| {
         if Mutant::ORDERING.contains(&mutant) {
-            let own = event_time::FIRST_SEED + seed;
-            let failure = event_time::simulator(own).ok()?.mutant(mutant).run(own).err()?;
-            return Some((seed, failure.to_string()));
+            let combination = Combination::of(Mode::Ordered.first_seed() + seed)?;
+            let violation = combination
+                .run_with(&|simulator| simulator.mutant(mutant), false)
+                .err()?;
+            return combination.run(false).is_ok().then_some((seed, violation));
         }
         let mut planted = with_mistake(seed, mutant).ok()?;
         if let Some(faults) = faults_that_show(mutant) {

@@ -17,7 +17,7 @@ use millstream::testing::{Faults, Simulator};
 use millstream_integration_tests::applications::{Application, topology};
 use millstream_integration_tests::history::{About, Event, History, Record, Tampering, check};
 use millstream_integration_tests::simulation::{
-    Batch, CLASSIC_SEEDS, Tally, event_time, history, lifecycle, run_batch, run_seed, scenario,
+    Batch, CLASSIC_SEEDS, Tally, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
 /// Runs before everything else: otherwise no seed means anything.
@@ -264,14 +264,24 @@ fn a_topology_that_fails_ends_the_run() {
     assert!(failure.violation().contains("stopped because of an error"), "{failure}");
 }
 
+fn combinations_pass(mode: Mode, seeds: u64) {
+    let tally = run_without_failure(mode.first_seed()..mode.first_seed() + seeds);
+    assert!(tally.compared > 10 * seeds, "only {} results", tally.compared);
+}
+
 #[test]
-fn ordered_topologies_give_the_results_of_the_driver_on_sorted_input() {
-    for seed in (event_time::FIRST_SEED..).take(12) {
-        event_time::simulator(seed)
-            .unwrap()
-            .run(seed)
-            .unwrap_or_else(|failure| panic!("{failure}"));
-    }
+fn ordered_combinations_equal_the_model() {
+    combinations_pass(Mode::Ordered, 250);
+}
+
+#[test]
+fn at_least_once_combinations_lose_no_input() {
+    combinations_pass(Mode::AtLeastOnce, 100);
+}
+
+#[test]
+fn unordered_combinations_on_one_partition_have_the_final_results_of_the_model() {
+    combinations_pass(Mode::Unordered, 50);
 }
 
 #[test]

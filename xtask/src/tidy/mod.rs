@@ -10,6 +10,7 @@ mod layers;
 mod lexer;
 mod links;
 mod metrics;
+mod operators;
 mod sources;
 mod text;
 
@@ -30,6 +31,7 @@ pub(crate) fn run() -> Result {
     findings.extend(examples::check(&files));
     findings.extend(metrics::check(&files));
     findings.extend(client_traits::check(&files));
+    findings.extend(operators::check(&files));
     findings.extend(lean::check()?);
     for finding in &findings {
         println!("{finding}");

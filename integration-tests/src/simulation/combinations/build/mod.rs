@@ -1,0 +1,213 @@
+//! Turns a plan into a topology. `cargo xtask tidy` requires a call to each stateful or timed operator in this directory.
+
+mod processors;
+mod tables;
+mod windows;
+
+use std::time::Duration;
+
+use millstream::prelude::*;
+
+use super::functions::{Algebra, DELETED};
+use super::plan::{Join, JoinType, Key, Node, OUTPUT, Op, Plan, late_topic, source_topic};
+
+type Stream = KStream<i64, i64>;
+type Table = KTable<i64, i64>;
+
+/// No producer is slower than this.
+pub(super) const MAX_DELAY_MS: i64 = 50;
+const IDLE_DELAY_MS: i64 = 200;
+
+#[derive(Clone)]
+enum Built {
+    Stream(Stream),
+    Table(Table),
+    Windowed(KTable<Windowed<i64>, i64>),
+}
+
+/// What is needed to add a node.
+struct Site<'a> {
+    plan: &'a Plan,
+    builder: &'a StreamsBuilder,
+    built: &'a [Built],
+    node: &'a Node,
+    algebra: Algebra,
+    /// The timestamp of the plan's time zero.
+    origin: i64,
+}
+
+fn ms(duration: i64) -> Duration {
+    millis(duration.unsigned_abs())
+}
+
+trait TableKey: Clone + 'static {
+    fn relative(&self, origin: i64) -> Key;
+}
+
+impl TableKey for i64 {
+    fn relative(&self, _: i64) -> Key {
+        Key::plain(*self)
+    }
+}
+
+impl TableKey for Windowed<i64> {
+    fn relative(&self, origin: i64) -> Key {
+        Key {
+            id: self.key,
+            end: self.window.end - origin,
+            start: self.window.start - origin,
+        }
+    }
+}
+
+pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
+    let builder = StreamsBuilder::new();
+    if plan.ordered {
+        let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
+        builder.event_time(match plan.closes_when_idle {
+            true => ordered.close_when_idle(ms(IDLE_DELAY_MS)),
+            false => ordered,
+        });
+    }
+    let mut built = Vec::new();
+    for node in &plan.nodes {
+        let site = Site {
+            plan,
+            builder: &builder,
+            built: &built,
+            node,
+            algebra: node.algebra,
+            origin,
+        };
+        built.push(
+            site.add()
+                .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?,
+        );
+    }
+    match built.last().ok_or("the plan is empty")? {
+        Built::Stream(stream) => stream.to(OUTPUT),
+        Built::Table(table) if plan.table_to_topic => table.to_stream().to(OUTPUT),
+        Built::Table(table) => table
+            .to_stream()
+            .map_values(|value| value.unwrap_or(DELETED))
+            .to(OUTPUT),
+        Built::Windowed(table) => table
+            .to_stream()
+            .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
+            .to(OUTPUT),
+    }
+    builder.build().map_err(|error| error.to_string())
+}
+
+impl Site<'_> {
+    fn name(&self) -> String {
+        format!("node-{}", self.built.len())
+    }
+
+    fn input(&self, side: usize) -> Option<&Built> {
+        self.built.get(*self.node.inputs.get(side)?)
+    }
+
+    fn stream(&self, side: usize) -> Option<&Stream> {
+        match self.input(side)? {
+            Built::Stream(stream) => Some(stream),
+            _ => None,
+        }
+    }
+
+    fn table(&self, side: usize) -> Option<&Table> {
+        match self.input(side)? {
+            Built::Table(table) => Some(table),
+            _ => None,
+        }
+    }
+
+    fn store(&self) -> Materialized<i64, i64> {
+        let store = Materialized::named(self.name());
+        match self.node.op.ttl() {
+            Some(ttl) => store.ttl(ms(ttl)),
+            None => store,
+        }
+    }
+
+    /// Groups an input, and writes its late records to the node's topic.
+    fn grouped(&self, side: usize) -> Option<KGroupedStream<i64, i64>> {
+        let name = format!("{}-{side}", self.name());
+        let grouped = self.stream(side)?.group_by_key_with(Grouped::named(name.as_str()));
+        if self.node.op.has_late_stream() {
+            grouped
+                .late(&format!("{name}-late"))
+                .to(late_topic(self.built.len()).as_str());
+        }
+        Some(grouped)
+    }
+
+    fn add(&self) -> Option<Built> {
+        let (algebra, topic) = (self.algebra, source_topic(self.built.len()));
+        let stream = match self.node.op {
+            Op::Source { .. } => self.builder.stream(topic.as_str()),
+            Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic.as_str(), self.store()))),
+            Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),
+            Op::FlatMap => self
+                .stream(0)?
+                .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
+            Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
+            Op::Repartition { explicit: false } => self.stream(0)?.clone(),
+            Op::Repartition { explicit: true } => {
+                let options = Repartitioned::default().partitions(self.plan.partitions);
+                self.stream(0)?.repartition_with(options)
+            }
+            Op::Merge => self.stream(0)?.merge(self.stream(1)?),
+            Op::Timers(timers) => self.timers(timers)?,
+            Op::Async { calls, capacity } => self.calls(calls, capacity)?,
+            Op::Rolling { horizon, grace } => self.rolling(horizon, grace)?,
+            Op::Deduplicate { within } => self
+                .stream(0)?
+                .deduplicate(move |k, v| algebra.identity(*k, *v), ms(within)),
+            Op::Collections { ttl, fixed_key } => self.collections(ttl, fixed_key)?,
+            Op::Join(join) => self.join_streams(join)?,
+            Op::Lookup { left, grace } => self.lookup(left, grace)?,
+            Op::Window(window) => return self.windows(window).map(Built::Windowed),
+            _ => return self.table_operator(),
+        };
+        Some(Built::Stream(stream))
+    }
+
+    fn join_streams(&self, join: Join) -> Option<Stream> {
+        let (left, right, algebra) = (self.stream(0)?, self.stream(1)?, self.algebra);
+        let windows = JoinWindows::of(ms(join.before))
+            .after(ms(join.after))
+            .grace(ms(join.grace));
+        let mut joined = StreamJoined::new();
+        let late = joined.late(&self.name(), left, right);
+        for late in [late.0, late.1] {
+            late.to(late_topic(self.built.len()).as_str());
+        }
+        let ok = Ok::<i64, BoxError>;
+        Some(match join.join {
+            JoinType::Inner => {
+                left.try_join_stream_with(right, move |_, l, r| ok(algebra.add(*l, *r)), windows, joined)
+            }
+            JoinType::Left => {
+                left.try_left_join_stream_with(right, move |_, l, r| ok(algebra.tag(*l, or_zero(r))), windows, joined)
+            }
+            JoinType::Outer => {
+                let joiner = move |_: &i64, l: Option<&i64>, r: Option<&i64>| ok(algebra.add(or_zero(l), or_zero(r)));
+                left.try_outer_join_stream_with(right, joiner, windows, joined)
+            }
+        })
+    }
+
+    fn lookup(&self, left: bool, grace: Option<i64>) -> Option<Stream> {
+        let (stream, table, algebra) = (self.stream(0)?, self.table(1)?, self.algebra);
+        let joined = grace.map_or_else(Joined::new, |grace| Joined::new().grace(ms(grace)));
+        Some(match left {
+            true => stream.left_join_with(table, move |_, v, row| algebra.tag(*v, or_zero(row)), joined),
+            false => stream.join_with(table, move |_, v, row| algebra.add(*v, *row), joined),
+        })
+    }
+}
+
+fn or_zero(value: Option<&i64>) -> i64 {
+    value.copied().unwrap_or(0)
+}

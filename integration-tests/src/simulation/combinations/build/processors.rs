@@ -1,0 +1,156 @@
+//! Operators that run user code with state: timers, async calls, rolling features and collections.
+
+use millstream::prelude::*;
+
+use super::super::functions::{Algebra, Event, LIST_LENGTH, Timers, map_field};
+use super::super::plan::Calls;
+use super::{Site, Stream, ms};
+
+struct Fold(Algebra);
+
+#[async_trait]
+impl AsyncProcessor<i64, i64> for Fold {
+    type State = i64;
+    type Out = i64;
+
+    async fn process(&self, call: Call<i64, i64>, state: &mut Option<i64>) -> Result<Vec<i64>, BoxError> {
+        Ok(vec![*state.insert(self.0.add(state.unwrap_or(0), call.value))])
+    }
+}
+
+#[derive(Clone)]
+struct Collections {
+    algebra: Algebra,
+    list: String,
+    map: String,
+}
+
+impl Collections {
+    fn digest(
+        &self,
+        list: &ListStore<i64, i64>,
+        map: &MapStore<i64, i64, i64>,
+        key: i64,
+        value: i64,
+    ) -> Result<i64, BoxError> {
+        list.push(&key, &value)?;
+        list.keep_last(&key, LIST_LENGTH as u64)?;
+        map.put(&key, &map_field(value), &value)?;
+        let entries = map.entries(&key)?.map(|entry| entry.map(|(_, value)| value));
+        let mut elements = list.values(&key)?.chain(entries);
+        elements.try_fold(value, |all, element| Ok(self.algebra.tag(all, element?)))
+    }
+}
+
+impl FixedKeyProcessor<i64, i64, i64> for Collections {
+    fn process(
+        &mut self,
+        ctx: &FixedKeyContext<'_, '_, i64, i64>,
+        record: FixedKeyRecord<'_, i64, i64>,
+    ) -> Result<(), BoxError> {
+        let digest = self.digest(
+            &ctx.store(&self.list)?,
+            &ctx.store(&self.map)?,
+            *record.key(),
+            *record.value(),
+        )?;
+        Ok(ctx.forward(record.with_value(&digest))?)
+    }
+}
+
+impl Processor<i64, i64, i64, i64> for Collections {
+    fn process(&mut self, ctx: &ProcessorContext<'_, i64, i64>, record: Record<'_, i64, i64>) -> Result<(), BoxError> {
+        let digest = self.digest(
+            &ctx.store(&self.list)?,
+            &ctx.store(&self.map)?,
+            *record.key,
+            *record.value,
+        )?;
+        Ok(ctx.forward(record.with_value(&digest))?)
+    }
+}
+
+impl Site<'_> {
+    pub(super) fn timers(&self, timers: Timers) -> Option<Stream> {
+        let (algebra, mut keyed) = (self.algebra, Keyed::named(self.name()));
+        if let Some(ttl) = timers.ttl {
+            keyed = keyed.ttl(ms(ttl));
+        }
+        Some(
+            self.stream(0)?
+                .process_keyed(keyed, move |state: &mut i64, event, out| {
+                    let event = match event {
+                        KeyedEvent::Record(value) => Event::Record(*value),
+                        KeyedEvent::Timer(name) => Event::Timer(name.parse().unwrap_or(-1)),
+                    };
+                    let (output, changes) = timers.call(algebra, *out.key(), state, event);
+                    output.into_iter().for_each(|output| out.emit(output));
+                    for (name, delay) in changes {
+                        // Names must sort like their numbers.
+                        let name = format!("{name:03}");
+                        match delay {
+                            Some(delay) => out.set_timer(&name, At::StreamTime(out.timestamp() + delay)),
+                            None => out.cancel_timer(&name),
+                        }
+                    }
+                }),
+        )
+    }
+
+    /// The simulator delays and loses responses, but no call fails for good.
+    fn call_options<W: 'static>(&self, capacity: usize) -> Async<i64, i64, W> {
+        let options = Async::named(self.name())
+            .order(CallOrder::Input)
+            .hold(capacity, 1 << 20);
+        options.timeout(millis(200)).retries(100).backoff(millis(1))
+    }
+
+    pub(super) fn calls(&self, calls: Calls, capacity: usize) -> Option<Stream> {
+        let (stream, algebra) = (self.stream(0)?, self.algebra);
+        let result = move |call: &Call<i64, i64>| Ok::<_, BoxError>(algebra.tag(call.value, 1));
+        Some(match calls {
+            Calls::Values => {
+                stream.map_values_async(move |call| async move { result(&call) }, self.call_options(capacity))
+            }
+            Calls::Records => stream.map_async(
+                move |call| async move { result(&call).map(|value| (call.key, value)) },
+                self.call_options(capacity),
+            ),
+            Calls::Batched => stream.map_values_batched(
+                move |calls| async move { Ok(calls.iter().map(result).collect()) },
+                self.call_options(capacity).batch(4, millis(5)),
+            ),
+            Calls::Stateful => stream.process_async(Fold(algebra), self.call_options(capacity)),
+        })
+    }
+
+    pub(super) fn rolling(&self, horizon: i64, grace: i64) -> Option<Stream> {
+        let (algebra, mut features) = (self.algebra, Rolling::<i64>::named(self.name()).grace(ms(grace)));
+        let [count] = features.count("count", [ms(horizon)]);
+        let [xor] = features.fold("xor", [ms(horizon)], |value| *value, |a, b| a ^ b);
+        let output = move |value: &i64, r: &Features| algebra.tag(algebra.tag(*value, r[count]), r[xor].unwrap_or(0));
+        Some(self.grouped(0)?.rolling(features, output))
+    }
+
+    pub(super) fn collections(&self, ttl: i64, fixed_key: bool) -> Option<Stream> {
+        let (list, map) = (format!("{}-list", self.name()), format!("{}-map", self.name()));
+        let processing = Processing::new()
+            .with_store(Store::<i64, Vec<i64>>::list(list.as_str()).ttl(ms(ttl)))
+            .with_store(
+                Store::<i64, Vec<(i64, i64)>>::map(map.as_str())
+                    .ttl(ms(ttl))
+                    .caching(true),
+            );
+        let collections = Collections {
+            algebra: self.algebra,
+            list,
+            map,
+        };
+        Some(match fixed_key {
+            true => self
+                .stream(0)?
+                .process_values_with(move || collections.clone(), processing),
+            false => self.stream(0)?.process_with(move || collections.clone(), processing),
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! Operators that create or read tables.
+
+use millstream::prelude::*;
+
+use super::super::functions::{Algebra, foreign_key};
+use super::super::plan::{JoinType, Op, Shape};
+use super::{Built, Site, Table, TableKey, ms, or_zero};
+
+struct Transformer(Algebra);
+
+impl ValueTransformer<i64, i64, i64> for Transformer {
+    fn transform(&mut self, _: &TransformContext<'_>, _: &i64, value: Option<&i64>) -> Result<Option<i64>, BoxError> {
+        Ok(value.map(|value| self.0.tag(*value, 1)))
+    }
+}
+
+impl Site<'_> {
+    pub(super) fn table_operator(&self) -> Option<Built> {
+        let algebra = self.algebra;
+        let rows = || Some(self.stream(0)?.map_values_with_key(move |k, v| algebra.row(*k, *v)));
+        let table = match self.node.op {
+            Op::ToTable { .. } => rows()?.to_table_opt_with(self.store()),
+            Op::Versioned => rows()?.to_table_opt_with(self.store().versioned(hours(1))),
+            Op::Aggregate { .. } if self.node.inputs.len() > 1 => self.cogrouped()?.aggregate_with(|| 0, self.store()),
+            Op::Aggregate { .. } => self
+                .grouped(0)?
+                .reduce_with(move |all, v| algebra.add(all, *v), self.store()),
+            Op::TableMap { ttl: None } => {
+                let transformer = move || Transformer(algebra);
+                self.table(0)?
+                    .transform_values_with(transformer, Processing::new(), self.store())
+            }
+            Op::TableMap { .. } => self
+                .table(0)?
+                .map_values_opt_with(move |_, v| Some(algebra.tag(*v, 1)), self.store()),
+            Op::TableJoin(join) => self.join_tables(join)?,
+            Op::ForeignKey { left } => self.join_foreign(left)?,
+            _ => {
+                return match self.input(0)? {
+                    Built::Table(table) => self.with_any_key(table, Built::Table),
+                    Built::Windowed(table) => self.with_any_key(table, Built::Windowed),
+                    Built::Stream(_) => None,
+                };
+            }
+        };
+        Some(Built::Table(table))
+    }
+
+    fn with_any_key<K: TableKey>(&self, table: &KTable<K, i64>, same: fn(KTable<K, i64>) -> Built) -> Option<Built> {
+        let (algebra, origin) = (self.algebra, self.origin);
+        let group = move |key: &K, value: &i64, groups| algebra.new_key(key.relative(origin).id, *value, groups);
+        Some(match self.node.op {
+            Op::ToStream if self.plan.nodes[self.node.inputs[0]].shape == Shape::Table => {
+                let updates = self.table(0)?.to_stream();
+                Built::Stream(updates.map_values_with_key(move |k, v| algebra.update(k.relative(origin), *v)))
+            }
+            Op::ToStream => Built::Stream(table.to_stream().map(move |key, value| {
+                let key = key.relative(origin);
+                (key.id, algebra.update(key, *value))
+            })),
+            Op::TableFilter { modulus } => {
+                same(table.filter(move |k, v| algebra.keeps(k.relative(origin).id, *v, modulus)))
+            }
+            Op::TimeLimit(limit) => {
+                same(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))
+            }
+            Op::Regroup { groups } => {
+                Built::Table(table.group_by(move |k, v| (group(k, v, groups), *v)).aggregate_with(
+                    || 0,
+                    move |_, value, all| algebra.add(all, *value),
+                    move |_, value, all| algebra.subtract(all, *value),
+                    self.store(),
+                ))
+            }
+            Op::TopN { n, groups } => {
+                let top = table.top_n(&self.name(), n, move |k, v| group(k, v, groups), |score| *score);
+                Built::Table(top.map_values(move |ranks| {
+                    algebra.ranking(ranks.iter().map(|(key, score)| (key.relative(origin), *score)))
+                }))
+            }
+            _ => return None,
+        })
+    }
+
+    fn join_tables(&self, join: JoinType) -> Option<Table> {
+        let (left, right, algebra, store) = (self.table(0)?, self.table(1)?, self.algebra, self.store());
+        Some(match join {
+            JoinType::Inner => left.join_with(right, move |l, r| algebra.add(*l, *r), store),
+            JoinType::Left => left.left_join_with(right, move |l, r| algebra.tag(*l, or_zero(r)), store),
+            JoinType::Outer => left.outer_join_with(right, move |l, r| algebra.add(or_zero(l), or_zero(r)), store),
+        })
+    }
+
+    fn join_foreign(&self, is_left: bool) -> Option<Table> {
+        let (left, right, algebra, store) = (self.table(0)?, self.table(1)?, self.algebra, self.store());
+        let (key, joined) = (|k: &i64, v: &i64| foreign_key(*k, *v), TableJoined::new());
+        Some(match is_left {
+            true => left.left_join_on_with(right, key, move |l, r| algebra.tag(*l, or_zero(r)), joined, store),
+            false => left.join_on_with(right, key, move |l, r| algebra.add(*l, *r), joined, store),
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! Runs a plan in the simulator, live and as a backlog.
+
+use std::time::Duration;
+
+use millstream::prelude::*;
+use millstream::testing::{Faults, Run, Simulator};
+
+use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, in_group, pick};
+use super::build::{self, MAX_DELAY_MS};
+use super::compare::compare;
+use super::model::{self, Results};
+use super::plan::{Op, Plan, Promise, source_topic};
+
+/// The wall clock at the start of a simulation. All windows are aligned with it.
+const NOW_MS: i64 = 1_700_000_000_000;
+const HOUR_MS: i64 = 3_600_000;
+/// Long enough for any due work to pass through all repartition topics.
+const LONG_WAIT: Duration = Duration::from_secs(15);
+
+/// How the input is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// In stamp order while the application runs, some partitions a little later than others.
+    Live,
+    /// Before the application starts.
+    Backlog,
+}
+
+/// Changes a simulator before it runs.
+pub(super) type Adjust<'a> = &'a dyn Fn(Simulator) -> Simulator;
+
+pub(super) struct Case<'a> {
+    pub(super) seed: u64,
+    pub(super) plan: &'a Plan,
+    pub(super) results: &'a Results,
+    pub(super) arrival: Arrival,
+}
+
+impl Case<'_> {
+    /// Also returns the number of results that were compared. The error starts with the trace if one is kept.
+    pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
+        let mut draw = Draw::new(self.seed ^ (self.arrival as u64 + 1) << 32);
+        let origin = if self.arrival == Arrival::Live {
+            NOW_MS
+        } else {
+            NOW_MS - HOUR_MS
+        };
+        let simulator = adjust(self.simulator(&mut draw, origin)?);
+        let attempt = |wait: Duration| {
+            let (simulator, seed) = (simulator.clone().settling(wait), self.seed ^ self.arrival as u64);
+            let run = if keeps_trace {
+                simulator.trace(seed)
+            } else {
+                simulator.run(seed)
+            };
+            let run = run.map_err(|failure| {
+                (
+                    failure.trace().unwrap_or_default().to_owned(),
+                    failure.violation().to_owned(),
+                )
+            })?;
+            match compare(self.plan, self.results, &run, origin) {
+                Ok(compared) => Ok((run, compared)),
+                Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
+            }
+        };
+        // The simulator cannot see that the clock has yet to reach a quiet partition. Waiting long is expensive, so it is done
+        // only to confirm a failure. The second attempt repeats the first up to its end.
+        let outcome = attempt(millis(pick(&mut draw, &[250, 250, 250, 1_000]))).or_else(|_| attempt(LONG_WAIT));
+        outcome.map_err(|(trace, violation)| format!("{trace}{:?}: {violation}", self.arrival))
+    }
+
+    fn config(&self, draw: &mut Draw) -> StreamsConfig {
+        let guarantee = match self.plan.promise {
+            Promise::Ordered | Promise::Unordered => ProcessingGuarantee::ExactlyOnce,
+            Promise::NoLoss | Promise::Convergence => ProcessingGuarantee::AtLeastOnce,
+        };
+        StreamsConfig::new("app")
+            .processing_guarantee(guarantee)
+            .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
+            .rebalance_timeout(REBALANCE_TIMEOUT)
+            .repartition_purge_interval(seconds(1))
+            .stream_threads(pick(draw, &[1, 1, 1, 2]))
+            .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]))
+            .record_cache_bytes(if self.plan.caches {
+                pick(draw, &[1 << 10, 1 << 20])
+            } else {
+                0
+            })
+    }
+
+    fn faults(&self) -> Faults {
+        match self.plan.promise {
+            // A clock that jumps forward makes records late.
+            Promise::Ordered | Promise::Unordered => Faults {
+                clock_jumps: !self.plan.closes_when_idle,
+                ..Faults::all()
+            },
+            // Nothing fences a zombie under at-least-once, so it could overwrite newer rows.
+            Promise::NoLoss | Promise::Convergence => Faults {
+                kills: true,
+                power_cuts: true,
+                erased_disks: true,
+                restarts: true,
+                moves: true,
+                disk_errors: true,
+                ..Faults::none()
+            },
+        }
+    }
+
+    fn simulator(&self, draw: &mut Draw, origin: i64) -> Result<Simulator, String> {
+        let plan = self.plan;
+        let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
+        let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
+        let lasting_ms = pick(draw, &[400, 800, 1_500]);
+        let mut simulator = Simulator::new(
+            in_group(self.config(draw), protocol, standbys),
+            build::topology(plan, origin)?,
+        )
+        .instances(instances)
+        .standbys(standbys)
+        .faults(self.faults())
+        .lasting(millis(lasting_ms));
+        for (_, topic, _) in plan.outputs() {
+            simulator = simulator.topic(topic, 1);
+        }
+        for source in plan.sources() {
+            simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
+        }
+        let (input, slow_partition) = (model::stamped(plan), draw.below(3) as i32);
+        for (time, partition, record) in &input {
+            let written_ms = match self.arrival {
+                Arrival::Backlog => 0,
+                Arrival::Live if plan.closes_when_idle => time.unsigned_abs(),
+                Arrival::Live => {
+                    lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64
+                }
+            };
+            let is_slow = self.arrival == Arrival::Live && *partition == slow_partition;
+            let written = millis(written_ms + if is_slow { MAX_DELAY_MS.unsigned_abs() - 10 } else { 0 });
+            let node = &plan.nodes[record.source];
+            let value = match node.op {
+                Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
+                _ => Some(record.value),
+            };
+            let record_at = [(record.key, value, origin + record.time)];
+            simulator = simulator
+                .timed_records(
+                    &source_topic(record.source),
+                    I64Serde,
+                    OptionSerde::new(I64Serde),
+                    record_at,
+                )
+                .written_at(written);
+        }
+        Ok(simulator)
+    }
+}

@@ -1,0 +1,104 @@
+//! Compares the output topics of a simulation with the model's results, as far as they are defined.
+
+use std::collections::BTreeMap;
+
+use millstream::testing::{Run, SeenRecord};
+
+use super::functions::DELETED;
+use super::model::{Record, Results};
+use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Plan, Promise, Shape};
+
+/// The values and timestamps of each key.
+type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
+
+/// Returns the number of results that were compared.
+pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) -> Result<u64, String> {
+    let (mut compared, mut ids) = (0, [0, 0]);
+    for (node, topic, defined) in plan.outputs() {
+        let is_windowed = topic == OUTPUT && plan.nodes[node].shape == Shape::Windowed;
+        let seen = |r: &SeenRecord| {
+            (
+                number(r.key.as_deref()),
+                number(r.value.as_deref()),
+                r.timestamp - origin,
+            )
+        };
+        let modelled = |r: &Record| {
+            (
+                if is_windowed { r.key.code() } else { r.key.id },
+                r.new.unwrap_or(DELETED),
+                r.time,
+            )
+        };
+        let late = results
+            .late
+            .iter()
+            .filter(|(n, _)| *n == node)
+            .map(|(_, record)| record);
+        let expected: Vec<_> = match topic == OUTPUT {
+            true => results.output.iter().map(modelled).collect(),
+            false => late.map(modelled).collect(),
+        };
+        let found: Vec<_> = run.records(&topic).iter().map(seen).collect();
+        if plan.promise == Promise::NoLoss {
+            for (ids, records) in ids.iter_mut().zip([found, expected]) {
+                *ids = records.iter().fold(*ids, |ids, (_, value, _)| ids | (*value).max(0));
+            }
+            continue;
+        }
+        let closing_key = if is_windowed {
+            Key::plain(CLOSING_KEY).code()
+        } else {
+            CLOSING_KEY
+        };
+        let [found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
+        if let Some(difference) = difference(&found, &expected) {
+            return Err(format!("{topic} differs from the model ({defined:?}): {difference}"));
+        }
+        compared += expected.values().map(|sequence| sequence.len() as u64).sum::<u64>();
+    }
+    let [found, expected] = ids;
+    match expected & !found {
+        0 => Ok(compared + u64::from(expected.count_ones())),
+        lost => Err(format!(
+            "{} of {} input records have no effect on any output, the first with the value {}",
+            lost.count_ones(),
+            expected.count_ones(),
+            1i64 << lost.trailing_zeros()
+        )),
+    }
+}
+
+fn number(bytes: Option<&[u8]>) -> i64 {
+    bytes.map_or(DELETED, |bytes| bytes.try_into().map_or(i64::MIN, i64::from_be_bytes))
+}
+
+fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) -> Sequences {
+    let mut sequences = Sequences::new();
+    for (key, value, time) in records.into_iter().filter(|(key, ..)| *key < closing_key) {
+        if defined != Defined::LastValues {
+            sequences.entry(key).or_default().push((value, time));
+        } else if value == DELETED {
+            sequences.remove(&key);
+        } else {
+            sequences.insert(key, vec![(value, 0)]);
+        }
+    }
+    if defined == Defined::Records {
+        sequences.values_mut().for_each(|sequence| sequence.sort_unstable());
+    }
+    sequences
+}
+
+fn difference(found: &Sequences, expected: &Sequences) -> Option<String> {
+    let key = expected
+        .keys()
+        .chain(found.keys())
+        .find(|key| found.get(key) != expected.get(key))?;
+    let [found, expected] = [found, expected].map(|all| all.get(key).map_or(&[][..], Vec::as_slice));
+    let equal = found.iter().zip(expected).take_while(|(a, b)| a == b).count();
+    let [found, expected] = [found, expected].map(|rest| &rest[equal..rest.len().min(equal + 4)]);
+    Some(format!(
+        "after {equal} equal results, key {key} has the values and times {found:?} instead of {expected:?}"
+    ))
+}

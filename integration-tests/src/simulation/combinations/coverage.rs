@@ -1,0 +1,79 @@
+//! Counts which operator has followed which.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::draw::{FOLLOW_FOREIGN_KEYS, OPERATORS};
+use super::plan::Plan;
+
+const FOREIGN_KEY: &str = "foreign-key join";
+
+/// The number of passing seeds for each operator and its consumer. Conversions and repartition topics may be between them.
+#[derive(Clone, Debug, Default)]
+pub struct Pairs(BTreeMap<(&'static str, &'static str), u64>);
+
+impl Pairs {
+    pub(super) fn of(plan: &Plan) -> Self {
+        let mut pairs = Self::default();
+        for (node, name) in plan.nodes.iter().filter_map(|node| Some((node, node.name?))) {
+            let mut upstream = node.inputs.clone();
+            while let Some(input) = upstream.pop().map(|n| &plan.nodes[n]) {
+                match input.name {
+                    Some(first) => pairs.0.extend([((first, name), 1)]),
+                    None => upstream.extend(&input.inputs),
+                }
+            }
+        }
+        pairs
+    }
+
+    /// Adds the counts of other seeds.
+    pub fn merge(&mut self, other: Self) {
+        for (pair, count) in other.0 {
+            *self.0.entry(pair).or_default() += count;
+        }
+    }
+
+    /// Returns the pairs that strict order allows, but that no seed has covered.
+    pub fn missing(&self) -> Vec<(&'static str, &'static str)> {
+        let all = OPERATORS
+            .iter()
+            .flat_map(|(first, _)| OPERATORS.iter().map(|(second, _)| (*first, *second)));
+        all.filter(|pair| is_allowed(*pair) && !self.0.contains_key(pair))
+            .collect()
+    }
+
+    /// Returns a matrix of the counts. With `strict`, it is followed by the missing and the excluded pairs.
+    pub fn report(&self, strict: bool) -> String {
+        // Writing to a string does not fail.
+        let mut text = String::from("pairs of operators (row, then column; digits of the number of seeds):\n");
+        let columns: String = (1..=OPERATORS.len()).map(|n| format!("{n:>3}")).collect();
+        let _ = writeln!(text, "{:26}{columns}", "");
+        for (n, (first, _)) in (1..).zip(OPERATORS) {
+            let cells = OPERATORS.map(|(second, _)| match self.0.get(&(first, second)) {
+                Some(count) => format!("{:>3}", count.ilog10() + 1),
+                None if is_allowed((first, second)) => "  .".to_owned(),
+                None => "  x".to_owned(),
+            });
+            let _ = writeln!(text, "  {n:>2} {first:<21}{}", cells.concat());
+        }
+        let _ = write!(text, "{} pairs covered", self.0.len());
+        if strict {
+            let missing = self.missing();
+            let _ = write!(text, ", {} allowed pairs missing (.)", missing.len());
+            for (first, second) in missing.iter().filter(|_| missing.len() <= 40) {
+                let _ = write!(text, "\n  missing: {first}, then {second}");
+            }
+            let _ = write!(
+                text,
+                "\nexcluded (x): a {FOREIGN_KEY} defines only its final table, so operators that depend on its updates or \
+                 timestamps cannot follow it"
+            );
+        }
+        text
+    }
+}
+
+fn is_allowed((first, second): (&str, &str)) -> bool {
+    first != FOREIGN_KEY || FOLLOW_FOREIGN_KEYS.contains(&second)
+}

@@ -1,0 +1,82 @@
+//! Draws input with skew, partitions that pause, end or stay empty, disorder and ties.
+
+use super::super::super::scenarios::{Draw, pick};
+use super::super::plan::{CLOSING_KEY, Input, Plan, Promise, partition};
+
+/// Leaves room for disorder and for windows that start before the first record.
+const START: i64 = 500;
+/// Longer than any topology holds a result.
+const CLOSING_INTERVAL: i64 = 10_000;
+
+pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
+    let sources: Vec<usize> = plan.sources().collect();
+    // A set of input IDs has 50 bits.
+    let count = pick(
+        draw,
+        &[20, 30, 40, if plan.promise == Promise::NoLoss { 50 } else { 80 }],
+    );
+    let (keys, is_skewed) = (pick(draw, &[2, 4, 4, 8]), draw.below(2) == 0);
+    let is_disordered = plan.promise == Promise::Ordered && draw.below(2) == 0;
+    let gaps = pick(draw, &[&[0, 0, 10][..], &[0, 10, 10, 20], &[0, 0, 10, 10, 20, 50, 150]]);
+    let mut pauses = Vec::new();
+    for _ in 0..draw.below(3) {
+        let (source, from) = (pick(draw, &sources), draw.below(2) * draw.below(count));
+        let until = pick(draw, &[from + count / 3, count]);
+        pauses.push((
+            source,
+            draw.below(plan.partitions_of(source) as u64) as i32,
+            from..until,
+        ));
+    }
+    let (mut now, mut input) = (START, Vec::<Input>::new());
+    for n in 0..count {
+        now += pick(draw, gaps);
+        let source = pick(draw, &sources);
+        let key = if is_skewed && draw.below(3) > 0 {
+            0
+        } else {
+            draw.below(keys) as i64
+        };
+        let place = (source, partition(key, plan.partitions_of(source)));
+        if pauses
+            .iter()
+            .any(|pause| (pause.0, pause.1) == place && pause.2.contains(&n))
+        {
+            continue;
+        }
+        let mut time = now + pick(draw, &[-1, 0, 0, 0, 1]);
+        if is_disordered {
+            time -= pick(draw, &[0, 0, 0, 0, 10, 20, 50, 150]);
+        } else if let Some(last) = input.last() {
+            time = time.max(last.time);
+        }
+        let value = if plan.promise == Promise::NoLoss {
+            1 << n
+        } else {
+            1 + draw.below(1_000) as i64
+        };
+        input.push(Input {
+            source,
+            key,
+            value,
+            time,
+        });
+    }
+    if matches!(plan.promise, Promise::Unordered | Promise::NoLoss) {
+        // An operator that holds results keeps the last closing record, and `suppress` may merge two.
+        let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
+        for n in 1..=2 + 2 * holders {
+            let (value, time) = (
+                if plan.promise == Promise::NoLoss { 0 } else { n },
+                now + n * CLOSING_INTERVAL,
+            );
+            input.extend(sources.iter().map(|&source| Input {
+                source,
+                key: CLOSING_KEY,
+                value,
+                time,
+            }));
+        }
+    }
+    input
+}

@@ -1,0 +1,225 @@
+//! Draws a plan from a seed.
+
+mod input;
+mod operators;
+mod rules;
+
+pub(super) use operators::OPERATORS;
+pub(super) use rules::FOLLOW_FOREIGN_KEYS;
+
+use super::super::scenarios::{Draw, pick};
+use super::model::{self, Results};
+use super::plan::{Node, Op, Plan, Promise, Shape};
+
+/// Returns a plan whose results are defined and not empty, and those results.
+pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
+    loop {
+        let mut generator = Generator::new(draw, promise);
+        if generator.topology().is_none() {
+            continue;
+        }
+        let mut plan = generator.plan;
+        for _ in 0..3 {
+            plan.input = input::records(draw, &plan);
+            if let Some(results) = results(&plan).filter(|results| !results.output.is_empty()) {
+                return (plan, results);
+            }
+        }
+    }
+}
+
+/// Returns the model's results, if they are promised.
+pub(super) fn results(plan: &Plan) -> Option<Results> {
+    // Only strict order under exactly-once defines which records are late.
+    model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0)
+}
+
+/// Its methods add nodes and return the last, or `None` if the results would not be defined.
+pub(super) struct Generator<'a> {
+    draw: &'a mut Draw,
+    plan: Plan,
+    /// Limits the nesting of joins.
+    depth: usize,
+}
+
+impl<'a> Generator<'a> {
+    fn new(draw: &'a mut Draw, promise: Promise) -> Self {
+        let ordered = promise == Promise::Ordered || (promise != Promise::Unordered && draw.below(2) == 0);
+        let plan = Plan {
+            promise,
+            ordered,
+            closes_when_idle: promise == Promise::Ordered && draw.below(6) == 0,
+            caches: draw.below(2) == 0,
+            table_to_topic: draw.below(4) == 0,
+            // Without ordering, a closing record advances only the time of its own partition.
+            partitions: match ordered || promise == Promise::Convergence {
+                true => pick(draw, &[1, 2, 2, 2, 3]),
+                false => 1,
+            },
+            nodes: Vec::new(),
+            input: Vec::new(),
+        };
+        Self { draw, plan, depth: 0 }
+    }
+
+    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+        pick(self.draw, of)
+    }
+
+    fn one_in(&mut self, n: u64) -> bool {
+        self.draw.below(n) == 0
+    }
+
+    fn node(&self, n: usize) -> &Node {
+        &self.plan.nodes[n]
+    }
+
+    fn topology(&mut self) -> Option<usize> {
+        let (source, length) = (self.source()?, self.pick(&[2, 2, 3, 3, 4]));
+        let last = self.chain(source, length)?;
+        // The order of a key's results is defined only if one task writes them.
+        self.partitioned(last, true)
+    }
+
+    fn source(&mut self) -> Option<usize> {
+        if self.plan.promise == Promise::Convergence || (self.plan.promise != Promise::NoLoss && self.one_in(8)) {
+            let ttl = self.pick(&[None, None, Some(50), Some(200)]);
+            return self.add(Op::SourceTable { ttl }, &[]);
+        }
+        let partitions = self.plan.partitions;
+        if !self.plan.ordered || !self.one_in(8) {
+            return self.add(Op::Source { partitions }, &[]);
+        }
+        let source = self.add(
+            Op::Source {
+                partitions: partitions % 3 + 1,
+            },
+            &[],
+        )?;
+        self.add(Op::Repartition { explicit: true }, &[source])
+    }
+
+    fn chain(&mut self, mut at: usize, length: usize) -> Option<usize> {
+        for _ in 0..length {
+            at = (0..30).find_map(|_| self.operator(at))?;
+        }
+        Some(at)
+    }
+
+    fn operator(&mut self, at: usize) -> Option<usize> {
+        let ((name, add), nodes) = (self.pick(&OPERATORS), self.plan.nodes.len());
+        let Some(last) = add(self, at).filter(|_| !rules::has_cycle(&self.plan)) else {
+            self.plan.nodes.truncate(nodes);
+            return None;
+        };
+        self.plan.nodes[last].name = Some(name);
+        Some(last)
+    }
+
+    fn add(&mut self, op: Op, inputs: &[usize]) -> Option<usize> {
+        self.plan.nodes.push(rules::node(&self.plan, op, inputs)?);
+        Some(self.plan.nodes.len() - 1)
+    }
+
+    fn select_key(&mut self, at: usize) -> Option<usize> {
+        let keys = self.pick(&[1, 2, 3, 5]);
+        self.add(Op::SelectKey { keys }, &[at])
+    }
+
+    /// Converts a node into a stream, and sometimes changes its key.
+    fn stream(&mut self, mut at: usize) -> Option<usize> {
+        if self.node(at).shape != Shape::Stream {
+            at = self.add(Op::ToStream, &[at])?;
+        }
+        if self.one_in(4) { self.select_key(at) } else { Some(at) }
+    }
+
+    fn partitioned(&mut self, at: usize, explicit: bool) -> Option<usize> {
+        match self.node(at).rekeyed {
+            true => self.add(Op::Repartition { explicit }, &[at]),
+            false => Some(at),
+        }
+    }
+
+    /// Adds an operator that repartitions its input if necessary.
+    fn keyed(&mut self, op: Op, at: usize) -> Option<usize> {
+        let (stream, explicit) = (self.stream(at)?, self.one_in(4));
+        let input = self.partitioned(stream, explicit)?;
+        self.add(op, &[input])
+    }
+
+    /// Adds an operator that relies on the partitioning of its input.
+    fn local(&mut self, op: Op, at: usize) -> Option<usize> {
+        let stream = self.stream(at)?;
+        let input = self.partitioned(stream, true)?;
+        self.add(op, &[input])
+    }
+
+    /// Converts a node into a table, whose keys may have windows only if `windowed` is set.
+    fn table(&mut self, at: usize, windowed: bool) -> Option<usize> {
+        let shape = self.node(at).shape;
+        match shape {
+            Shape::Table => Some(at),
+            Shape::Windowed if windowed => Some(at),
+            _ if self.plan.promise == Promise::NoLoss || self.one_in(3) => self.keyed(Op::Aggregate { ttl: None }, at),
+            _ => self.keyed(Op::ToTable { ttl: None }, at),
+        }
+    }
+
+    /// Returns `at` and another input for the same operator: from a new source, or a branch of the input of `at`.
+    fn two_inputs(&mut self, mut at: usize) -> Option<[usize; 2]> {
+        if self.depth > 1 {
+            return None;
+        }
+        let start = if self.plan.promise == Promise::Unordered || self.one_in(3) {
+            let mut fork = at;
+            while let Some(input) = self.node(fork).inputs.first().copied()
+                && (self.node(fork).op == Op::Repartition { explicit: false } || !self.one_in(3))
+            {
+                fork = input;
+            }
+            let (op, shape) = (Op::Filter { modulus: 2 }, self.node(fork).shape);
+            if shape == Shape::Stream && self.plan.ordered && self.one_in(2) {
+                let stream = self.stream(at)?;
+                at = self.add(Op::Repartition { explicit: true }, &[stream])?;
+                let branch = self.add(op, &[fork])?;
+                self.add(Op::Repartition { explicit: true }, &[branch])?
+            } else {
+                self.add(
+                    if shape == Shape::Stream {
+                        op
+                    } else {
+                        Op::TableFilter { modulus: 3 }
+                    },
+                    &[fork],
+                )?
+            }
+        } else {
+            self.source()?
+        };
+        let length = self.pick(&[0, 0, 1, 1, 2]) / (self.depth + 1);
+        self.depth += 1;
+        let other = self.chain(start, length);
+        self.depth -= 1;
+        Some(if self.one_in(2) { [at, other?] } else { [other?, at] })
+    }
+
+    /// Adds an operator on two co-partitioned streams.
+    fn of_streams(&mut self, op: Op, at: usize) -> Option<usize> {
+        let [left, right] = self.two_inputs(at)?;
+        let (left, right) = (self.stream(left)?, self.stream(right)?);
+        let inputs = [self.partitioned(left, false)?, self.partitioned(right, false)?];
+        self.add(op, &inputs)
+    }
+
+    fn of_tables(&mut self, op: Op, at: usize) -> Option<usize> {
+        let [left, right] = self.two_inputs(at)?;
+        let inputs = [self.table(left, false)?, self.table(right, false)?];
+        self.add(op, &inputs)
+    }
+
+    fn of_table(&mut self, op: Op, at: usize) -> Option<usize> {
+        let table = self.table(at, !matches!(op, Op::TableMap { .. }))?;
+        self.add(op, &[table])
+    }
+}

@@ -1,0 +1,204 @@
+//! The operators that the generator combines. Durations are multiples of 10 ms, so that records meet due times.
+
+use super::super::functions::{Algebra, Timers};
+use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Op, Promise, Window, Windows};
+use super::Generator;
+
+/// Adds the operator, and any conversions that it needs, after a node.
+type Add = fn(&mut Generator<'_>, usize) -> Option<usize>;
+
+const TUMBLING: &[Windows] = &[
+    Windows::Hopping { size: 20, advance: 20 },
+    Windows::Hopping {
+        size: 100,
+        advance: 100,
+    },
+];
+const HOPPING: &[Windows] = &[
+    Windows::Hopping { size: 30, advance: 20 },
+    Windows::Hopping { size: 100, advance: 50 },
+];
+const SLIDING: &[Windows] = &[Windows::Sliding(10), Windows::Sliding(40)];
+const SESSION: &[Windows] = &[Windows::Session(10), Windows::Session(30), Windows::Session(60)];
+
+#[rustfmt::skip]
+pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
+    ("filter", |g, at| g.stateless(Op::Filter { modulus: 3 }, at)),
+    ("flat_map", |g, at| g.stateless(Op::FlatMap, at)),
+    ("re-key", |g, at| g.rekey(at)),
+    ("merge", |g, at| g.merge(at)),
+    ("timers", |g, at| g.timers(at)),
+    ("async", |g, at| g.calls(at)),
+    ("rolling", |g, at| g.rolling(at)),
+    ("deduplicate", |g, at| { let within = g.duration(); g.local(Op::Deduplicate { within }, at) }),
+    ("collections", |g, at| g.collections(at)),
+    ("to_table", |g, at| g.keyed(Op::ToTable { ttl: None }, at)),
+    ("table with TTL", |g, at| { let ttl = Some(g.duration()); g.keyed(Op::ToTable { ttl }, at) }),
+    ("aggregate", |g, at| g.keyed(Op::Aggregate { ttl: None }, at)),
+    ("aggregate with TTL", |g, at| { let ttl = Some(g.duration()); g.keyed(Op::Aggregate { ttl }, at) }),
+    ("cogroup", |g, at| { let ttl = g.ttl(); g.of_streams(Op::Aggregate { ttl }, at) }),
+    ("tumbling", |g, at| g.window(TUMBLING, Emit::Updates, at)),
+    ("tumbling on close", |g, at| g.window(TUMBLING, Emit::OnClose, at)),
+    ("hopping", |g, at| g.window(HOPPING, Emit::Updates, at)),
+    ("hopping on close", |g, at| g.window(HOPPING, Emit::OnClose, at)),
+    ("sliding", |g, at| g.window(SLIDING, Emit::Updates, at)),
+    ("sliding on close", |g, at| g.window(SLIDING, Emit::OnClose, at)),
+    ("session", |g, at| g.window(SESSION, Emit::Updates, at)),
+    ("session on close", |g, at| g.window(SESSION, Emit::OnClose, at)),
+    ("suppress until close", |g, at| { let any = g.any_windows(); g.window(any, Emit::Suppressed, at) }),
+    ("windowed cogroup", |g, at| g.windowed_cogroup(at)),
+    ("inner stream join", |g, at| g.join(JoinType::Inner, at)),
+    ("left stream join", |g, at| g.join(JoinType::Left, at)),
+    ("outer stream join", |g, at| g.join(JoinType::Outer, at)),
+    ("stream-table join", |g, at| g.lookup(None, at)),
+    ("join with grace", |g, at| { let grace = Some(g.duration()); g.lookup(grace, at) }),
+    ("suppress with limit", |g, at| { let limit = g.duration(); g.of_table(Op::TimeLimit(limit), at) }),
+    ("table filter", |g, at| g.of_table(Op::TableFilter { modulus: 3 }, at)),
+    ("table map", |g, at| { let ttl = g.ttl(); g.of_table(Op::TableMap { ttl }, at) }),
+    ("table join", |g, at| g.table_join(at)),
+    ("table aggregation", |g, at| g.regroup(at)),
+    ("top_n", |g, at| g.top_n(at)),
+    ("foreign-key join", |g, at| { let left = g.one_in(2); g.of_tables(Op::ForeignKey { left }, at) }),
+];
+
+impl Generator<'_> {
+    fn duration(&mut self) -> i64 {
+        self.pick(&[10, 20, 50, 100])
+    }
+
+    fn ttl(&mut self) -> Option<i64> {
+        self.one_in(3).then(|| self.duration())
+    }
+
+    fn grace(&mut self, at: usize) -> i64 {
+        match self.plan.promise {
+            Promise::Ordered => self.pick(&[0, 0, 10, 40]),
+            // Without ordering, the grace period must cover what upstream operators hold.
+            Promise::Unordered if self.node(at).defined != Defined::Sequence => {
+                self.node(at).hold + self.node(at).op.span() + 100
+            }
+            _ => self.pick(&[10, 70]),
+        }
+    }
+
+    fn stateless(&mut self, op: Op, at: usize) -> Option<usize> {
+        let stream = self.stream(at)?;
+        self.add(op, &[stream])
+    }
+
+    fn rekey(&mut self, at: usize) -> Option<usize> {
+        let stream = self.stream(at)?;
+        let rekeyed = self.select_key(stream)?;
+        self.partitioned(rekeyed, true)
+    }
+
+    fn merge(&mut self, at: usize) -> Option<usize> {
+        let [left, right] = self.two_inputs(at)?;
+        let inputs = [self.stream(left)?, self.stream(right)?];
+        self.add(Op::Merge, &inputs)
+    }
+
+    fn timers(&mut self, at: usize) -> Option<usize> {
+        let timers = Timers {
+            delay: self.pick(&[10, 20, 50]),
+            ttl: self.ttl(),
+            echoes: self.one_in(2),
+            sets_past: self.one_in(3),
+            burst: self.pick(&[0, 0, 0, 3, 20]),
+        };
+        self.keyed(Op::Timers(timers), at)
+    }
+
+    fn calls(&mut self, at: usize) -> Option<usize> {
+        let calls = self.pick(&[Calls::Values, Calls::Records, Calls::Batched, Calls::Stateful]);
+        let op = Op::Async {
+            calls,
+            capacity: self.pick(&[2, 8, 1_000]),
+        };
+        if calls == Calls::Stateful {
+            self.local(op, at)
+        } else {
+            self.stateless(op, at)
+        }
+    }
+
+    fn rolling(&mut self, at: usize) -> Option<usize> {
+        let (horizon, grace) = (self.duration(), self.grace(at));
+        self.keyed(Op::Rolling { horizon, grace }, at)
+    }
+
+    fn collections(&mut self, at: usize) -> Option<usize> {
+        let (ttl, fixed_key) = (self.duration(), self.one_in(2));
+        self.local(Op::Collections { ttl, fixed_key }, at)
+    }
+
+    fn any_windows(&mut self) -> &'static [Windows] {
+        self.pick(&[TUMBLING, HOPPING, SLIDING, SESSION])
+    }
+
+    fn window_op(&mut self, of: &[Windows], emit: Emit, at: usize) -> Op {
+        Op::Window(Window {
+            windows: self.pick(of),
+            grace: self.grace(at),
+            emit,
+            keeps_late: self.plan.promise == Promise::NoLoss || !self.one_in(3),
+        })
+    }
+
+    fn window(&mut self, of: &[Windows], emit: Emit, at: usize) -> Option<usize> {
+        let op = self.window_op(of, emit, at);
+        self.keyed(op, at)
+    }
+
+    fn windowed_cogroup(&mut self, at: usize) -> Option<usize> {
+        let (windows, emit) = (self.any_windows(), self.pick(&[Emit::Updates, Emit::Suppressed]));
+        let op = self.window_op(windows, emit, at);
+        self.of_streams(op, at)
+    }
+
+    fn join(&mut self, join: JoinType, at: usize) -> Option<usize> {
+        let (before, after, grace) = (self.pick(&[0, 10, 30]), self.pick(&[10, 30]), self.grace(at));
+        self.of_streams(
+            Op::Join(Join {
+                join,
+                before,
+                after,
+                grace,
+            }),
+            at,
+        )
+    }
+
+    fn lookup(&mut self, grace: Option<i64>, at: usize) -> Option<usize> {
+        let [stream, table] = self.two_inputs(at)?;
+        let table = match grace.is_some() || self.one_in(8) {
+            true => self.keyed(Op::Versioned, table)?,
+            false => self.table(table, false)?,
+        };
+        let stream = self.stream(stream)?;
+        let stream = self.partitioned(stream, false)?;
+        // An inner join could drop a closing record.
+        let left = self.plan.promise != Promise::Ordered || !self.one_in(3);
+        self.add(Op::Lookup { left, grace }, &[stream, table])
+    }
+
+    fn table_join(&mut self, at: usize) -> Option<usize> {
+        let join = self.pick(&[JoinType::Inner, JoinType::Left, JoinType::Outer]);
+        self.of_tables(Op::TableJoin(join), at)
+    }
+
+    fn regroup(&mut self, at: usize) -> Option<usize> {
+        let groups = self.pick(&[1, 2, 3]);
+        let sums = self.of_table(Op::Regroup { groups }, at)?;
+        if self.node(sums).algebra != Algebra::Sum {
+            return Some(sums);
+        }
+        // Whether an empty group has a row with the sum zero depends on the intermediate updates.
+        self.add(Op::TableFilter { modulus: i64::MAX }, &[sums])
+    }
+
+    fn top_n(&mut self, at: usize) -> Option<usize> {
+        let (n, groups) = (self.pick(&[1, 2, 4]), self.pick(&[1, 2, 3]));
+        self.of_table(Op::TopN { n, groups }, at)
+    }
+}

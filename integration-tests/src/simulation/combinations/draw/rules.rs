@@ -1,0 +1,186 @@
+//! Decides what is defined about the output of an operator, given its inputs and the promise.
+
+use super::super::functions::Algebra;
+use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Node, Op, Plan, Promise, Shape, Window, Windows};
+
+/// The operators whose final table depends only on the final tables of their inputs, as in [`converges`].
+pub(in super::super) const FOLLOW_FOREIGN_KEYS: [&str; 6] = [
+    "table filter",
+    "table map",
+    "table join",
+    "table aggregation",
+    "top_n",
+    "foreign-key join",
+];
+
+fn converges(op: Op) -> bool {
+    matches!(
+        op,
+        Op::TableFilter { .. }
+            | Op::TableMap { ttl: None }
+            | Op::TableJoin(_)
+            | Op::Regroup { .. }
+            | Op::TopN { .. }
+            | Op::ForeignKey { .. }
+    )
+}
+
+/// Returns `None` if nothing is defined.
+pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
+    let parents = || inputs.iter().map(|n| &plan.nodes[*n]);
+    let input = parents().map(|node| node.defined).max().unwrap_or(Defined::Sequence);
+    let shape = match op {
+        Op::Window(_) => Shape::Windowed,
+        Op::TableFilter { .. } | Op::TimeLimit(_) => plan.nodes[inputs[0]].shape,
+        Op::SourceTable { .. } | Op::ToTable { .. } | Op::Versioned | Op::Aggregate { .. } | Op::TableMap { .. } => {
+            Shape::Table
+        }
+        _ if converges(op) => Shape::Table,
+        _ => Shape::Stream,
+    };
+    let defined = match plan.promise {
+        Promise::NoLoss => keeps_ids(plan, op, inputs).then_some(Defined::Ids)?,
+        Promise::Convergence => is_idempotent(plan, op).then_some(Defined::LastValues)?,
+        _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
+            converges(op).then_some(Defined::LastValues)?
+        }
+        Promise::Ordered => Defined::Sequence,
+        Promise::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
+    };
+    if plan.promise == Promise::Unordered && is_documented_exception(plan, op) {
+        return None;
+    }
+    let algebra = match op {
+        _ if defined == Defined::Ids => Algebra::Union,
+        Op::Aggregate { .. } | Op::Window(_) | Op::Regroup { .. } if input != Defined::Sequence => Algebra::Sum,
+        _ => Algebra::Mix,
+    };
+    let rekeyed = match op {
+        Op::SelectKey { .. }
+        | Op::Async {
+            calls: Calls::Records, ..
+        }
+        | Op::Collections { fixed_key: false, .. } => true,
+        Op::ToStream => parents().any(|node| node.shape == Shape::Windowed),
+        Op::Repartition { .. } => false,
+        _ => parents().any(|node| node.rekeyed),
+    };
+    Some(Node {
+        op,
+        inputs: inputs.to_vec(),
+        name: None,
+        shape,
+        defined,
+        algebra,
+        hold: parents().map(|node| node.hold + node.op.span()).max().unwrap_or(0),
+        rekeyed,
+    })
+}
+
+/// As in Kafka Streams, a join of cached tables from one input can miss a deletion, and a session that is replaced by one
+/// with the same bounds has an old value only if it is cached.
+fn is_documented_exception(plan: &Plan, op: Op) -> bool {
+    let is_session = |node: &Node| {
+        matches!(
+            node.op,
+            Op::Window(Window {
+                windows: Windows::Session(_),
+                ..
+            })
+        )
+    };
+    match op {
+        Op::TableJoin(_) => plan.caches,
+        Op::Regroup { .. } => plan.nodes.iter().any(is_session),
+        _ => false,
+    }
+}
+
+/// Without ordering, operators follow the time of their own records. Due work then runs at another moment than in the model,
+/// so only operators that are insensitive to order can follow it.
+fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, Shape)) -> Option<Defined> {
+    let entry = |n: &usize| ancestors(plan, *n).find(|n| plan.nodes[*n].op.repartitions());
+    let is_in_sequence = input == Defined::Sequence && inputs.iter().all(|n| entry(n) == entry(&inputs[0]));
+    let is_final = matches!(op, Op::Window(window) if window.emit != Emit::Updates);
+    let is_delayed = op.span() > 0 || op.ttl().is_some() || matches!(op, Op::Timers(_) | Op::Async { .. });
+    let is_cached = plan.caches && shape != Shape::Stream && op != Op::Versioned && !is_final;
+    match op {
+        Op::TimeLimit(_) => Some(Defined::LastValues),
+        _ if is_in_sequence && is_cached => Some(Defined::LastValues),
+        _ if is_in_sequence => Some(if is_delayed {
+            Defined::Records
+        } else {
+            Defined::Sequence
+        }),
+        _ if converges(op) => Some(Defined::LastValues),
+        _ if inputs.len() > 1 => None,
+        Op::Filter { .. } | Op::FlatMap | Op::SelectKey { .. } | Op::Repartition { .. } | Op::ToStream => Some(input),
+        Op::Async { calls, .. } if calls != Calls::Stateful => Some(input),
+        Op::Window(_) if is_final => Some(Defined::Records),
+        Op::Window(_) | Op::Aggregate { ttl: None } => Some(Defined::LastValues),
+        _ => None,
+    }
+}
+
+/// Returns whether every ID in the model's output must arrive, however records are repeated and delayed.
+fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
+    match op {
+        // Whether records match depends on their timestamps and their order.
+        Op::Join(Join {
+            join: JoinType::Inner, ..
+        }) => plan.ordered && inputs.iter().all(|n| is_stateless(plan, *n)),
+        // A cache or `suppress` may replace a row with its expiry. Without ordering, another input can expire it on arrival.
+        Op::Aggregate { ttl: Some(_) } => plan.ordered && !plan.caches,
+        Op::TimeLimit(_) => plan.nodes.iter().all(|node| node.op.ttl().is_none()),
+        Op::TableJoin(join) => join != JoinType::Inner,
+        // These replace values instead of accumulating them.
+        Op::SourceTable { .. } | Op::ToTable { .. } | Op::TopN { .. } | Op::ForeignKey { .. } => false,
+        _ => op.ttl().is_none(),
+    }
+}
+
+fn is_idempotent(plan: &Plan, op: Op) -> bool {
+    match op {
+        Op::SourceTable { ttl } => ttl.is_none() || plan.ordered,
+        Op::Regroup { .. } => false,
+        Op::TableJoin(_) => plan.ordered || !plan.caches,
+        _ => converges(op),
+    }
+}
+
+fn is_stateless(plan: &Plan, n: usize) -> bool {
+    ancestors(plan, n).all(|n| {
+        matches!(
+            plan.nodes[n].op,
+            Op::Source { .. } | Op::Filter { .. } | Op::FlatMap | Op::SelectKey { .. } | Op::Repartition { .. }
+        )
+    })
+}
+
+/// Returns a node, its first input, and so on.
+fn ancestors(plan: &Plan, n: usize) -> impl Iterator<Item = usize> {
+    std::iter::successors(Some(n), |n| plan.nodes[*n].inputs.first().copied())
+}
+
+/// Returns whether a sub-topology reads records that derive from its own, which cannot be ordered.
+pub(super) fn has_cycle(plan: &Plan) -> bool {
+    let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
+    let mut topics = Vec::new();
+    for (n, node) in plan.nodes.iter().enumerate() {
+        for input in &node.inputs {
+            if node.op.repartitions() {
+                topics.push((*input, n));
+            } else {
+                let (from, to) = (group[n], group[*input]);
+                group.iter_mut().filter(|g| **g == from).for_each(|g| *g = to);
+            }
+        }
+    }
+    while let Some(first) = topics
+        .iter()
+        .position(|(writer, _)| topics.iter().all(|(_, reader)| group[*reader] != group[*writer]))
+    {
+        topics.swap_remove(first);
+    }
+    !topics.is_empty()
+}

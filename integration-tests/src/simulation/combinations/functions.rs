@@ -1,0 +1,146 @@
+//! The user functions of the random topologies. The model calls the same ones.
+
+use super::plan::{CLOSING_KEY, Key};
+
+const PRIME: i64 = 1_000_003;
+/// Foreign keys are below this.
+const FOREIGN_KEYS: i64 = 4;
+/// The length of a list store.
+pub(super) const LIST_LENGTH: usize = 3;
+/// Stands for a tombstone in an output topic that takes every update.
+pub(super) const DELETED: i64 = -1;
+
+/// How a node combines values. A missing value counts as zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Algebra {
+    /// Sensitive to order.
+    Mix,
+    /// For input whose order is not defined.
+    Sum,
+    /// Values are sets of input IDs. A repeated record can change them, so only keys decide where a record goes.
+    Union,
+}
+
+impl Algebra {
+    pub(super) fn add(self, all: i64, value: i64) -> i64 {
+        match self {
+            Self::Mix => (all * 31 + value + 1).rem_euclid(PRIME),
+            Self::Sum => (all + value).rem_euclid(PRIME),
+            Self::Union => all | value,
+        }
+    }
+
+    pub(super) fn subtract(self, all: i64, value: i64) -> i64 {
+        match self {
+            Self::Union => all,
+            _ => self.add(all, -value),
+        }
+    }
+
+    /// Makes a value depend on something that at-least-once processing does not preserve.
+    pub(super) fn tag(self, value: i64, detail: i64) -> i64 {
+        match self {
+            Self::Union => value,
+            _ => Self::Mix.add(value, detail),
+        }
+    }
+
+    /// Converts an update of a table into the value of a stream record.
+    pub(super) fn update(self, key: Key, value: Option<i64>) -> i64 {
+        self.tag(self.tag(value.unwrap_or(0), key.start), key.end)
+    }
+
+    /// Converts the value of a stream record into a row or a tombstone.
+    pub(super) fn row(self, key: i64, value: i64) -> Option<i64> {
+        (self == Self::Union || self.keeps(key, value, 5)).then_some(value)
+    }
+
+    pub(super) fn keeps(self, key: i64, value: i64, modulus: i64) -> bool {
+        key == CLOSING_KEY || (if self == Self::Union { key + 1 } else { value }) % modulus != 0
+    }
+
+    pub(super) fn new_key(self, key: i64, value: i64, keys: i64) -> i64 {
+        if key == CLOSING_KEY {
+            key
+        } else {
+            self.tag(key, value) % keys
+        }
+    }
+
+    pub(super) fn copies(self, key: i64, value: i64) -> Vec<i64> {
+        let count = if self.keeps(key, value, 3) { 1 } else { 2 };
+        (0..count).map(|n| self.tag(value, n)).collect()
+    }
+
+    /// Returns the ID for `deduplicate`.
+    pub(super) fn identity(self, key: i64, value: i64) -> i64 {
+        key << 52 | if self == Self::Union { value } else { value % 3 }
+    }
+
+    /// Converts the keys and scores of a top N into a value.
+    pub(super) fn ranking(self, ranks: impl Iterator<Item = (Key, i64)>) -> i64 {
+        ranks.fold(0, |all, (key, score)| self.add(self.add(all, key.id), score))
+    }
+}
+
+pub(super) fn foreign_key(key: i64, value: i64) -> i64 {
+    Algebra::Mix.new_key(key, value, FOREIGN_KEYS)
+}
+
+pub(super) fn map_field(value: i64) -> i64 {
+    value % 3
+}
+
+/// The settings of a `process_keyed` function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Timers {
+    pub(super) delay: i64,
+    pub(super) ttl: Option<i64>,
+    /// Records have output too, not only timers.
+    pub(super) echoes: bool,
+    /// Some timers are already due when they are set.
+    pub(super) sets_past: bool,
+    /// The number of further timers that some records set.
+    pub(super) burst: i64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Event {
+    Record(i64),
+    Timer(i64),
+}
+
+/// Names of timers and their delays; `None` cancels.
+type TimerChanges = Vec<(i64, Option<i64>)>;
+
+impl Timers {
+    /// Returns the output and the changes to the key's timers.
+    pub(super) fn call(self, algebra: Algebra, key: i64, state: &mut i64, event: Event) -> (Option<i64>, TimerChanges) {
+        let (input, timers) = match event {
+            Event::Record(value) if key == CLOSING_KEY => return (Some(value), Vec::new()),
+            Event::Timer(_) if algebra == Algebra::Union => return (Some(std::mem::take(state)), Vec::new()),
+            Event::Record(value) if algebra == Algebra::Union => {
+                *state |= value;
+                return (None, vec![(0, Some(self.delay))]);
+            }
+            Event::Record(value) => {
+                let delay = self.delay * (value % 4 + if self.sets_past { -1 } else { 1 });
+                let burst = (0..self.burst)
+                    .filter(|_| value % 7 == 0)
+                    .map(|n| (10 + n, Some(delay)));
+                (
+                    value,
+                    burst.chain([(value % 3, (value % 5 != 0).then_some(delay))]).collect(),
+                )
+            }
+            Event::Timer(0) => (0, vec![(1, Some(10)), (2, None)]),
+            Event::Timer(name) => (name, Vec::new()),
+        };
+        let output = algebra.add(*state, input);
+        *state = if output % 6 == 0 { 0 } else { output };
+        (
+            (self.echoes || matches!(event, Event::Timer(_))).then_some(output),
+            timers,
+        )
+    }
+}

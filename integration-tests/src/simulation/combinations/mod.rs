@@ -1,0 +1,155 @@
+//! Random combinations of all operators, under faults, against one model of the whole topology.
+
+mod build;
+mod case;
+mod compare;
+mod coverage;
+mod draw;
+mod functions;
+mod model;
+mod plan;
+
+use millstream::testing::{Faults, Run, Simulator};
+
+use super::scenarios::{CLASSIC_SEEDS, Draw};
+use case::{Adjust, Arrival, Case};
+pub use coverage::Pairs;
+use model::Results;
+use plan::{CLOSING_KEY, Plan, Promise};
+
+/// The start of the seeds of all modes.
+pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
+const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
+
+pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "session expired"];
+
+/// What is simulated and checked. Each mode has its own range of seeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mode {
+    /// Strict order and exactly-once: each key gets the model's sequence of results.
+    Ordered,
+    /// At-least-once, with and without ordering: no input loses its effect.
+    AtLeastOnce,
+    /// No ordering, one partition and sorted input: the final results are the model's.
+    Unordered,
+}
+
+impl Mode {
+    /// In the order of their seeds.
+    pub const ALL: [Self; 3] = [Self::Ordered, Self::AtLeastOnce, Self::Unordered];
+
+    /// Returns the mode that a seed belongs to.
+    pub fn of(seed: u64) -> Option<Self> {
+        Self::ALL
+            .get((seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE) as usize)
+            .copied()
+    }
+
+    /// Returns the start of its range of seeds.
+    pub fn first_seed(self) -> u64 {
+        FIRST_SEED + self as u64 * SEEDS_PER_MODE
+    }
+
+    /// Returns its name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ordered => "ordered combinations",
+            Self::AtLeastOnce => "at-least-once combinations",
+            Self::Unordered => "unordered combinations",
+        }
+    }
+}
+
+/// The topology and the input of a seed.
+pub struct Combination {
+    seed: u64,
+    plan: Plan,
+    results: Results,
+}
+
+impl Combination {
+    /// Returns `None` if the seed belongs to no [`Mode`].
+    pub fn of(seed: u64) -> Option<Self> {
+        let promise = match Mode::of(seed)? {
+            Mode::Ordered => Promise::Ordered,
+            Mode::AtLeastOnce if seed % 5 == 0 => Promise::Convergence,
+            Mode::AtLeastOnce => Promise::NoLoss,
+            Mode::Unordered => Promise::Unordered,
+        };
+        // The first draws of neighbouring seeds are correlated.
+        let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        let (plan, results) = draw::plan(&mut draw, promise);
+        Some(Self { seed, plan, results })
+    }
+
+    /// Returns the pairs of operators in its topology.
+    pub fn pairs(&self) -> Pairs {
+        Pairs::of(&self.plan)
+    }
+
+    /// Runs it live and as a backlog. Returns each run with the number of results that were compared.
+    ///
+    /// # Errors
+    /// The violation, after the trace if one is kept.
+    pub fn run(&self, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
+        self.run_with(&|simulator| simulator, keeps_trace)
+    }
+
+    pub(super) fn run_with(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
+        let Self { seed, plan, results } = self;
+        let run = |arrival| {
+            Case {
+                seed: *seed,
+                plan,
+                results,
+                arrival,
+            }
+            .run(adjust, keeps_trace)
+        };
+        Ok([run(Arrival::Live)?, run(Arrival::Backlog)?])
+    }
+
+    /// Describes the plan. If it fails, also describes the smallest part of it that still fails.
+    pub fn explain(self) -> String {
+        let text = self.plan.to_string();
+        let without_faults = |simulator: Simulator| simulator.faults(Faults::none());
+        let (adjust, faults): (Adjust<'_>, _) = match self.run_with(&without_faults, false) {
+            Err(_) => (&without_faults, "without"),
+            Ok(_) => (&|simulator| simulator, "with"),
+        };
+        let Err(mut violation) = self.run_with(adjust, false) else {
+            return format!("{text}passed");
+        };
+        let (seed, mut plan) = (self.seed, self.plan);
+        let mut fails = |plan: &Plan| {
+            let Some(results) = draw::results(plan) else {
+                return false;
+            };
+            let outcome = Self {
+                seed,
+                plan: plan.clone(),
+                results,
+            }
+            .run_with(adjust, false);
+            outcome.map_err(|smaller| violation = smaller).is_err()
+        };
+        let prefixes = (1..plan.nodes.len())
+            .filter(|length| plan.nodes[length - 1].can_end())
+            .map(|length| {
+                let mut prefix = plan.clone();
+                prefix.nodes.truncate(length);
+                prefix.input.retain(|record| record.source < length);
+                prefix
+            });
+        plan = prefixes.into_iter().find(&mut fails).unwrap_or(plan);
+        for _ in 0..2 {
+            for n in (0..plan.input.len()).rev() {
+                let mut shorter = plan.clone();
+                if shorter.input.remove(n).key != CLOSING_KEY && fails(&shorter) {
+                    plan = shorter;
+                }
+            }
+        }
+        format!("{text}\nminimal case, {faults} faults: {plan}FAILED: {violation}")
+    }
+}

@@ -1,0 +1,114 @@
+//! Joins of streams and tables.
+
+use super::super::functions::foreign_key;
+use super::super::plan::{Join, JoinType, Key, Op};
+use super::{Model, Record, Work};
+
+impl Model<'_> {
+    /// Returns the value of a join from the values of its sides, if it has one.
+    fn joined(&self, n: usize, join: JoinType, sides: [Option<i64>; 2]) -> Option<i64> {
+        let algebra = self.plan.nodes[n].algebra;
+        match (join, sides) {
+            (JoinType::Left, [Some(left), right]) => Some(algebra.tag(left, right.unwrap_or(0))),
+            (JoinType::Inner, [Some(left), Some(right)]) => Some(algebra.add(left, right)),
+            (JoinType::Inner | JoinType::Left, _) | (_, [None, None]) => None,
+            (JoinType::Outer, [left, right]) => Some(algebra.add(left.unwrap_or(0), right.unwrap_or(0))),
+        }
+    }
+
+    pub(super) fn join_streams(&mut self, n: usize, join: Join, side: usize, record: Record) {
+        let [behind, ahead] = by_side(side, join.before, join.after);
+        let time = match join.join {
+            JoinType::Inner => self.observe(n, record.time),
+            _ => self.time(n, Work::Emit),
+        };
+        if record.time + ahead + join.grace < time {
+            return self.late(n, record);
+        }
+        let times = record.time - behind..=record.time + ahead;
+        let mut matches = self.states[n].logs[1 - side].clone();
+        matches.retain(|other| other.key == record.key && times.contains(&other.time));
+        matches.sort_by_key(|other| other.time);
+        for other in &matches {
+            // Records of the two sides with one key and due time would have matched each other.
+            let due_time = other.time + behind + join.grace + 1;
+            let queue = &mut self.states[n].due;
+            queue.retain(|due, held| (due.time, due.key, held.time) != (due_time, other.key, other.time));
+            let value = self.joined(n, join.join, by_side(side, record.new, other.new));
+            self.forward(
+                n,
+                Record::of(record.key, value.unwrap_or(0), record.time.max(other.time)),
+            );
+        }
+        if let Some(value) = self.joined(n, join.join, by_side(side, record.new, None))
+            && matches.is_empty()
+        {
+            self.hold_until(n, record.time + ahead + join.grace + 1, record.with(value));
+        }
+        self.states[n].logs[side].push(record);
+    }
+
+    pub(super) fn join_table(&mut self, n: usize, left: bool, grace: Option<i64>, record: Record) {
+        match grace.map(|grace| record.time + grace) {
+            Some(due) if due >= self.time(n, Work::Emit) => self.hold_until(n, due, record),
+            _ => self.look_up(n, left, record),
+        }
+    }
+
+    pub(super) fn look_up(&mut self, n: usize, left: bool, record: Record) {
+        let table = self.plan.nodes[n].inputs[1];
+        let row = if self.plan.nodes[table].op == Op::Versioned {
+            let versions = self.states[table].logs[0].iter();
+            let earlier = versions.filter(|row| row.key == record.key && row.time <= record.time);
+            earlier.max_by_key(|row| row.time).copied()
+        } else {
+            self.row(table, record.key)
+        };
+        if let Some(value) = self.joined(n, join_type(left), [record.new, row.and_then(|row| row.new)]) {
+            self.forward(n, record.with(value));
+        }
+    }
+
+    pub(super) fn join_tables(&mut self, n: usize, join: JoinType, side: usize, update: Record) {
+        let other = self.row(self.plan.nodes[n].inputs[1 - side], update.key);
+        let result = |own| self.joined(n, join, by_side(side, own, other.and_then(|row| row.new)));
+        let (new, old) = (result(update.new), result(update.old));
+        if other.is_some() || new.or(old).is_some() {
+            let time = other.map_or(update.time, |row| row.time.max(update.time));
+            let update = Record {
+                new,
+                old,
+                time,
+                ..update
+            };
+            self.put(n, update);
+            self.forward(n, update);
+        }
+    }
+
+    /// Only the final table is defined, so this ignores partitions and timestamps.
+    pub(super) fn join_foreign(&mut self, n: usize, left: bool, side: usize, update: Record) {
+        let rows = &mut self.states[n].logs[side];
+        rows.retain(|row| row.key != update.key);
+        rows.push(update);
+        let target = |row: &Record| row.new.map(|value| Key::plain(foreign_key(row.key.id, value)));
+        let mut affected = self.states[n].logs[0].clone();
+        affected.retain(|row| Some(update.key) == if side == 0 { Some(row.key) } else { target(row) });
+        for row in affected {
+            let other = self.states[n].logs[1]
+                .iter()
+                .find(|other| Some(other.key) == target(&row));
+            let new = self.joined(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
+            self.update_table(n, row, new);
+        }
+    }
+}
+
+fn join_type(left: bool) -> JoinType {
+    if left { JoinType::Left } else { JoinType::Inner }
+}
+
+/// Returns the arguments in this order for the left side, and swapped for the right.
+fn by_side<T>(side: usize, first: T, second: T) -> [T; 2] {
+    if side == 0 { [first, second] } else { [second, first] }
+}

@@ -1,0 +1,314 @@
+//! The definition of an ordered topology's output, as one loop over all partitions. It shares no code with the operators.
+//!
+//! This file has the stamps, the clock and the repartition topics. The others have the operators.
+
+mod joins;
+mod streams;
+mod tables;
+mod windows;
+
+use std::collections::BTreeMap;
+
+use super::plan::{Input, Key, Op, Plan, partition};
+
+/// Earlier than any record.
+const NEVER: i64 = i64::MIN / 2;
+/// Later than any due work.
+const FOREVER: i64 = i64::MAX / 2;
+/// Keeps seeds cheap.
+const MAX_STEPS: usize = 1_500;
+
+/// A record of a stream, or an update of a table.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Record {
+    pub(super) key: Key,
+    pub(super) new: Option<i64>,
+    old: Option<i64>,
+    pub(super) time: i64,
+}
+
+impl Record {
+    fn of(key: Key, value: i64, time: i64) -> Self {
+        Self {
+            key,
+            new: Some(value),
+            old: None,
+            time,
+        }
+    }
+
+    fn value(self) -> i64 {
+        self.new.unwrap_or(0)
+    }
+
+    fn with(self, value: i64) -> Self {
+        Self::of(self.key, value, self.time)
+    }
+}
+
+/// An operator's timers and results precede its expiries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    Emit,
+    Expire,
+}
+
+/// Due work, in the order in which an operator runs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Due {
+    time: i64,
+    work: Work,
+    partition: i32,
+    key: Key,
+    /// The name of a timer, or a sequence number.
+    name: i64,
+}
+
+/// The state of a node in all partitions.
+#[derive(Clone, Default)]
+struct State {
+    rows: BTreeMap<Key, Record>,
+    /// Two lists of records in arrival order, such as the sides of a join.
+    logs: [Vec<Record>; 2],
+    due: BTreeMap<Due, Record>,
+    /// The highest timestamp that has reached the node, by partition.
+    highest: BTreeMap<i32, i64>,
+    /// Unread records of the node's repartition topic, with the partition of their writer.
+    topic: Vec<(i32, Record)>,
+}
+
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) output: Vec<Record>,
+    /// By node.
+    pub(super) late: Vec<(usize, Record)>,
+    /// Records that were late for at least one window or row.
+    pub(super) missed: usize,
+}
+
+struct Model<'a> {
+    plan: &'a Plan,
+    /// The consumers of each node, with the number of their input.
+    children: Vec<Vec<(usize, usize)>>,
+    states: Vec<State>,
+    /// The time of the current stamp.
+    clock: i64,
+    /// The due work that has the current stamp; `None` for a source record.
+    cause: Option<(usize, Work)>,
+    /// The partition of the current task.
+    partition: i32,
+    steps: usize,
+    is_undefined: bool,
+    results: Results,
+}
+
+/// Returns the input in stamp order, each record with the time of its stamp and its partition.
+pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
+    let mut highest = BTreeMap::new();
+    let stamp = |input: &Input| {
+        let partition = partition(input.key, plan.partitions_of(input.source));
+        let time = highest.entry((input.source, partition)).or_insert(input.time);
+        *time = input.time.max(*time);
+        (*time, partition, *input)
+    };
+    let mut stamped: Vec<_> = plan.input.iter().map(stamp).collect();
+    stamped.sort_by_key(|(time, partition, input)| (*time, input.source, *partition));
+    stamped
+}
+
+/// Returns `None` if the manual leaves the results open, or if there are too many.
+pub(super) fn run(plan: &Plan) -> Option<Results> {
+    let mut model = Model {
+        plan,
+        children: vec![Vec::new(); plan.nodes.len()],
+        states: vec![State::default(); plan.nodes.len()],
+        clock: NEVER,
+        cause: None,
+        partition: 0,
+        steps: 0,
+        is_undefined: false,
+        results: Results::default(),
+    };
+    for (n, node) in plan.nodes.iter().enumerate() {
+        for (side, input) in node.inputs.iter().enumerate() {
+            model.children[*input].push((n, side));
+        }
+    }
+    for (time, partition, input) in stamped(plan) {
+        model.run_due_work(time);
+        (model.clock, model.cause, model.partition) = (time, None, partition);
+        model.receive(
+            input.source,
+            0,
+            Record::of(Key::plain(input.key), input.value, input.time),
+        );
+        model.run_overdue_work(input.source);
+        model.read_topics();
+    }
+    if plan.closes_when_idle {
+        model.run_due_work(FOREVER);
+    }
+    (!model.is_undefined).then_some(model.results)
+}
+
+impl Model<'_> {
+    /// Runs all work that is due on the clock at or before `until`, in stamp order.
+    fn run_due_work(&mut self, until: i64) {
+        loop {
+            let first = |(n, state): (usize, &State)| {
+                let due = *state.due.keys().next()?;
+                Some((due.time + self.plan.nodes[n].hold, n, due))
+            };
+            let next = self.states.iter().enumerate().filter_map(first).min();
+            let Some((time, n, first)) = next.filter(|(time, ..)| *time <= until) else {
+                return;
+            };
+            (self.clock, self.cause, self.partition) = (time, Some((n, first.work)), first.partition);
+            while self.run_one(n, first.work, first.time) {
+                self.run_overdue_work(n + 1);
+            }
+            self.read_topics();
+        }
+    }
+
+    /// Runs the work in the current partition that was already due when it was created.
+    fn run_overdue_work(&mut self, from: usize) {
+        for n in from..self.states.len() {
+            for work in [Work::Emit, Work::Expire] {
+                while !self.states[n].due.is_empty() && self.run_one(n, work, self.time(n, work)) {}
+            }
+        }
+    }
+
+    fn run_one(&mut self, n: usize, work: Work, until: i64) -> bool {
+        let reached = self.states[n].due.iter().take_while(|(due, _)| due.time <= until);
+        let mut own = reached.filter(|(due, _)| due.work == work && due.partition == self.partition);
+        let Some((&due, &record)) = own.next() else {
+            return false;
+        };
+        self.states[n].due.remove(&due);
+        match (work, self.plan.nodes[n].op) {
+            (Work::Expire, _) => self.expire(n, due),
+            (_, Op::Timers(timers)) => self.fire_timer(n, timers, due),
+            (_, Op::Lookup { left, .. }) => self.look_up(n, left, record),
+            _ => self.forward(n, record),
+        }
+        true
+    }
+
+    /// Delivers all records with the current stamp: topics in declaration order, then writers by partition.
+    fn read_topics(&mut self) {
+        for n in 0..self.states.len() {
+            let mut records = std::mem::take(&mut self.states[n].topic);
+            records.sort_by_key(|(writer, _)| *writer);
+            for (_, record) in records {
+                self.partition = partition(record.key.id, self.plan.partitions);
+                match self.plan.nodes[n].op {
+                    Op::Regroup { .. } => self.aggregate_group(n, record),
+                    Op::TopN { n: length, .. } => self.merge_ranking(n, length, record),
+                    _ => self.forward(n, record),
+                }
+                self.run_overdue_work(n);
+            }
+        }
+    }
+
+    /// Returns the time of an operator with due work.
+    fn time(&self, n: usize, work: Work) -> i64 {
+        let has_not_run = self.cause.is_some_and(|cause| cause < (n, work));
+        self.clock - self.plan.nodes[n].hold - i64::from(has_not_run)
+    }
+
+    /// Returns the time of an operator without due work, after a record with this timestamp has reached it.
+    fn observe(&mut self, n: usize, timestamp: i64) -> i64 {
+        let highest = self.states[n].highest.entry(self.partition).or_insert(NEVER);
+        *highest = timestamp.max(*highest);
+        *highest - self.plan.nodes[n].hold
+    }
+
+    fn due(&self, time: i64, work: Work, key: Key, name: i64) -> Due {
+        Due {
+            time,
+            work,
+            partition: self.partition,
+            key,
+            name,
+        }
+    }
+
+    /// Forwards a record at a time, after those that were held before it.
+    fn hold_until(&mut self, n: usize, time: i64, record: Record) {
+        let due = self.due(time, Work::Emit, record.key, self.steps as i64);
+        self.states[n].due.insert(due, record);
+    }
+
+    fn send(&mut self, n: usize, record: Record) {
+        self.states[n].topic.push((self.partition, record));
+    }
+
+    fn late(&mut self, n: usize, record: Record) {
+        self.results.missed += 1;
+        self.results.late.push((n, record));
+    }
+
+    fn forward(&mut self, n: usize, record: Record) {
+        if n + 1 == self.states.len() {
+            self.results.output.push(record);
+        }
+        for child in 0..self.children[n].len() {
+            let (child, side) = self.children[n][child];
+            self.receive(child, side, record);
+        }
+    }
+
+    fn receive(&mut self, n: usize, side: usize, record: Record) {
+        self.steps += 1;
+        self.is_undefined |= self.steps > MAX_STEPS;
+        if self.is_undefined {
+            return;
+        }
+        let (op, algebra) = (self.plan.nodes[n].op, self.plan.nodes[n].algebra);
+        let (id, value) = (record.key.id, record.value());
+        match op {
+            Op::Source { .. } | Op::Merge => self.forward(n, record),
+            Op::Filter { modulus } if algebra.keeps(id, value, modulus) => self.forward(n, record),
+            Op::Filter { .. } => {}
+            Op::FlatMap => {
+                for copy in algebra.copies(id, value) {
+                    self.forward(n, record.with(copy));
+                }
+            }
+            Op::SelectKey { keys } => {
+                let key = Key::plain(algebra.new_key(id, value, keys));
+                self.forward(n, Record { key, ..record });
+            }
+            Op::ToStream => {
+                let value = algebra.update(record.key, record.new);
+                self.forward(n, Record::of(Key::plain(id), value, record.time));
+            }
+            Op::Repartition { .. } => self.send(n, record),
+            Op::Timers(timers) => self.process_keyed(n, timers, record),
+            Op::Async { calls, .. } => self.call(n, calls, record),
+            Op::Rolling { horizon, grace } => self.roll(n, horizon, grace, record),
+            Op::Deduplicate { within } => self.deduplicate(n, within, record),
+            Op::Collections { ttl, .. } => self.collect(n, ttl, record),
+            Op::Window(window) => self.aggregate_windows(n, window, record),
+            Op::Join(join) => self.join_streams(n, join, side, record),
+            Op::Lookup { left, grace } if side == 0 => self.join_table(n, left, grace, record),
+            Op::Lookup { .. } => {}
+            Op::TableJoin(join) => self.join_tables(n, join, side, record),
+            Op::ForeignKey { left } => self.join_foreign(n, left, side, record),
+            Op::SourceTable { .. } | Op::ToTable { .. } => self.update_table(n, record, algebra.row(id, value)),
+            Op::TableMap { .. } => self.update_table(n, record, record.new.map(|value| algebra.tag(value, 1))),
+            Op::Versioned => self.states[n].logs[0].push(Record {
+                new: algebra.row(id, value),
+                ..record
+            }),
+            Op::Aggregate { .. } => self.aggregate(n, record),
+            Op::TableFilter { modulus } => self.filter_table(n, modulus, record),
+            Op::Regroup { groups } => self.regroup(n, groups, record),
+            Op::TopN { groups, .. } => self.rank(n, groups, record),
+            Op::TimeLimit(limit) => self.suppress(n, limit, record),
+        }
+    }
+}

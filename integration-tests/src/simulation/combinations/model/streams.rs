@@ -1,0 +1,108 @@
+//! Stateful operators from a stream to a stream.
+
+use std::collections::BTreeMap;
+
+use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
+use super::super::plan::Calls;
+use super::{Due, Model, Record, Work};
+
+impl Model<'_> {
+    pub(super) fn process_keyed(&mut self, n: usize, timers: Timers, record: Record) {
+        self.call_keyed(n, timers, record, Event::Record(record.value()));
+    }
+
+    pub(super) fn fire_timer(&mut self, n: usize, timers: Timers, due: Due) {
+        self.call_keyed(n, timers, Record::of(due.key, 0, due.time), Event::Timer(due.name));
+    }
+
+    fn call_keyed(&mut self, n: usize, timers: Timers, record: Record, event: Event) {
+        let (key, row) = (record.key, self.states[n].rows.get(&record.key).copied());
+        let before = row.map_or(0, Record::value);
+        let mut state = before;
+        let (output, changes) = timers.call(self.plan.nodes[n].algebra, key.id, &mut state, event);
+        if state != before || matches!(event, Event::Record(_)) {
+            let time = row.map_or(record.time, |row| row.time.max(record.time));
+            self.put(
+                n,
+                Record {
+                    new: (state != 0).then_some(state),
+                    time,
+                    ..record
+                },
+            );
+        }
+        for (name, delay) in changes {
+            let queue = &mut self.states[n].due;
+            queue.retain(|due, _| (due.work, due.key, due.name) != (Work::Emit, key, name));
+            if let Some(delay) = delay {
+                let due = self.due(record.time + delay, Work::Emit, key, name);
+                self.states[n].due.insert(due, record);
+            }
+        }
+        if let Some(output) = output {
+            self.forward(n, record.with(output));
+        }
+    }
+
+    pub(super) fn call(&mut self, n: usize, calls: Calls, record: Record) {
+        let algebra = self.plan.nodes[n].algebra;
+        let mut result = record.with(algebra.tag(record.value(), 1));
+        if calls == Calls::Stateful {
+            let state = self.states[n].rows.entry(record.key).or_default();
+            result = record.with(algebra.add(state.value(), record.value()));
+            *state = result;
+        }
+        self.forward(n, result);
+    }
+
+    pub(super) fn roll(&mut self, n: usize, horizon: i64, grace: i64, record: Record) {
+        if record.time < self.observe(n, record.time) - grace {
+            return self.late(n, record);
+        }
+        let log = &mut self.states[n].logs[0];
+        log.push(record);
+        let times = record.time - horizon..=record.time;
+        let recent = log.iter().filter(|r| r.key == record.key && times.contains(&r.time));
+        let (count, xor) = recent.fold((0, 0), |(count, xor), r| (count + 1, xor ^ r.value()));
+        let algebra = self.plan.nodes[n].algebra;
+        self.forward(n, record.with(algebra.tag(algebra.tag(record.value(), count), xor)));
+    }
+
+    pub(super) fn deduplicate(&mut self, n: usize, within: i64, record: Record) {
+        let (time, algebra) = (self.observe(n, record.time), self.plan.nodes[n].algebra);
+        let identity = |r: &Record| algebra.identity(r.key.id, r.value());
+        let is_original = |r: &&Record| identity(r) == identity(&record) && (r.time - record.time).abs() <= within;
+        match self.states[n].logs[0].iter().filter(is_original).map(|r| r.time).max() {
+            // "Duplicates that arrive more than `within` late may be missed."
+            Some(original) => self.is_undefined |= original < time - 2 * within,
+            None => {
+                self.states[n].logs[0].push(record);
+                self.forward(n, record);
+            }
+        }
+    }
+
+    /// Adds the value to a list and to a map, and forwards a digest of both. Their expiry has no output.
+    pub(super) fn collect(&mut self, n: usize, ttl: i64, record: Record) {
+        let (time, algebra) = (self.time(n, Work::Expire), self.plan.nodes[n].algebra);
+        let [list, map] = &mut self.states[n].logs;
+        let is_own = |r: &&Record| r.key == record.key;
+        let after = |last: Option<&Record>| Record {
+            time: last.map_or(record.time, |last| last.time.max(record.time)),
+            ..record
+        };
+        list.push(after(list.iter().rfind(is_own)));
+        let is_same_field = |r: &&Record| is_own(r) && map_field(r.value()) == map_field(record.value());
+        map.push(after(map.iter().rfind(is_same_field)));
+        list.retain(|r| r.time + ttl > time);
+        map.retain(|r| r.time + ttl > time);
+        let list: Vec<i64> = list.iter().filter(is_own).map(|r| r.value()).collect();
+        let entries = map.iter().filter(is_own).map(|r| (map_field(r.value()), r.value()));
+        let map: BTreeMap<i64, i64> = entries.collect();
+        let elements = list[list.len().saturating_sub(LIST_LENGTH)..]
+            .iter()
+            .chain(map.values());
+        let digest = elements.fold(record.value(), |all, value| algebra.tag(all, *value));
+        self.forward(n, record.with(digest));
+    }
+}

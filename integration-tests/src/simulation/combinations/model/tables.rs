@@ -1,0 +1,185 @@
+//! Tables: rows and their TTL, aggregations, top N and `suppress` with a time limit.
+
+use std::cmp::Reverse;
+
+use super::super::plan::{Key, Op, Shape};
+use super::{Due, Model, NEVER, Record, Work};
+
+impl Model<'_> {
+    /// Returns the row that a join finds.
+    pub(super) fn row(&self, n: usize, key: Key) -> Option<Record> {
+        let node = &self.plan.nodes[n];
+        match node.op {
+            Op::TableFilter { modulus } => {
+                let row = self.row(node.inputs[0], key);
+                row.filter(|row| node.algebra.keeps(key.id, row.value(), modulus))
+            }
+            // While an update waits, the row before it is visible, without a timestamp.
+            Op::TimeLimit(_) => match self.states[n].due.values().find(|waiting| waiting.key == key) {
+                Some(waiting) => waiting.old.map(|value| Record::of(key, value, NEVER)),
+                None => self.row(node.inputs[0], key),
+            },
+            _ => self.states[n].rows.get(&key).copied(),
+        }
+    }
+
+    /// Writes or deletes a row. Returns false if the write would create an expired row.
+    pub(super) fn put(&mut self, n: usize, row: Record) -> bool {
+        let before = self.states[n].rows.remove(&row.key);
+        if let Some(ttl) = self.plan.nodes[n].op.ttl() {
+            if let Some(before) = before {
+                let due = self.due(before.time + ttl, Work::Expire, row.key, 0);
+                self.states[n].due.remove(&due);
+            } else if row.new.is_some() && row.time + ttl <= self.time(n, Work::Expire) {
+                self.results.missed += 1;
+                return false;
+            }
+            let due = self.due(row.time + ttl, Work::Expire, row.key, 0);
+            self.states[n].due.extend(row.new.map(|_| (due, row)));
+        }
+        self.states[n].rows.extend(row.new.map(|_| (row.key, row)));
+        true
+    }
+
+    pub(super) fn expire(&mut self, n: usize, due: Due) {
+        let old = self.states[n].rows.remove(&due.key).and_then(|row| row.new);
+        if self.plan.nodes[n].shape != Shape::Stream {
+            self.forward(
+                n,
+                Record {
+                    key: due.key,
+                    new: None,
+                    old,
+                    time: due.time,
+                },
+            );
+        }
+    }
+
+    pub(super) fn update_table(&mut self, n: usize, record: Record, new: Option<i64>) {
+        let old = self.row(n, record.key).and_then(|row| row.new);
+        let update = Record { new, old, ..record };
+        if self.put(n, update) {
+            self.forward(n, update);
+        }
+    }
+
+    /// Adds a record to an aggregate. One input is reduced. A cogroup starts at zero, which is also its first old value.
+    pub(super) fn fold(&self, n: usize, before: Option<Record>, record: Record) -> Record {
+        let node = &self.plan.nodes[n];
+        let old = before.map(Record::value).or((node.inputs.len() > 1).then_some(0));
+        Record {
+            key: record.key,
+            new: old.map(|all| node.algebra.add(all, record.value())).or(record.new),
+            old,
+            time: before.map_or(record.time, |before| before.time.max(record.time)),
+        }
+    }
+
+    pub(super) fn aggregate(&mut self, n: usize, record: Record) {
+        let update = self.fold(n, self.row(n, record.key), record);
+        if self.put(n, update) {
+            self.forward(n, update);
+        }
+    }
+
+    pub(super) fn filter_table(&mut self, n: usize, modulus: i64, update: Record) {
+        let keeps = |value: &i64| self.plan.nodes[n].algebra.keeps(update.key.id, *value, modulus);
+        let (new, old) = (update.new.filter(keeps), update.old.filter(keeps));
+        if new.or(old).is_some() {
+            self.forward(n, Record { new, old, ..update });
+        }
+    }
+
+    /// Keeps the due time and the old value of the first update.
+    pub(super) fn suppress(&mut self, n: usize, limit: i64, update: Record) {
+        match self.states[n]
+            .due
+            .values_mut()
+            .find(|waiting| waiting.key == update.key)
+        {
+            Some(waiting) => {
+                *waiting = Record {
+                    old: waiting.old,
+                    ..update
+                }
+            }
+            None => self.hold_until(n, update.time + limit, update),
+        }
+    }
+
+    fn group(&self, n: usize, groups: i64, key: Key, value: Option<i64>) -> Option<Key> {
+        value.map(|value| Key::plain(self.plan.nodes[n].algebra.new_key(key.id, value, groups)))
+    }
+
+    pub(super) fn regroup(&mut self, n: usize, groups: i64, update: Record) {
+        let [from, to] = [update.old, update.new].map(|value| self.group(n, groups, update.key, value));
+        if let Some(key) = from.filter(|_| from != to) {
+            self.send(
+                n,
+                Record {
+                    key,
+                    new: None,
+                    ..update
+                },
+            );
+        }
+        if let Some(key) = to {
+            self.send(
+                n,
+                Record {
+                    key,
+                    old: update.old.filter(|_| from == to),
+                    ..update
+                },
+            );
+        }
+    }
+
+    pub(super) fn aggregate_group(&mut self, n: usize, change: Record) {
+        let (algebra, before) = (self.plan.nodes[n].algebra, self.row(n, change.key));
+        let rest = before.map(|all| change.old.map_or(all.value(), |old| algebra.subtract(all.value(), old)));
+        let new = change.new.map(|new| algebra.add(rest.unwrap_or(0), new)).or(rest);
+        let time = before.map_or(change.time, |before| before.time.max(change.time));
+        self.update_table(n, Record { time, ..change }, new);
+    }
+
+    /// Sends the update to the group that its row leaves, then to the one that it enters.
+    pub(super) fn rank(&mut self, n: usize, groups: i64, update: Record) {
+        let log = &self.states[n].logs[0];
+        let old = log.iter().rfind(|row| row.key == update.key).and_then(|row| row.new);
+        let [from, to] = [old, update.new].map(|value| self.group(n, groups, update.key, value));
+        for (group, new) in [(from.filter(|_| from != to), None), (to, update.new)] {
+            if let Some(group) = group {
+                let index = self.states[n].logs[0].len() as i64;
+                self.states[n].logs[0].push(Record { new, ..update });
+                self.send(n, Record::of(group, index, update.time));
+            }
+        }
+    }
+
+    /// The value of `change` is the index of an update in the first log. The second log has the ranked rows, with their
+    /// group as the old value.
+    pub(super) fn merge_ranking(&mut self, n: usize, length: usize, change: Record) {
+        let [updates, rows] = &mut self.states[n].logs;
+        let (update, group) = (updates[change.value() as usize], Some(change.key.id));
+        let top = |rows: &[Record]| {
+            let own = rows.iter().filter(|row| row.old == group);
+            let mut ranks: Vec<_> = own.map(|row| (row.key, row.value())).collect();
+            ranks.sort_by_key(|(key, score)| (Reverse(*score), *key));
+            ranks.truncate(length);
+            ranks
+        };
+        let before = top(rows);
+        rows.retain(|row| (row.key, row.old) != (update.key, group));
+        rows.extend(update.new.map(|_| Record { old: group, ..update }));
+        let after = top(rows);
+        if after != before {
+            let new = (!after.is_empty()).then(|| self.plan.nodes[n].algebra.ranking(after.into_iter()));
+            let time = self
+                .row(n, change.key)
+                .map_or(change.time, |row| row.time.max(change.time));
+            self.update_table(n, Record { time, ..change }, new);
+        }
+    }
+}

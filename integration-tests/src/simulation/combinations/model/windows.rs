@@ -1,0 +1,166 @@
+//! Windowed aggregations. `OnWindowClose` and `suppress` until the window closes have the same output.
+
+use super::super::plan::{Emit, Key, Window, Windows};
+use super::{Model, Record, Work};
+
+/// A record at a windowed aggregation.
+#[derive(Clone, Copy)]
+struct Arrival {
+    n: usize,
+    window: Window,
+    record: Record,
+    /// The operator's time.
+    time: i64,
+}
+
+impl Arrival {
+    fn key(self, start: i64, end: i64) -> Key {
+        Key {
+            id: self.record.key.id,
+            end,
+            start,
+        }
+    }
+
+    fn closes_at(self, key: Key) -> i64 {
+        let grace = self.window.grace;
+        match self.window.windows {
+            Windows::Hopping { .. } => key.end + grace,
+            Windows::Sliding(_) => key.end + grace + 1,
+            Windows::Session(gap) => key.end + gap + grace + 1,
+        }
+    }
+
+    fn is_open(self, key: Key) -> bool {
+        self.closes_at(key) > self.time
+    }
+}
+
+impl Model<'_> {
+    pub(super) fn aggregate_windows(&mut self, n: usize, window: Window, record: Record) {
+        let time = match window.emit {
+            Emit::Updates => self.observe(n, record.time),
+            _ => self.time(n, Work::Emit),
+        };
+        let arrival = Arrival {
+            n,
+            window,
+            record,
+            time,
+        };
+        let is_taken = match window.windows {
+            Windows::Hopping { size, advance } => self.hop(arrival, size, advance),
+            Windows::Sliding(size) => self.slide(arrival, size),
+            Windows::Session(gap) => self.extend_session(arrival, gap),
+        };
+        if !is_taken {
+            self.late(n, record);
+        }
+    }
+
+    /// Returns the windows of the record's key, earliest first.
+    fn windows(&self, arrival: Arrival) -> Vec<Record> {
+        let all = arrival.key(i64::MIN, i64::MIN)..arrival.key(i64::MAX, i64::MAX);
+        self.states[arrival.n].rows.range(all).map(|(_, row)| *row).collect()
+    }
+
+    fn write(&mut self, arrival: Arrival, update: Record) {
+        self.put(arrival.n, update);
+        if arrival.window.emit == Emit::Updates {
+            return self.forward(arrival.n, update);
+        }
+        let due = self.due(arrival.closes_at(update.key), Work::Emit, update.key, 0);
+        let queue = &mut self.states[arrival.n].due;
+        queue.remove(&due);
+        queue.extend(update.new.map(|_| (due, Record { old: None, ..update })));
+    }
+
+    /// Adds the record to `before`, as the result of a window. Returns false if the window has closed.
+    fn add(&mut self, arrival: Arrival, key: Key, before: Option<Record>) -> bool {
+        if !arrival.is_open(key) {
+            self.results.missed += 1;
+            return false;
+        }
+        let update = self.fold(arrival.n, before, Record { key, ..arrival.record });
+        self.write(arrival, update);
+        true
+    }
+
+    fn hop(&mut self, arrival: Arrival, size: i64, advance: i64) -> bool {
+        let (time, mut is_taken) = (arrival.record.time, false);
+        for start in (time - size + 1..=time).filter(|start| start % advance == 0) {
+            let key = arrival.key(start, start + size);
+            is_taken |= self.add(arrival, key, self.row(arrival.n, key));
+        }
+        is_taken
+    }
+
+    fn extend_session(&mut self, arrival: Arrival, gap: i64) -> bool {
+        let (time, algebra) = (arrival.record.time, self.plan.nodes[arrival.n].algebra);
+        let mut near = self.windows(arrival);
+        near.retain(|row| arrival.is_open(row.key) && row.key.end >= time - gap && row.key.start <= time + gap);
+        let start = near.iter().map(|row| row.key.start).fold(time, i64::min);
+        let end = near.iter().map(|row| row.key.end).fold(time, i64::max);
+        let key = arrival.key(start, end);
+        if !arrival.is_open(key) {
+            return false;
+        }
+        for row in near.iter().filter(|_| start < end) {
+            self.write(
+                arrival,
+                Record {
+                    new: None,
+                    old: row.new,
+                    ..*row
+                },
+            );
+        }
+        let values = near.iter().chain([&arrival.record]).map(|row| row.value());
+        self.write(
+            arrival,
+            Record::of(key, values.fold(0, |all, value| algebra.add(all, value)), end),
+        );
+        true
+    }
+
+    /// Updates the windows that contain the record, newest first. Then creates the window that starts after the previous
+    /// record, the one that ends with this record, and the one that starts after it.
+    fn slide(&mut self, arrival: Arrival, size: i64) -> bool {
+        let (time, rows, mut is_taken) = (arrival.record.time, self.windows(arrival), false);
+        let key = |start: i64| arrival.key(start, start + size);
+        if !arrival.is_open(key(time)) {
+            return false;
+        }
+        let starting_at = |start: i64| rows.iter().find(|row| row.key.start == start);
+        for row in rows
+            .iter()
+            .rev()
+            .filter(|row| (time - size..=time).contains(&row.key.start))
+        {
+            is_taken |= self.add(arrival, row.key, Some(*row));
+        }
+        let ending_here = starting_at(time - size);
+        if ending_here.is_some_and(|row| row.time == time) {
+            return is_taken;
+        }
+        let before = rows.iter().rfind(|row| (time - size..time).contains(&row.key.end));
+        let previous = before.or(ending_here).map(|row| row.time);
+        if let Some(start) = previous.map(|previous| previous + 1)
+            && starting_at(start).is_none()
+            && start + size >= time
+        {
+            is_taken |= self.add(arrival, key(start), None);
+        }
+        if ending_here.is_none() {
+            let content = before.filter(|row| row.time >= time - size);
+            is_taken |= self.add(arrival, key(time - size), content.copied());
+        }
+        let later = rows
+            .iter()
+            .rfind(|row| (time - size + 1..=time).contains(&row.key.start));
+        if let Some(later) = later.filter(|row| row.time > time && starting_at(time + 1).is_none()) {
+            self.write(arrival, Record::of(key(time + 1), later.value(), later.time));
+        }
+        is_taken
+    }
+}

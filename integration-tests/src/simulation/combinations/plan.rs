@@ -1,0 +1,288 @@
+//! A topology and its input as plain data. Times are milliseconds, relative to the start of the input.
+
+use std::fmt;
+
+use super::functions::{Algebra, Timers};
+
+/// The key of the records that advance time at the end of the input, where only records do. Its results are not compared.
+pub(super) const CLOSING_KEY: i64 = 99;
+
+/// The settings of the application, and thereby what is promised about its results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Promise {
+    /// Strict order and exactly-once: each key gets the model's sequence.
+    Ordered,
+    /// Exactly-once without ordering, on one partition with sorted input: the final results are the model's.
+    Unordered,
+    /// At-least-once: values are sets of input IDs, and no ID is lost.
+    NoLoss,
+    /// At-least-once with idempotent table operators: the final table is the model's.
+    Convergence,
+}
+
+/// What is defined about the output of a node, from strongest to weakest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Defined {
+    Sequence,
+    /// The records, but not their order.
+    Records,
+    LastValues,
+    Ids,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    Stream,
+    Table,
+    Windowed,
+}
+
+/// Sorts like the serialized key. A key without a window has zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) id: i64,
+    pub(super) end: i64,
+    pub(super) start: i64,
+}
+
+impl Key {
+    pub(super) fn plain(id: i64) -> Self {
+        Self { id, end: 0, start: 0 }
+    }
+
+    /// Returns the key in an output topic. Its decimal digits show the ID, the start and the end.
+    pub(super) fn code(self) -> i64 {
+        (self.id * 1_000_000 + self.start) * 1_000_000 + self.end
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Windows {
+    Hopping { size: i64, advance: i64 },
+    Sliding(i64),
+    Session(i64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Emit {
+    Updates,
+    OnClose,
+    Suppressed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Window {
+    pub(super) windows: Windows,
+    pub(super) grace: i64,
+    pub(super) emit: Emit,
+    pub(super) keeps_late: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum JoinType {
+    Inner,
+    Left,
+    Outer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Join {
+    pub(super) join: JoinType,
+    pub(super) before: i64,
+    pub(super) after: i64,
+    pub(super) grace: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Calls {
+    Values,
+    Records,
+    Batched,
+    Stateful,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[rustfmt::skip]
+pub(super) enum Op {
+    Source { partitions: i32 },
+    SourceTable { ttl: Option<i64> },
+    Filter { modulus: i64 },
+    FlatMap,
+    SelectKey { keys: i64 },
+    /// If it is not explicit, the DSL must insert it for the next operator.
+    Repartition { explicit: bool },
+    Merge,
+    Timers(Timers),
+    Async { calls: Calls, capacity: usize },
+    Rolling { horizon: i64, grace: i64 },
+    Deduplicate { within: i64 },
+    Collections { ttl: i64, fixed_key: bool },
+    ToTable { ttl: Option<i64> },
+    Versioned,
+    /// A cogroup if it has two inputs.
+    Aggregate { ttl: Option<i64> },
+    /// A cogroup if it has two inputs.
+    Window(Window),
+    Join(Join),
+    Lookup { left: bool, grace: Option<i64> },
+    ToStream,
+    TableFilter { modulus: i64 },
+    TableMap { ttl: Option<i64> },
+    TableJoin(JoinType),
+    ForeignKey { left: bool },
+    Regroup { groups: i64 },
+    TopN { n: usize, groups: i64 },
+    TimeLimit(i64),
+}
+
+impl Op {
+    /// Returns how long the operator can hold a result.
+    pub(super) fn span(self) -> i64 {
+        match self {
+            Self::Window(window) if window.emit != Emit::Updates => match window.windows {
+                Windows::Hopping { size, .. } => size + window.grace,
+                Windows::Sliding(length) | Windows::Session(length) => length + window.grace + 1,
+            },
+            Self::Join(join) if join.join != JoinType::Inner => join.before.max(join.after) + join.grace + 1,
+            Self::Lookup { grace: Some(span), .. } | Self::TimeLimit(span) => span,
+            _ => 0,
+        }
+    }
+
+    pub(super) fn ttl(self) -> Option<i64> {
+        match self {
+            Self::SourceTable { ttl } | Self::ToTable { ttl } | Self::Aggregate { ttl } | Self::TableMap { ttl } => ttl,
+            Self::Timers(timers) => timers.ttl,
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_late_stream(self) -> bool {
+        matches!(
+            self,
+            Self::Join(_) | Self::Rolling { .. } | Self::Window(Window { keeps_late: true, .. })
+        )
+    }
+
+    /// Returns whether its output comes from another task than its input.
+    pub(super) fn repartitions(self) -> bool {
+        matches!(
+            self,
+            Self::Repartition { .. } | Self::Regroup { .. } | Self::TopN { .. }
+        )
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Node {
+    pub(super) op: Op,
+    /// Indices of earlier nodes.
+    pub(super) inputs: Vec<usize>,
+    /// The name in the coverage report. Conversions between operators have none.
+    pub(super) name: Option<&'static str>,
+    pub(super) shape: Shape,
+    pub(super) defined: Defined,
+    pub(super) algebra: Algebra,
+    /// The largest sum of spans on a path to the node.
+    pub(super) hold: i64,
+    /// The DSL assumes that the key has changed.
+    pub(super) rekeyed: bool,
+}
+
+impl Node {
+    /// Returns whether the node can write the output topic.
+    pub(super) fn can_end(&self) -> bool {
+        !self.rekeyed && !matches!(self.op, Op::Versioned | Op::Repartition { explicit: false })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Input {
+    pub(super) source: usize,
+    pub(super) key: i64,
+    pub(super) value: i64,
+    pub(super) time: i64,
+}
+
+/// The last node writes the output topic.
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) promise: Promise,
+    pub(super) ordered: bool,
+    pub(super) closes_when_idle: bool,
+    pub(super) caches: bool,
+    /// If the last node is a table, no operator follows its `to_stream`.
+    pub(super) table_to_topic: bool,
+    pub(super) partitions: i32,
+    pub(super) nodes: Vec<Node>,
+    /// In offset order.
+    pub(super) input: Vec<Input>,
+}
+
+impl Plan {
+    pub(super) fn partitions_of(&self, source: usize) -> i32 {
+        match self.nodes[source].op {
+            Op::Source { partitions } => partitions,
+            _ => self.partitions,
+        }
+    }
+
+    pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(|n| self.nodes[*n].inputs.is_empty())
+    }
+
+    /// Returns the node that writes each output topic, the topic, and what is defined about it.
+    pub(super) fn outputs(&self) -> Vec<(usize, String, Defined)> {
+        let mut outputs = Vec::new();
+        for (n, node) in self.nodes.iter().enumerate() {
+            if node.op.has_late_stream() {
+                outputs.push((n, late_topic(n), self.nodes[node.inputs[0]].defined));
+            }
+        }
+        let last = self.nodes.len() - 1;
+        let defined = match &self.nodes[last] {
+            node if node.shape == Shape::Table && self.table_to_topic => node.defined.max(Defined::LastValues),
+            node => node.defined,
+        };
+        outputs.push((last, OUTPUT.to_owned(), defined));
+        outputs
+    }
+}
+
+pub(super) const OUTPUT: &str = "out";
+
+pub(super) fn source_topic(node: usize) -> String {
+    format!("in-{node}")
+}
+
+pub(super) fn late_topic(node: usize) -> String {
+    format!("late-{node}")
+}
+
+pub(super) fn partition(key: i64, partitions: i32) -> i32 {
+    millstream::partition_of(&key.to_be_bytes(), partitions)
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{:?}, ordered: {}, close_when_idle: {}, caches: {}, table to topic: {}, partitions: {}",
+            self.promise, self.ordered, self.closes_when_idle, self.caches, self.table_to_topic, self.partitions
+        )?;
+        for (n, node) in self.nodes.iter().enumerate() {
+            writeln!(f, "  node {n}: {:?} of {:?}, hold {}", node.op, node.inputs, node.hold)?;
+        }
+        for &Input {
+            source,
+            key,
+            value,
+            time,
+        } in &self.input
+        {
+            let partition = partition(key, self.partitions_of(source));
+            writeln!(f, "  in-{source}-{partition}: key {key}, value {value}, time {time}")?;
+        }
+        Ok(())
+    }
+}

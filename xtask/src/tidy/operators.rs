@@ -1,0 +1,84 @@
+//! The rule that the generator of random topologies uses every stateful or timed operator of the DSL.
+//!
+//! The source does not show whether an operator has state, so a new one must be generated or listed here.
+use std::collections::BTreeSet;
+
+use super::Finding;
+use super::files::File;
+
+const DSL: &str = "dsl/src/";
+const GENERATOR: &str = "integration-tests/src/simulation/combinations/build/";
+/// Parts of the names of the types that have operators.
+const TYPES: [&str; 3] = ["KStream<", "KTable<", "KGrouped"];
+/// Methods without state or time.
+const STATELESS: &str = "drop_null_keys filter_map filter_map_values filter_not flat_map for_each name peek print \
+    queryable queryable_store_name split to_dynamic";
+/// Operators that are left out, with the reason.
+const EXEMPT: [(&str, &str); 4] = [
+    ("count", "an `aggregate` with a fixed function"),
+    ("for_each_async", "a `map_values_async` without output"),
+    ("join_global", "its results depend on processing time"),
+    ("left_join_global", "its results depend on processing time"),
+];
+
+pub(crate) fn check(files: &[File]) -> Vec<Finding> {
+    let generator = files.iter().filter(|file| file.path.starts_with(GENERATOR));
+    let calls = generator.flat_map(|file| file.text.split('.').filter_map(|rest| Some(rest.split_once('(')?.0)));
+    let listed = STATELESS.split(' ').chain(EXEMPT.map(|(name, _)| name));
+    let known: BTreeSet<&str> = calls.map(operator).chain(listed).collect();
+    let mut findings = Vec::new();
+    for file in files.iter().filter(|file| file.path.starts_with(DSL)) {
+        let (mut header, mut in_header) = (String::new(), false);
+        for (number, line) in (1..).zip(file.text.lines()) {
+            if line.starts_with("impl") || line == "}" {
+                (header, in_header) = (String::new(), line != "}");
+            }
+            if in_header {
+                header.push_str(line);
+                in_header = !line.ends_with('{');
+            }
+            let method = line
+                .strip_prefix("    pub fn ")
+                .and_then(|rest| rest.split(['(', '<']).next());
+            let method = method.filter(|_| TYPES.iter().any(|name| header.contains(name)));
+            if let Some(name) = method.filter(|name| !known.contains(operator(name))) {
+                findings.push(format!(
+                    "{}:{number}: {GENERATOR} never calls `{name}`; add it to the generator and the model, or list it as \
+                     stateless in {}",
+                    file.path,
+                    file!()
+                ));
+            }
+        }
+    }
+    findings
+}
+
+/// Returns the name that all variants of an operator share.
+fn operator(method: &str) -> &str {
+    let name = method.strip_prefix("try_").unwrap_or(method);
+    let suffixes = ["_named", "_with_key", "_with", "_opt"];
+    suffixes
+        .iter()
+        .fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operator_that_is_not_generated_is_named() {
+        let file = |directory: &str, text: &str| File {
+            path: format!("{directory}a.rs"),
+            text: text.to_owned(),
+        };
+        let dsl = "impl<K, V> KStream<K, V>\nwhere\n    K: Clone,\n{\n    pub fn try_join_with<T>() {}\n    pub fn peek() {}\n    \
+                   pub fn throttle() {}\n}\nimpl Other {\n    pub fn other() {}\n}";
+        let findings = check(&[file(DSL, dsl), file(GENERATOR, "stream.join(&table)")]);
+        assert!(
+            matches!(&findings[..], [only] if only.contains("a.rs:7") && only.contains("`throttle`")),
+            "{findings:?}"
+        );
+    }
+}
