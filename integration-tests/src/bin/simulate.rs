@@ -20,6 +20,7 @@ use millstream_integration_tests::simulation::{
 const LARGE: u64 = 1_000;
 
 #[derive(Clone, Parser)]
+#[command(group = clap::ArgGroup::new("models").args(["operators", "combinations"]))]
 struct Arguments {
     /// The number of seeds.
     #[arg(long, default_value_t = 1_000)]
@@ -64,7 +65,7 @@ struct Arguments {
     #[arg(long)]
     history: Option<PathBuf>,
     /// Run mutation tests: each injected bug must be detected within the seeds.
-    #[cfg_attr(not(feature = "mutants"), arg(requires = "operators"))]
+    #[cfg_attr(not(feature = "mutants"), arg(requires = "models"))]
     #[arg(long)]
     teeth: bool,
 }
@@ -74,7 +75,7 @@ fn main() -> ExitCode {
     if arguments.classic {
         arguments.from += CLASSIC_SEEDS;
     }
-    if arguments.event_time {
+    if arguments.event_time && !arguments.teeth {
         (arguments.combinations, arguments.mode) = (true, Some(Mode::Ordered));
     }
     if arguments.lifecycle {
@@ -86,6 +87,10 @@ fn main() -> ExitCode {
             .with_writer(std::io::stderr)
             .without_time()
             .init();
+    }
+    if arguments.teeth && !millstream::dsl::engine::mutants::AVAILABLE {
+        println!("FAILED: --teeth needs the feature `mutants` in an optimized build");
+        return ExitCode::FAILURE;
     }
     if arguments.combinations {
         return code(combinations(&arguments));
@@ -102,11 +107,12 @@ fn main() -> ExitCode {
 }
 
 fn combinations(arguments: &Arguments) -> bool {
-    let passes = |mode: Mode| {
-        run(&Arguments {
+    let passes = |mode: Mode| match arguments.teeth {
+        true => mode.detects_all(&(arguments.from..arguments.from + arguments.seeds)),
+        false => run(&Arguments {
             from: arguments.from + mode.first_seed(),
             ..arguments.clone()
-        })
+        }),
     };
     let modes = Mode::ALL
         .into_iter()
@@ -119,10 +125,6 @@ fn operators(arguments: &Arguments) -> bool {
     if !SUITES.iter().any(|suite| is_chosen(&suite)) {
         let names: Vec<_> = SUITES.iter().map(|suite| suite.name).collect();
         println!("FAILED: unknown suite; expected one of {}", names.join(", "));
-        return false;
-    }
-    if arguments.teeth && !millstream::dsl::engine::mutants::AVAILABLE {
-        println!("FAILED: --teeth needs the feature `mutants` in an optimized build");
         return false;
     }
     let passes = |suite: &Suite| match arguments.teeth {

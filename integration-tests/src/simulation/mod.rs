@@ -7,6 +7,7 @@ pub mod combinations;
 mod events;
 mod input;
 pub mod lifecycle;
+mod mutation;
 mod observed;
 pub mod operators;
 mod orderly;

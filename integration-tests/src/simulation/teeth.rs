@@ -123,6 +123,9 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
         println!("{name:<26} {found:<5} {:>6} {:>7.1}  {how}", bite.seeds, bite.seconds);
         all &= bite.found.is_some();
     }
+    for mode in Mode::ALL {
+        all &= mode.detects_all(seeds);
+    }
     for suite in super::operators::SUITES {
         all &= suite.detects_all(seeds);
     }

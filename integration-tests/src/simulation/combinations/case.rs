@@ -15,7 +15,7 @@ use super::plan::{Op, Plan, Promise, source_topic};
 const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 /// Long enough for any due work to pass through all repartition topics.
-const LONG_WAIT: Duration = Duration::from_secs(15);
+const LONG_WAIT: Duration = Duration::from_secs(8);
 
 /// How the input is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,9 +64,15 @@ impl Case<'_> {
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
         };
-        // The simulator cannot see that the clock has yet to reach a quiet partition. Waiting long is expensive, so it is done
-        // only to confirm a failure. The second attempt repeats the first up to its end.
-        let outcome = attempt(millis(pick(&mut draw, &[250, 250, 250, 1_000]))).or_else(|_| attempt(LONG_WAIT));
+        // A simulation does not wait for the wall clock. A long wait is expensive, so it is used only to confirm a failure:
+        // the second attempt repeats the first up to its end.
+        let outcome = attempt(millis(pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]))).or_else(|(trace, violation)| {
+            let outcome = attempt(LONG_WAIT)?;
+            match self.plan.closes_when_idle {
+                true => Ok(outcome),
+                false => Err((trace, format!("the simulation ended too early: {violation}"))),
+            }
+        });
         outcome.map_err(|(trace, violation)| format!("{trace}{:?}: {violation}", self.arrival))
     }
 

@@ -9,8 +9,11 @@ mod functions;
 mod model;
 mod plan;
 
+use std::ops::Range;
+
 use millstream::testing::{Faults, Run, Simulator};
 
+use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, Draw};
 use case::{Adjust, Arrival, Case};
 pub use coverage::Pairs;
@@ -50,6 +53,32 @@ impl Mode {
         FIRST_SEED + self as u64 * SEEDS_PER_MODE
     }
 
+    /// Returns the injected bugs that its seeds must detect.
+    fn mutants(self) -> &'static [&'static str] {
+        match self {
+            Self::Ordered => &[
+                "PromisePassesDueWork",
+                "DueWorkKeepsLastStamp",
+                "DueWorkOvertakesCalls",
+                "StampNotCommitted",
+                "HoldIgnored",
+                "RetentionHidesOpenRows",
+                "CacheBeforeFilter",
+                "ExpiryNotForwarded",
+                "TopNNotRefilled",
+                "HeldInputNotStored",
+            ],
+            Self::AtLeastOnce => &[],
+            Self::Unordered => &["HeldResultsThrottled"],
+        }
+    }
+
+    /// Prints a line for each of its injected bugs. Returns whether all were detected within the seeds, counted from 0.
+    pub fn detects_all(self, seeds: &Range<u64>) -> bool {
+        let run = |n| Combination::of(self.first_seed() + n)?.run(false).err();
+        mutation::detects_all(self.mutants(), seeds, &run)
+    }
+
     /// Returns its name in reports.
     pub fn name(self) -> &'static str {
         match self {
@@ -72,7 +101,7 @@ impl Combination {
     pub fn of(seed: u64) -> Option<Self> {
         let promise = match Mode::of(seed)? {
             Mode::Ordered => Promise::Ordered,
-            Mode::AtLeastOnce if seed % 5 == 0 => Promise::Convergence,
+            Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
         };

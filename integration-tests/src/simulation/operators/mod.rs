@@ -7,10 +7,10 @@ mod timers;
 use std::fmt::Debug;
 use std::ops::Range;
 
-use millstream::dsl::engine::mutants;
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
+use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, in_group, pick};
 
 /// Seeds from this one on are operator simulations. Each suite has a range of its own.
@@ -151,33 +151,8 @@ impl Suite {
         Ok((run, compared))
     }
 
-    /// Returns the first of its seeds, counted from 0, that fails only with the injected bug, and the violation.
-    pub fn detect(&self, mutant: &'static str, mut seeds: Range<u64>) -> Option<(u64, String)> {
-        seeds.find_map(|n| {
-            let seed = self.first_seed() + n;
-            mutants::plant(Some(mutant));
-            let outcome = self.run(seed, false);
-            mutants::plant(None);
-            Some((n, outcome.err()?)).filter(|_| self.run(seed, false).is_ok())
-        })
-    }
-
     /// Prints a line for each of its mutants. Returns whether all were detected.
-    #[expect(clippy::print_stdout, reason = "the table is the output of a command")]
     pub fn detects_all(&self, seeds: &Range<u64>) -> bool {
-        let missed = self.mutants.iter().filter(|mutant| {
-            let start = std::time::Instant::now();
-            let found = self.detect(mutant, seeds.clone());
-            let (verdict, end, how) = found
-                .as_ref()
-                .map_or(("NO", seeds.end, ""), |(n, how)| ("yes", n + 1, how.as_str()));
-            println!(
-                "{mutant:<26} {verdict:<5} {:>6} {:>7.1}  {how:.110}",
-                end - seeds.start,
-                start.elapsed().as_secs_f64()
-            );
-            found.is_none()
-        });
-        missed.count() == 0
+        mutation::detects_all(self.mutants, seeds, &|n| self.run(self.first_seed() + n, false).err())
     }
 }

@@ -1,5 +1,7 @@
 //! Operators that run user code with state: timers, async calls, rolling features and collections.
 
+use std::time::Duration;
+
 use millstream::prelude::*;
 
 use super::super::functions::{Algebra, Event, LIST_LENGTH, Timers, map_field};
@@ -135,6 +137,7 @@ impl Site<'_> {
     pub(super) fn collections(&self, ttl: i64, fixed_key: bool) -> Option<Stream> {
         let (list, map) = (format!("{}-list", self.name()), format!("{}-map", self.name()));
         let processing = Processing::new()
+            .hold(Duration::ZERO)
             .with_store(Store::<i64, Vec<i64>>::list(list.as_str()).ttl(ms(ttl)))
             .with_store(
                 Store::<i64, Vec<(i64, i64)>>::map(map.as_str())

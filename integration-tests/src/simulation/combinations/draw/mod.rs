@@ -8,6 +8,7 @@ pub(super) use operators::OPERATORS;
 pub(super) use rules::FOLLOW_FOREIGN_KEYS;
 
 use super::super::scenarios::{Draw, pick};
+use super::build;
 use super::model::{self, Results};
 use super::plan::{Node, Op, Plan, Promise, Shape};
 
@@ -15,7 +16,7 @@ use super::plan::{Node, Op, Plan, Promise, Shape};
 pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
     loop {
         let mut generator = Generator::new(draw, promise);
-        if generator.topology().is_none() {
+        if generator.topology().is_none() || is_reported(&generator.plan) {
             continue;
         }
         let mut plan = generator.plan;
@@ -26,6 +27,19 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
             }
         }
     }
+}
+
+/// Returns whether `build()` reports that the results depend on the latency of a call, or that idle time cannot reach them.
+fn is_reported(plan: &Plan) -> bool {
+    if !plan
+        .nodes
+        .iter()
+        .any(|node| matches!(node.op, Op::Async { .. } | Op::ForeignKey { .. }))
+    {
+        return false;
+    }
+    let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
+    text.contains("Async::allow_reordering") || text.contains("close_when_idle cannot advance")
 }
 
 /// Returns the model's results, if they are promised.
