@@ -165,8 +165,7 @@ impl<'a> Simulation<'a> {
             }
             let is_idle = left.is_none() && sim.feed.next_us() == u64::MAX;
             let is_idle = is_idle && sim.instances.iter().all(Instance::is_running);
-            idle_since = is_idle.then(|| idle_since.unwrap_or(sim.now()));
-            Ok(idle_since.is_some_and(|since| sim.now() >= since + micros(sim.plan.settling)))
+            Ok(is_idle && sim.now() >= *idle_since.get_or_insert(sim.now()) + micros(sim.plan.settling))
         })?;
         if !recovered {
             let left = left.unwrap_or_else(|| "not all instances are running".into());

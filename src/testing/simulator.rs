@@ -52,7 +52,7 @@ pub(super) struct Plan {
     pub(super) cut_off_commits: bool,
     /// Input is fed in timestamp order, and results are compared with the test driver's.
     pub(super) sorted: bool,
-    /// How long all input must have been processed before the run ends.
+    /// How long the run continues after all input is processed.
     pub(super) settling: Duration,
     /// A setting that cannot be.
     refused: Option<String>,
@@ -183,7 +183,7 @@ impl Simulator {
         self
     }
 
-    /// Ends the run only after no input has been left for this long. For Millstream's own tests; not a stable interface.
+    /// Continues the run for this long after all input is processed. For Millstream's own tests; not a stable interface.
     #[doc(hidden)]
     #[must_use]
     pub fn settling(mut self, duration: Duration) -> Self {

@@ -56,11 +56,11 @@ impl Algebra {
     }
 
     pub(super) fn keeps(self, key: i64, value: i64, modulus: i64) -> bool {
-        key == CLOSING_KEY || (if self == Self::Union { key + 1 } else { value }) % modulus != 0
+        key >= CLOSING_KEY || (if self == Self::Union { key + 1 } else { value }) % modulus != 0
     }
 
     pub(super) fn new_key(self, key: i64, value: i64, keys: i64) -> i64 {
-        if key == CLOSING_KEY {
+        if key >= CLOSING_KEY {
             key
         } else {
             self.tag(key, value) % keys
@@ -117,7 +117,7 @@ impl Timers {
     /// Returns the output and the changes to the key's timers.
     pub(super) fn call(self, algebra: Algebra, key: i64, state: &mut i64, event: Event) -> (Option<i64>, TimerChanges) {
         let (input, timers) = match event {
-            Event::Record(value) if key == CLOSING_KEY => return (Some(value), Vec::new()),
+            Event::Record(value) if key >= CLOSING_KEY => return (Some(value), Vec::new()),
             Event::Timer(_) if algebra == Algebra::Union => return (Some(std::mem::take(state)), Vec::new()),
             Event::Record(value) if algebra == Algebra::Union => {
                 *state |= value;

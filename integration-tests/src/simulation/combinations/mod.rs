@@ -174,7 +174,7 @@ impl Combination {
         for _ in 0..2 {
             for n in (0..plan.input.len()).rev() {
                 let mut shorter = plan.clone();
-                if shorter.input.remove(n).key != CLOSING_KEY && fails(&shorter) {
+                if shorter.input.remove(n).key < CLOSING_KEY && fails(&shorter) {
                     plan = shorter;
                 }
             }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::functions::{Algebra, Timers};
 
-/// The key of the records that advance time at the end of the input, where only records do. Its results are not compared.
+/// Where only records advance time, the input ends with records of this and higher keys. Their results are not compared.
 pub(super) const CLOSING_KEY: i64 = 99;
 
 /// The settings of the application, and thereby what is promised about its results.

@@ -63,16 +63,16 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
         });
     }
     if matches!(plan.promise, Promise::Unordered | Promise::NoLoss) {
-        // An operator that holds results keeps the last closing record, and `suppress` may merge two.
+        // An operator that holds results keeps the last closing record. The keys differ, so that no cache merges them.
         let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
-        for n in 1..=2 + 2 * holders {
+        for n in 1..=2 + holders {
             let (value, time) = (
                 if plan.promise == Promise::NoLoss { 0 } else { n },
                 now + n * CLOSING_INTERVAL,
             );
             input.extend(sources.iter().map(|&source| Input {
                 source,
-                key: CLOSING_KEY,
+                key: CLOSING_KEY + n,
                 value,
                 time,
             }));

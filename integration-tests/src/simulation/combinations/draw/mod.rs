@@ -29,17 +29,24 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
     }
 }
 
-/// Returns whether `build()` reports that the results depend on the latency of a call, or that idle time cannot reach them.
+/// Returns whether `build()` reports that the results depend on the latency of a call, that idle time cannot reach them,
+/// or that `deduplicate` cannot be repartitioned.
 fn is_reported(plan: &Plan) -> bool {
-    if !plan
-        .nodes
-        .iter()
-        .any(|node| matches!(node.op, Op::Async { .. } | Op::ForeignKey { .. }))
-    {
+    if !plan.nodes.iter().any(|node| {
+        matches!(
+            node.op,
+            Op::Async { .. } | Op::ForeignKey { .. } | Op::Deduplicate { .. }
+        )
+    }) {
         return false;
     }
     let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
-    text.contains("Async::allow_reordering") || text.contains("close_when_idle cannot advance")
+    let causes = [
+        "Async::allow_reordering",
+        "close_when_idle cannot advance",
+        "KSTREAM-DEDUPLICATE-",
+    ];
+    causes.iter().any(|cause| text.contains(cause))
 }
 
 /// Returns the model's results, if they are promised.

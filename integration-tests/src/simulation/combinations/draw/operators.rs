@@ -30,7 +30,7 @@ pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
     ("timers", |g, at| g.timers(at)),
     ("async", |g, at| g.calls(at)),
     ("rolling", |g, at| g.rolling(at)),
-    ("deduplicate", |g, at| { let within = g.duration(); g.local(Op::Deduplicate { within }, at) }),
+    ("deduplicate", |g, at| { let within = g.duration(); g.keyed(Op::Deduplicate { within }, at) }),
     ("collections", |g, at| g.collections(at)),
     ("to_table", |g, at| g.keyed(Op::ToTable { ttl: None }, at)),
     ("table with TTL", |g, at| { let ttl = Some(g.duration()); g.keyed(Op::ToTable { ttl }, at) }),

@@ -63,8 +63,11 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         | Op::Collections { fixed_key: false, .. } => true,
         Op::ToStream => parents().any(|node| node.shape == Shape::Windowed),
         Op::Repartition { .. } => false,
+        Op::Deduplicate { .. } => parents().any(|node| node.op == Op::Repartition { explicit: false }),
         _ => parents().any(|node| node.rekeyed),
     };
+    // The rows of a table only answer lookups, so they do not delay the stream that is joined with them.
+    let delaying = parents().take(if matches!(op, Op::Lookup { .. }) { 1 } else { 2 });
     Some(Node {
         op,
         inputs: inputs.to_vec(),
@@ -72,28 +75,42 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         shape,
         defined,
         algebra,
-        hold: parents().map(|node| node.hold + node.op.span()).max().unwrap_or(0),
+        hold: delaying.map(|node| node.hold + node.op.span()).max().unwrap_or(0),
         rekeyed,
     })
 }
 
-/// As in Kafka Streams, a join of cached tables from one input can miss a deletion, and a session that is replaced by one
-/// with the same bounds has an old value only if it is cached.
+/// Without an `EventTime` setting, three rules of Kafka Streams apply. A join of cached tables from one input can miss a
+/// deletion. `suppress` forwards the old value of the last update. A session that is replaced by one with the same bounds
+/// has an old value only if it is cached.
 fn is_documented_exception(plan: &Plan, op: Op) -> bool {
-    let is_session = |node: &Node| {
+    let is_suppress = |op| {
         matches!(
-            node.op,
-            Op::Window(Window {
-                windows: Windows::Session(_),
-                ..
-            })
+            op,
+            Op::TimeLimit(_)
+                | Op::Window(Window {
+                    emit: Emit::Suppressed,
+                    ..
+                })
         )
     };
+    let has = |test: &dyn Fn(Op) -> bool| plan.nodes.iter().any(|node| test(node.op));
     match op {
-        Op::TableJoin(_) => plan.caches,
-        Op::Regroup { .. } => plan.nodes.iter().any(is_session),
+        Op::TableJoin(_) => plan.caches || has(&is_suppress),
+        Op::Regroup { .. } => has(&is_session) || has(&is_suppress),
+        Op::TableFilter { .. } | Op::ForeignKey { .. } => has(&is_suppress),
         _ => false,
     }
+}
+
+fn is_session(op: Op) -> bool {
+    matches!(
+        op,
+        Op::Window(Window {
+            windows: Windows::Session(_),
+            ..
+        })
+    )
 }
 
 /// Without ordering, operators follow the time of their own records. Due work then runs at another moment than in the model,
@@ -107,6 +124,8 @@ fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defi
     match op {
         Op::TimeLimit(_) => Some(Defined::LastValues),
         _ if is_in_sequence && is_cached => Some(Defined::LastValues),
+        // The tombstone of an extended session has an earlier timestamp.
+        _ if is_in_sequence && is_session(op) => Some(Defined::Records),
         _ if is_in_sequence => Some(if is_delayed {
             Defined::Records
         } else {
