@@ -78,6 +78,7 @@ impl<'a> Simulation<'a> {
         let strikes = kinds(faults);
         let mut world = World::new(random, plan.instances, keep_trace);
         set_weather(&mut world, faults);
+        world.weather.slow_functions.fill((u64::MAX, micros(plan.record_cost)));
         let first = world.random.spread(100 * MS, 4 * SECOND);
         let starts: Vec<u64> = (0..plan.instances)
             .map(|_| world.random.spread(1, 10 * SECOND) - 1)

@@ -54,6 +54,8 @@ pub(super) struct Plan {
     pub(super) sorted: bool,
     /// How long the run continues after all input is processed.
     pub(super) settling: Duration,
+    /// The time that user functions take for each record during the fault period.
+    pub(super) record_cost: Duration,
     /// A setting that cannot be.
     refused: Option<String>,
     #[cfg(feature = "mutants")]
@@ -93,6 +95,7 @@ impl Simulator {
                 cut_off_commits: false,
                 sorted: false,
                 settling: Duration::ZERO,
+                record_cost: Duration::ZERO,
                 refused: None,
                 #[cfg(feature = "mutants")]
                 mutant: None,
@@ -191,6 +194,14 @@ impl Simulator {
         self
     }
 
+    /// Slows every record during the fault period. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record_cost(mut self, cost: Duration) -> Self {
+        self.plan.record_cost = cost;
+        self
+    }
+
     /// Sets the faults to inject. Default: all.
     #[must_use]
     pub fn faults(mut self, faults: Faults) -> Self {
@@ -263,8 +274,8 @@ impl Simulator {
     /// record cache combines updates, the last value of each key is compared. The input of all topics is fed in timestamp order.
     ///
     /// Requires exactly-once and [`timed_records`](Self::timed_records). A topology with repartition topics or joins generally
-    /// passes only with [`EventTime::ordered`](crate::dsl::topology::EventTime::ordered). The driver has one stream time for all
-    /// keys, so end the input with a record for each key if results are emitted when windows close.
+    /// passes only with [`EventTime::ordered`](crate::dsl::topology::EventTime::ordered). Without ordering, each task has its own
+    /// stream time, so end the input with a record for each key if results are emitted when windows close.
     #[must_use]
     pub fn check_event_time_order(mut self) -> Self {
         self.plan.sorted = true;

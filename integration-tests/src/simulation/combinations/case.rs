@@ -103,15 +103,7 @@ impl Case<'_> {
                 ..Faults::all()
             },
             // Nothing fences a zombie under at-least-once, so it could overwrite newer rows.
-            Promise::NoLoss | Promise::Convergence => Faults {
-                kills: true,
-                power_cuts: true,
-                erased_disks: true,
-                restarts: true,
-                moves: true,
-                disk_errors: true,
-                ..Faults::none()
-            },
+            Promise::NoLoss | Promise::Convergence => crashes(),
         }
     }
 
@@ -128,6 +120,12 @@ impl Case<'_> {
         .standbys(standbys)
         .faults(self.faults())
         .lasting(millis(lasting_ms));
+        if draw.below(3) == 0 {
+            // Slow functions make a task commit between any two steps, and crashes make it resume there.
+            simulator = simulator
+                .record_cost(millis(pick(draw, &[10, 30, 60])))
+                .faults(crashes());
+        }
         for (_, topic, _) in plan.outputs() {
             simulator = simulator.topic(topic, 1);
         }
@@ -161,5 +159,17 @@ impl Case<'_> {
                 .written_at(written);
         }
         Ok(simulator)
+    }
+}
+
+fn crashes() -> Faults {
+    Faults {
+        kills: true,
+        power_cuts: true,
+        erased_disks: true,
+        restarts: true,
+        moves: true,
+        disk_errors: true,
+        ..Faults::none()
     }
 }

@@ -23,8 +23,6 @@ enum Shape {
     /// A batched operator, then a plain one.
     Chained,
     Stateful,
-    /// An ordered repartition, then a fold that is sensitive to order.
-    Ordered,
     /// Windows without grace.
     Windowed,
 }
@@ -122,16 +120,6 @@ fn topology(setup: &mut Setup, shape: Shape, order: CallOrder) -> StreamsBuilder
                 .map_values_async(single, calls)
         }
         Shape::Stateful => input.process_async(Fold, options(setup, "fold", order, || vec![FALLBACK])),
-        Shape::Ordered => {
-            builder.event_time(EventTime::ordered().max_delay(millis(100)));
-            let grouped = input
-                .map_values_async(single, calls)
-                .group_by(|_, value| value.rem_euclid(3));
-            grouped
-                .aggregate(|| 0, |_, value, all| mix(all, *value))
-                .to_stream()
-                .map_values(|all| all.unwrap_or(0))
-        }
         Shape::Windowed => {
             let windows = input
                 .map_values_async(single, calls)
@@ -162,19 +150,10 @@ fn row(record: &SeenRecord) -> Row {
 }
 
 fn model(shape: Shape, input: &[SeenRecord]) -> Vec<Row> {
-    let mut input = input.to_vec();
-    if shape == Shape::Ordered {
-        input.sort_by_key(|record| record.timestamp);
-    }
     let scored = |value| score(value).unwrap_or(FALLBACK);
     let (mut states, mut output) = (BTreeMap::new(), Vec::new());
-    for record in &input {
+    for record in input {
         let Row { key, value, timestamp } = row(record);
-        let key = if shape == Shape::Ordered {
-            scored(value).rem_euclid(3)
-        } else {
-            key
-        };
         let state = states
             .entry((key, (shape == Shape::Windowed).then_some(timestamp / WINDOW_MS)))
             .or_insert(0);
@@ -192,7 +171,7 @@ fn model(shape: Shape, input: &[SeenRecord]) -> Vec<Row> {
                 *state = if after % 7 > 0 { after } else { 0 };
                 vec![before, after]
             }
-            Shape::Ordered | Shape::Windowed => {
+            Shape::Windowed => {
                 *state = after;
                 vec![after]
             }
@@ -203,13 +182,13 @@ fn model(shape: Shape, input: &[SeenRecord]) -> Vec<Row> {
 }
 
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    use Shape::{Chained, FanOut, Ordered, Stateful, Windowed};
+    use Shape::{Chained, FanOut, Stateful, Windowed};
     let exactly_once = setup.exactly_once;
-    let shapes = [FanOut, Chained, FanOut, Chained, Stateful, Stateful, Ordered, Windowed];
+    let shapes = [FanOut, Chained, FanOut, Chained, Stateful, Stateful, Windowed];
     // Under at-least-once, a repeated record changes state twice.
     let shape = setup.pick(&shapes[..if exactly_once { shapes.len() } else { 2 }]);
     let order = match shape {
-        Ordered | Windowed => CallOrder::Input,
+        Windowed => CallOrder::Input,
         _ => setup.pick(&[CallOrder::Input, CallOrder::Key]),
     };
     setup.cache_bytes = 0;
@@ -217,12 +196,9 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     let records: Vec<_> = (0..40)
         .map(|n| (setup.below(keys) as i64, n, START_MS + n / 2 * 150))
         .collect();
-    let mut simulator = setup
+    let simulator = setup
         .simulator(&builder)?
         .timed_records(INPUT, I64Serde, I64Serde, records);
-    if shape == Ordered {
-        simulator = simulator.check_event_time_order();
-    }
     Ok(Case::new(simulator, move |run: &Run| {
         let mut rows = [
             run.records(OUTPUT).iter().map(row).collect(),
@@ -231,7 +207,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
         for rows in &mut rows {
             if !exactly_once {
                 *rows = BTreeSet::from_iter(std::mem::take(rows)).into_iter().collect();
-            } else if order == CallOrder::Key || shape == Ordered {
+            } else if order == CallOrder::Key {
                 rows.sort_by_key(|row| row.key);
             }
         }

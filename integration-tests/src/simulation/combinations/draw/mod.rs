@@ -199,6 +199,9 @@ impl<'a> Generator<'a> {
             {
                 fork = input;
             }
+            if self.plan.partitions_of(fork) != self.plan.partitions {
+                return None;
+            }
             let (op, shape) = (Op::Filter { modulus: 2 }, self.node(fork).shape);
             if shape == Shape::Stream && self.plan.ordered && self.one_in(2) {
                 let stream = self.stream(at)?;

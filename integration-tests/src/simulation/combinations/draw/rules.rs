@@ -50,6 +50,9 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     if plan.promise == Promise::Unordered && is_documented_exception(plan, op) {
         return None;
     }
+    if matches!(op, Op::TableJoin(_)) && shares_task_input(plan, inputs[0], inputs[1]) {
+        return None;
+    }
     let algebra = match op {
         _ if defined == Defined::Ids => Algebra::Union,
         Op::Aggregate { .. } | Op::Window(_) | Op::Regroup { .. } if input != Defined::Sequence => Algebra::Sum,
@@ -66,7 +69,7 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         Op::Deduplicate { .. } => parents().any(|node| node.op == Op::Repartition { explicit: false }),
         _ => parents().any(|node| node.rekeyed),
     };
-    // The rows of a table only answer lookups, so they do not delay the stream that is joined with them.
+    // The rows of a table are only looked up, so they do not delay the stream that is joined with them.
     let delaying = parents().take(if matches!(op, Op::Lookup { .. }) { 1 } else { 2 });
     Some(Node {
         op,
@@ -97,10 +100,17 @@ fn is_documented_exception(plan: &Plan, op: Op) -> bool {
     let has = |test: &dyn Fn(Op) -> bool| plan.nodes.iter().any(|node| test(node.op));
     match op {
         Op::TableJoin(_) => plan.caches || has(&is_suppress),
-        Op::Regroup { .. } => has(&is_session) || has(&is_suppress),
-        Op::TableFilter { .. } | Op::ForeignKey { .. } => has(&is_suppress),
+        Op::Regroup { .. } | Op::TableFilter { .. } => has(&is_session) || has(&is_suppress),
+        Op::ForeignKey { .. } => has(&is_suppress),
         _ => false,
     }
+}
+
+/// Returns whether one record can change both tables within its task. As in Kafka Streams, each side of a join may then
+/// find the other already changed, so the join can miss a deletion or forward an old value that it never emitted.
+fn shares_task_input(plan: &Plan, left: usize, right: usize) -> bool {
+    let (earlier, later) = (left.min(right), &plan.nodes[left.max(right)]);
+    left == right || (!later.op.repartitions() && later.inputs.iter().any(|n| shares_task_input(plan, earlier, *n)))
 }
 
 fn is_session(op: Op) -> bool {

@@ -43,7 +43,14 @@ impl Model<'_> {
         if let Some(value) = self.joined(n, join.join, by_side(side, record.new, None))
             && matches.is_empty()
         {
-            self.hold_until(n, record.time + ahead + join.grace + 1, record.with(value));
+            let mut due = self.due(
+                record.time + ahead + join.grace + 1,
+                Work::Emit,
+                record.key,
+                self.steps as i64,
+            );
+            due.rank = (record.time, side == 0);
+            self.states[n].due.insert(due, record.with(value));
         }
         self.states[n].logs[side].push(record);
     }

@@ -59,6 +59,8 @@ struct Due {
     time: i64,
     work: Work,
     partition: i32,
+    /// Unmatched records of a join go by timestamp, and the right side precedes the left, as in Kafka Streams.
+    rank: (i64, bool),
     key: Key,
     /// The name of a timer, or a sequence number.
     name: i64,
@@ -231,6 +233,7 @@ impl Model<'_> {
             time,
             work,
             partition: self.partition,
+            rank: (0, false),
             key,
             name,
         }
