@@ -29,24 +29,26 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
     }
 }
 
-/// Returns whether `build()` reports that the results depend on the latency of a call, that idle time cannot reach them,
-/// or that `deduplicate` cannot be repartitioned.
+/// Parts of the errors and warnings with which `build()` reports an exception to the definition.
+const EXCEPTIONS: [&str; 4] = [
+    "Async::allow_reordering",
+    "close_when_idle cannot advance",
+    "KSTREAM-DEDUPLICATE-",
+    "both sides of",
+];
+
 fn is_reported(plan: &Plan) -> bool {
-    if !plan.nodes.iter().any(|node| {
+    let has_exceptions = |node: &Node| {
         matches!(
             node.op,
-            Op::Async { .. } | Op::ForeignKey { .. } | Op::Deduplicate { .. }
+            Op::Async { .. } | Op::ForeignKey { .. } | Op::Deduplicate { .. } | Op::TableJoin(_)
         )
-    }) {
+    };
+    if !plan.nodes.iter().any(has_exceptions) {
         return false;
     }
     let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
-    let causes = [
-        "Async::allow_reordering",
-        "close_when_idle cannot advance",
-        "KSTREAM-DEDUPLICATE-",
-    ];
-    causes.iter().any(|cause| text.contains(cause))
+    EXCEPTIONS.iter().any(|exception| text.contains(exception))
 }
 
 /// Returns the model's results, if they are promised.

@@ -44,13 +44,11 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
             converges(op).then_some(Defined::LastValues)?
         }
+        Promise::Ordered if inputs.len() > 1 && inputs.iter().any(|n| awaits_call(plan, *n)) => return None,
         Promise::Ordered => Defined::Sequence,
         Promise::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
     };
     if plan.promise == Promise::Unordered && is_documented_exception(plan, op) {
-        return None;
-    }
-    if matches!(op, Op::TableJoin(_)) && shares_task_input(plan, inputs[0], inputs[1]) {
         return None;
     }
     let algebra = match op {
@@ -106,11 +104,11 @@ fn is_documented_exception(plan: &Plan, op: Op) -> bool {
     }
 }
 
-/// Returns whether one record can change both tables within its task. As in Kafka Streams, each side of a join may then
-/// find the other already changed, so the join can miss a deletion or forward an old value that it never emitted.
-fn shares_task_input(plan: &Plan, left: usize, right: usize) -> bool {
-    let (earlier, later) = (left.min(right), &plan.nodes[left.max(right)]);
-    left == right || (!later.op.repartitions() && later.inputs.iter().any(|n| shares_task_input(plan, earlier, *n)))
+/// Returns whether records reach a node through an async call in its task. Those of another input can overtake them.
+fn awaits_call(plan: &Plan, n: usize) -> bool {
+    let node = &plan.nodes[n];
+    matches!(node.op, Op::Async { .. })
+        || (!node.op.repartitions() && node.inputs.iter().any(|n| awaits_call(plan, *n)))
 }
 
 fn is_session(op: Op) -> bool {

@@ -78,8 +78,8 @@ impl Model<'_> {
 
     pub(super) fn join_tables(&mut self, n: usize, join: JoinType, side: usize, update: Record) {
         let other = self.row(self.plan.nodes[n].inputs[1 - side], update.key);
-        let result = |own| self.joined(n, join, by_side(side, own, other.and_then(|row| row.new)));
-        let (new, old) = (result(update.new), result(update.old));
+        let new = self.joined(n, join, by_side(side, update.new, other.and_then(|row| row.new)));
+        let old = self.row(n, update.key).and_then(|row| row.new);
         if other.is_some() || new.or(old).is_some() {
             let time = other.map_or(update.time, |row| row.time.max(update.time));
             let update = Record {

@@ -59,7 +59,7 @@ struct Due {
     time: i64,
     work: Work,
     partition: i32,
-    /// Unmatched records of a join go by timestamp, and the right side precedes the left, as in Kafka Streams.
+    /// As in Kafka Streams, closed sessions go by their start, and unmatched records by timestamp, right side first.
     rank: (i64, bool),
     key: Key,
     /// The name of a timer, or a sequence number.
@@ -166,9 +166,8 @@ impl Model<'_> {
                 return;
             };
             (self.clock, self.cause, self.partition) = (time, Some((n, first.work)), first.partition);
-            while self.run_one(n, first.work, first.time) {
-                self.run_overdue_work(n + 1);
-            }
+            while self.run_one(n, first.work, first.time) {}
+            self.run_overdue_work(n + 1);
             self.read_topics();
         }
     }

@@ -64,14 +64,15 @@ impl Model<'_> {
         }
     }
 
-    /// Adds a record to an aggregate. One input is reduced. A cogroup starts at zero, which is also its first old value.
+    /// Adds a record to an aggregate. One input is reduced, and a cogroup starts at zero.
     pub(super) fn fold(&self, n: usize, before: Option<Record>, record: Record) -> Record {
         let node = &self.plan.nodes[n];
-        let old = before.map(Record::value).or((node.inputs.len() > 1).then_some(0));
+        let all = before.map(Record::value).or((node.inputs.len() > 1).then_some(0));
         Record {
             key: record.key,
-            new: old.map(|all| node.algebra.add(all, record.value())).or(record.new),
-            old,
+            new: all.map(|all| node.algebra.add(all, record.value())).or(record.new),
+            // Without an `EventTime` setting, the initial value is the first old value, as in Kafka Streams.
+            old: all.filter(|_| before.is_some() || !self.plan.ordered),
             time: before.map_or(record.time, |before| before.time.max(record.time)),
         }
     }

@@ -1,4 +1,4 @@
-//! Windowed aggregations. `OnWindowClose` and `suppress` until the window closes have the same output.
+//! Windowed aggregations. `OnWindowClose` and `suppress` until the window closes differ only in the order of ties.
 
 use super::super::plan::{Emit, Key, Window, Windows};
 use super::{Model, Record, Work};
@@ -69,7 +69,10 @@ impl Model<'_> {
         if arrival.window.emit == Emit::Updates {
             return self.forward(arrival.n, update);
         }
-        let due = self.due(arrival.closes_at(update.key), Work::Emit, update.key, 0);
+        let mut due = self.due(arrival.closes_at(update.key), Work::Emit, update.key, 0);
+        if arrival.window.emit == Emit::OnClose {
+            due.rank.0 = update.key.start;
+        }
         let queue = &mut self.states[arrival.n].due;
         queue.remove(&due);
         queue.extend(update.new.map(|_| (due, Record { old: None, ..update })));
@@ -116,10 +119,10 @@ impl Model<'_> {
             );
         }
         let values = near.iter().chain([&arrival.record]).map(|row| row.value());
-        self.write(
-            arrival,
-            Record::of(key, values.fold(0, |all, value| algebra.add(all, value)), end),
-        );
+        let mut update = Record::of(key, values.fold(0, |all, value| algebra.add(all, value)), end);
+        // A session of one timestamp is replaced without a tombstone.
+        update.old = near.first().filter(|_| start == end).and_then(|row| row.new);
+        self.write(arrival, update);
         true
     }
 
