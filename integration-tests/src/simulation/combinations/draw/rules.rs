@@ -81,9 +81,8 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     })
 }
 
-/// Without an `EventTime` setting, three rules of Kafka Streams apply. A join of cached tables from one input can miss a
-/// deletion. `suppress` forwards the old value of the last update. A session that is replaced by one with the same bounds
-/// has an old value only if it is cached.
+/// Without an `EventTime` setting, the rules of Kafka Streams apply: a join of cached tables from one input can miss a
+/// deletion, and `suppress`, sessions and sliding windows can forward a wrong old value.
 fn is_documented_exception(plan: &Plan, op: Op) -> bool {
     let is_suppress = |op| {
         matches!(
@@ -95,10 +94,19 @@ fn is_documented_exception(plan: &Plan, op: Op) -> bool {
                 })
         )
     };
+    let is_sliding = |op| {
+        matches!(
+            op,
+            Op::Window(Window {
+                windows: Windows::Sliding(_),
+                ..
+            })
+        )
+    };
     let has = |test: &dyn Fn(Op) -> bool| plan.nodes.iter().any(|node| test(node.op));
     match op {
         Op::TableJoin(_) => plan.caches || has(&is_suppress),
-        Op::Regroup { .. } | Op::TableFilter { .. } => has(&is_session) || has(&is_suppress),
+        Op::Regroup { .. } | Op::TableFilter { .. } => has(&is_session) || has(&is_sliding) || has(&is_suppress),
         Op::ForeignKey { .. } => has(&is_suppress),
         _ => false,
     }

@@ -84,7 +84,9 @@ impl Model<'_> {
             self.results.missed += 1;
             return false;
         }
-        let update = self.fold(arrival.n, before, Record { key, ..arrival.record });
+        let mut update = self.fold(arrival.n, before, Record { key, ..arrival.record });
+        // A new sliding window starts with the result of its neighbour, which was never its own.
+        update.old = update.old.filter(|_| before.is_none_or(|row| row.key == key));
         self.write(arrival, update);
         true
     }
