@@ -23,7 +23,7 @@ use millstream::{
         prelude::*,
     },
 };
-use support::{PATIENCE, cluster, log, until, visit};
+use support::{TIMEOUT, cluster, log, until, visit};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -263,7 +263,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("disagree").state_dir(dir.path());
     let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     let warnings = log::kept();
     let warnings: Vec<&str> = warnings
@@ -328,7 +328,7 @@ async fn a_join_of_topics_with_different_key_encodings_is_reported() {
         .join(&builder.table(topic("spaced")), |a, b| a + b);
     let app = KafkaStreams::builder("encodings").state_dir(dir.path());
     let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     assert!(
         log::kept()

@@ -26,7 +26,7 @@ use millstream::{
     },
 };
 use serde_json::{Value, json};
-use support::{NoWaker, PATIENCE, plain_producer};
+use support::{NoWaker, TIMEOUT, plain_producer};
 
 const APP: &str = "earlier";
 
@@ -109,7 +109,7 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
     let expected: BTreeMap<String, i64> = expected.iter().map(|(word, n)| ((*word).to_owned(), *n)).collect();
     let start = Instant::now();
     while counts(cluster) != expected {
-        assert!(start.elapsed() < PATIENCE, "{:?}", counts(cluster));
+        assert!(start.elapsed() < TIMEOUT, "{:?}", counts(cluster));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let restored = app.metrics().records_restored;

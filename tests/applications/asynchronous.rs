@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc};
 use millstream::{cluster::Cluster, metrics::CallMetrics, prelude::*};
 use tokio::sync::Semaphore;
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 type Stream = KStream<i64, i64>;
 
@@ -55,7 +55,7 @@ fn values(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
 }
 
 async fn drain(app: KafkaStreams) {
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -186,17 +186,17 @@ async fn state_is_queryable_and_a_rejected_update_leaves_no_trace() {
         .start_on(cluster.clone(), topology)
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     let limit = [("max.message.bytes".to_owned(), "2000".to_owned())];
     cluster
         .admin("test")
         .unwrap()
-        .set_topic_configs("app-texts-changelog", &limit, PATIENCE)
+        .set_topic_configs("app-texts-changelog", &limit, TIMEOUT)
         .unwrap();
     cluster
         .write("in", I64Serde, I64Serde, [(7, 1), (7, 5_000), (7, 2), (7, 1)])
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(
         (values(&cluster, "out"), values(&cluster, "dead")),
         (vec![1, 3, 4], vec![5_000])

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use millstream::prelude::*;
 
-use crate::support::{self, PATIENCE};
+use crate::support::{self, TIMEOUT};
 
 const RECORDS: i64 = 3_000;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
@@ -30,7 +30,7 @@ async fn total(cluster: &MemoryCluster, builder: &StreamsBuilder, guarantee: Pro
     let app = KafkaStreams::builder("backlog").state_dir(dir.path());
     let app = app.processing_guarantee(guarantee).commit_interval(millis(50));
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     let results = cluster.read("out", StringSerde, I64Serde).unwrap();
     results.into_iter().collect::<BTreeMap<String, i64>>().values().sum()

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PATIENCE, assert_exactly_once, cluster, counted, word_count};
+use crate::support::{self, Lines, TIMEOUT, assert_exactly_once, cluster, counted, word_count};
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     cluster::memory::MemoryCluster,
@@ -31,7 +31,7 @@ fn app(dir: &Path) -> KafkaStreamsBuilder {
 async fn refused(dir: &Path) -> Error {
     let start = Instant::now();
     let error = app(dir).start_on(cluster(), word_count()).await.unwrap_err();
-    assert!(start.elapsed() < PATIENCE);
+    assert!(start.elapsed() < TIMEOUT);
     error
 }
 
@@ -75,7 +75,7 @@ impl OtherProcess {
             .unwrap();
         let start = Instant::now();
         while fs::File::open(file).is_ok_and(|f| f.try_lock().is_ok()) {
-            assert!(start.elapsed() < PATIENCE, "the other process does not take the lock");
+            assert!(start.elapsed() < TIMEOUT, "the other process does not take the lock");
             std::thread::sleep(Duration::from_millis(5));
         }
         Self(child)
@@ -135,8 +135,8 @@ async fn file_in_place_of_a_task_directory_fails_the_instance() {
     let cluster = cluster();
     let start = Instant::now();
     let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    let error = app.until_running(PATIENCE).await.unwrap_err();
-    assert!(start.elapsed() < PATIENCE);
+    let error = app.until_running(TIMEOUT).await.unwrap_err();
+    assert!(start.elapsed() < TIMEOUT);
     assert_says(
         &error,
         ErrorKind::State,
@@ -192,7 +192,7 @@ fn corrupt(file: &Path) {
 async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     for _ in 0..2 {
         let app = app(dir).start_on(cluster.clone(), word_count()).await.unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         lines.send_many(100);
         counted(cluster, &lines.words).await;
         app.close(CloseOptions::default()).await.unwrap();
@@ -246,7 +246,7 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     let mut lines = Lines::new(&cluster);
     leave_state(&cluster, dir.path(), &mut lines).await;
     let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     assert_eq!(app.metrics().records_restored, 0);
     let tables = files(dir.path(), |name| name.ends_with(".sst"));
     assert!(!tables.is_empty());

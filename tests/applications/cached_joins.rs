@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use millstream::prelude::*;
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 type Table = KTable<i64, i64>;
 type Rows = BTreeMap<i64, i64>;
@@ -48,7 +48,7 @@ async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
             writer.flush().unwrap();
         }
         app.handle().resume().unwrap();
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
     }
     app.close(CloseOptions::default()).await.unwrap();
     topics.map(|topic| {
@@ -88,7 +88,7 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
     joined.to_stream().to("out");
     let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
     let app = app.await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let write = |topic, round: i64, exists: bool| {
         let rows = (round * KEYS..(round + 1) * KEYS).map(|key| (key, exists.then_some(key)));
         cluster.write(topic, I64Serde, nullable(), rows).unwrap();
@@ -107,7 +107,7 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
         write("left", round, true);
         until("every row has a result", || JOINED.load(SeqCst) >= KEYS).await;
         write("right", round, false);
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         assert_eq!(results(), 0);
     }
     app.close(CloseOptions::default()).await.unwrap();

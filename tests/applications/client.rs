@@ -19,7 +19,7 @@ use millstream::{
 
 use crate::support::NoWaker;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn word_count() -> Topology {
     let builder = StreamsBuilder::new();
@@ -132,7 +132,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let app = KafkaStreams::builder("word-count").state_dir(folder.path());
     let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
     let start = Instant::now();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
     assert_eq!(app.lag().await.unwrap(), 0);
     let counts: BTreeMap<String, i64> = cluster
@@ -144,7 +144,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
 
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     assert!(app.lag().await.unwrap() > 0, "nothing is committed yet");
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let counts = cluster.read("counts", StringSerde, I64Serde).unwrap();
     assert!(counts.contains(&("b".to_owned(), 6)), "{counts:?}");
     app.close(CloseOptions::default()).await.unwrap();
@@ -155,7 +155,7 @@ fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     let config = ProducerConfig {
         client_id: "coordinator".into(),
         transactional_id: Some(format!("late in {topic}")),
-        transaction_timeout: PATIENCE,
+        transaction_timeout: TIMEOUT,
     };
     let mut producer = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
     assert!(matches!(producer.poll_init_transactions(), Ok(Step::Done(()))));
@@ -196,15 +196,15 @@ async fn catching_up_waits_until_results_are_readable() {
     let app = KafkaStreams::builder("late").state_dir(folder.path());
     let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     for topic in ["late-spread-repartition", "counts", "of-b"] {
         let results = unmarked(&cluster, topic);
         let left = u64::from(topic.starts_with("late-"));
         assert_eq!(app.lag().await.unwrap(), left, "{topic}");
-        let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(PATIENCE));
+        let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
         assert!(soon.await.is_err(), "nobody can read yet what is in {topic}");
         mark(results);
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
     }
     let copied = cluster.read("of-b", StringSerde, StringSerde).unwrap();
     assert_eq!(copied.len(), lines().count() + 2, "{copied:?}");
@@ -222,11 +222,11 @@ async fn catching_up_ignores_records_before_a_latest_reset() {
     let folder = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("copy").state_dir(folder.path());
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     cluster
         .write("lines", StringSerde, StringSerde, [("poem", "new")])
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let copied = cluster.read("counts", StringSerde, StringSerde).unwrap();
     assert_eq!(copied, [("poem".to_owned(), "new".to_owned())]);
 }

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use crate::support::{Lines, PARTITIONS, PATIENCE, cluster, records_in, until};
+use crate::support::{Lines, PARTITIONS, TIMEOUT, cluster, records_in, until};
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
@@ -38,7 +38,7 @@ async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStre
     let entered = gate.clone();
     let topology = copies(move || {
         let released = gate.lock().unwrap().take();
-        let _ = released.map(|released| released.recv_timeout(PATIENCE / 3));
+        let _ = released.map(|released| released.recv_timeout(TIMEOUT / 3));
     });
     let app = app(dir).start_on(cluster.clone(), topology).await.unwrap();
     Lines::new(cluster).send_many(30);
@@ -60,9 +60,9 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
     }
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let first = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-    first.until_running(PATIENCE).await.unwrap();
+    first.until_running(TIMEOUT).await.unwrap();
     let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-    second.until_running(PATIENCE).await.unwrap();
+    second.until_running(TIMEOUT).await.unwrap();
     // Wait until the members have returned to the normal heartbeat interval.
     tokio::time::sleep(Duration::from_secs(7)).await;
     first.close(CloseOptions::default()).await.unwrap();
@@ -94,7 +94,7 @@ fn instance_can_be_dropped_at_program_exit() {
         .unwrap();
     runtime.block_on(async {
         let app = self::app(&dir).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         Lines::new(&cluster).send_many(30);
         copied(&cluster, 30).await;
     });

@@ -14,7 +14,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 /// Delays one EndTxn request until the test decides its fate.
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl Scene {
             _dir: dir,
         };
         scene.write(1);
-        scene.app.until_caught_up(PATIENCE).await.unwrap();
+        scene.app.until_caught_up(TIMEOUT).await.unwrap();
         gate.is_armed.store(true, SeqCst);
         scene.write(1);
         until("a commit is in flight", || gate.held.lock().unwrap().is_some()).await;
@@ -127,7 +127,7 @@ impl Scene {
 
     /// Returns the number of aborts.
     async fn assert_counted_once(self) -> u64 {
-        self.app.until_caught_up(PATIENCE).await.unwrap();
+        self.app.until_caught_up(TIMEOUT).await.unwrap();
         for key in 0..KEYS {
             assert_eq!(self.counts(key), [1, 2, 3], "key {key}");
         }

@@ -12,7 +12,7 @@ use std::{
 use millstream::{prelude::*, testing::Simulator};
 use serde::{Deserialize, Serialize};
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct List(Vec<i64>);
@@ -119,7 +119,7 @@ async fn run(config: StreamsConfig, cluster: &MemoryCluster, topology: Topology,
         app.metrics().records_processed == records as u64
     })
     .await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 

@@ -2,7 +2,7 @@
 #![cfg(feature = "http")]
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 #[tokio::test]
 async fn a_handle_from_before_the_start_retries_and_then_keeps_its_options() -> Result<(), BoxError> {
@@ -24,7 +24,7 @@ async fn a_handle_from_before_the_start_retries_and_then_keeps_its_options() -> 
     cluster.create_topics(&["in"], 2)?;
     cluster.write("in", StringSerde, I64Serde, [("a", 7)])?;
     let app = starting.start_on(cluster, builder.build()?).await?;
-    app.until_caught_up(PATIENCE).await?;
+    app.until_caught_up(TIMEOUT).await?;
     assert_eq!(*tokio::spawn(async move { remote.lookup("a").await }).await??, Some(1));
     assert_eq!(*app.local(&counts)?.lookup("a")?, Some(1));
     assert_ne!(*first.lookup("a").await?, *second.lookup("a").await?);

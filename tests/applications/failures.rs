@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, NoWaker, PATIENCE, app, assert_exactly_once, cluster, counted, ended, word_count};
+use crate::support::{self, Lines, NoWaker, TIMEOUT, app, assert_exactly_once, cluster, counted, ended, word_count};
 use futures::StreamExt;
 use millstream::{
     CloseOptions, ErrorKind, State, UncaughtAction,
@@ -66,7 +66,7 @@ async fn replaced_thread_resumes_from_the_last_commit() {
         .start_on(cluster.clone(), support::word_count_failing(3))
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     lines.send("flaky");
     lines.send_many(30);
     let values = counted(&cluster, &lines.words).await;
@@ -121,7 +121,7 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
     let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     let config = ProducerConfig {
         client_id: "thief".into(),
         transactional_id: Some(format!("word-count-{}-1", app.process_id())),
@@ -150,7 +150,7 @@ async fn several_threads_share_the_tasks_of_an_instance() {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     for _ in 0..50 {
         lines.send_many(20);
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -163,7 +163,7 @@ async fn several_threads_share_the_tasks_of_an_instance() {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     lines.send_many(20);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
@@ -184,7 +184,7 @@ async fn too_many_uncommitted_bytes_force_a_commit() {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     for i in 0..20_000 {
         lines.send(&format!("word-{i}"));
     }

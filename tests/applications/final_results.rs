@@ -20,7 +20,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 pub(crate) type Input = KStream<String, i64>;
 
@@ -50,7 +50,7 @@ pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology 
 
 pub(crate) async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: &Topology) {
     let app = app.start_on(cluster.clone(), topology.clone()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -175,7 +175,7 @@ async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time()
         let (cluster, dir) = (cluster(4), tempdir().unwrap());
         write(&cluster, "in", (0..1_000).map(|n| (format!("key {n}"), n * 5_000)));
         let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
-        app.finish(PATIENCE).await.unwrap();
+        app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, "").iter().sum::<i64>(), 1_000, "operator {n}");
     }
 }
@@ -187,7 +187,7 @@ pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
         offset.metadata = STANDARD.encode(&STANDARD.decode(&offset.metadata).unwrap()[..9]);
     }
     let mut admin = cluster.group_admin("operator").unwrap().unwrap();
-    admin.commit("shop", &offsets, PATIENCE).unwrap();
+    admin.commit("shop", &offsets, TIMEOUT).unwrap();
 }
 
 #[tokio::test]

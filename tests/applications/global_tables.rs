@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, PATIENCE, visit};
+use crate::support::{self, PARTITIONS, TIMEOUT, visit};
 use futures::StreamExt as _;
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State,
@@ -128,7 +128,7 @@ impl World {
             if seen.len() >= count {
                 return seen;
             }
-            assert!(start.elapsed() < PATIENCE, "{visitor} has seen {seen:?}");
+            assert!(start.elapsed() < TIMEOUT, "{visitor} has seen {seen:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -143,7 +143,7 @@ impl World {
             if seen.last().is_some_and(|last| last == name) {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{visitor} sees {seen:?}, and not {name}");
+            assert!(start.elapsed() < TIMEOUT, "{visitor} sees {seen:?}, and not {name}");
         }
     }
 }
@@ -152,7 +152,7 @@ impl World {
 async fn ended(app: &KafkaStreams) -> Error {
     let start = Instant::now();
     while !app.state().is_final() {
-        assert!(start.elapsed() < PATIENCE, "still {}", app.state());
+        assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     app.error().unwrap()
@@ -259,7 +259,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
         partition: 0,
     };
     let mut admin = world.cluster.admin("test").unwrap();
-    admin.delete_records(&[(partition, 3)], PATIENCE).unwrap();
+    admin.delete_records(&[(partition, 3)], TIMEOUT).unwrap();
     let again = app(ProcessingGuarantee::AtLeastOnce, dir.path())
         .start_on(world.cluster.clone(), visits(Materialized::named("names")))
         .await
@@ -391,7 +391,7 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
             Err(error) => error,
             Ok(app) => {
                 assert!(!before);
-                app.until_running(PATIENCE).await.unwrap();
+                app.until_running(TIMEOUT).await.unwrap();
                 world.city("c3", Some("canary"));
                 let error = ended(&app).await;
                 assert_eq!(app.state(), State::Error);
@@ -530,7 +530,7 @@ async fn a_topology_of_global_tables_alone_runs_and_stops() {
         .start_on(world.cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     assert_eq!(app.metrics().records_restored, 1);
     app.close(CloseOptions::default()).await.unwrap();
 }

@@ -23,7 +23,7 @@ use tokio::{
     net::TcpStream,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The whole response.
 pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
@@ -79,7 +79,7 @@ fn counting() -> (Topology, Queryable<String, i64>) {
 async fn until_listening(port: u16) {
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -100,7 +100,7 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
         ports.push(port);
         dirs.push(dir);
     }
-    apps[0].until_caught_up(PATIENCE).await.unwrap();
+    apps[0].until_caught_up(TIMEOUT).await.unwrap();
     let escapes = [('/', "%2F"), (' ', "%20"), ('<', "%3C"), ('>', "%3E")];
     let escaped = |key: &str| escapes.iter().fold(key.to_owned(), |key, (c, to)| key.replace(*c, to));
     let path = |key: &str| format!("/tables/counts/{}", escaped(key));
@@ -140,7 +140,7 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
             break;
         }
         refused += missing;
-        assert!(start.elapsed() < PATIENCE, "{refused} answers were refused");
+        assert!(start.elapsed() < TIMEOUT, "{refused} answers were refused");
     }
     for app in apps {
         app.close(CloseOptions::default()).await.unwrap();
@@ -158,7 +158,7 @@ async fn probes_respond_before_start_and_after_shutdown() {
     assert_eq!((status("/live", "").await, status("/ready", "").await), (200, 503));
     assert_eq!(status("/tables", "").await, 503, "nobody can say yet who may ask");
     let app = starting.start_on(cluster(&["in"], 1), topology).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     assert_eq!((status("/live", "").await, status("/ready", "").await), (200, 200));
     assert_eq!((status("/tables", "").await, status("/", "").await), (401, 401));
     let token = "Authorization: Bearer s3cret\r\n";
@@ -193,7 +193,7 @@ async fn invalid_requests_get_a_clear_error() {
     tokio::spawn(HttpService::new(app.handle()).hide_state().serve(hidden));
     until_listening(port).await;
     until_listening(hidden).await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     for (path, status, part) in [
         ("/tables/counts/7", 200, r#"{"key":7,"value":1,"timestamp":5000}"#),
         ("/tables/counts", 200, r#"[{"key":7,"value":1}]"#),
@@ -232,7 +232,7 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     let keys: Vec<String> = (0..20_000).map(|n| format!("{n:0>200}")).collect();
     let records = keys.iter().map(|key| (key.as_str(), 1_i64));
     cluster.write("in", StringSerde, I64Serde, records).unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
 
     let mut deaf = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let request = "GET /tables/counts?limit=10000 HTTP/1.1\r\nHost: test\r\n\r\n";
@@ -245,7 +245,7 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     cluster
         .write("in", StringSerde, I64Serde, [(&*keys[0], 1_i64)])
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(*app.local(&counts).unwrap().get(&keys[0]).unwrap(), Some(2));
     drop((deaf, idle));
     app.close(CloseOptions::default()).await.unwrap();

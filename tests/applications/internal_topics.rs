@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, Lines, PARTITIONS, PATIENCE, app, cluster, committed, counted, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, app, cluster, committed, counted, word_count};
 use millstream::{
     CloseOptions, KafkaStreams,
     cluster::{Cluster, Isolation, TopicPartition},
@@ -31,7 +31,7 @@ async fn processed_repartition_records_are_purged() {
     let mut admin = cluster.admin("look").unwrap();
     let mut kept = |topic| {
         admin
-            .offsets(&partitions(topic), Isolation::ReadCommitted, PATIENCE)
+            .offsets(&partitions(topic), Isolation::ReadCommitted, TIMEOUT)
             .unwrap()
     };
     let start = Instant::now();
@@ -39,7 +39,7 @@ async fn processed_repartition_records_are_purged() {
         .iter()
         .any(|(first, end)| first < end)
     {
-        assert!(start.elapsed() < PATIENCE, "{:?}", kept("word-count-words-repartition"));
+        assert!(start.elapsed() < TIMEOUT, "{:?}", kept("word-count-words-repartition"));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // User topics are never purged.
@@ -112,7 +112,7 @@ async fn a_task_may_have_any_number_of_stores() {
         let start = Instant::now();
         let seen = || committed(&cluster, "counts").get("word").map_or(0, Vec::len);
         while seen() < round * PARTITIONS as usize {
-            assert!(start.elapsed() < PATIENCE && app.error().is_none(), "{:?}", app.error());
+            assert!(start.elapsed() < TIMEOUT && app.error().is_none(), "{:?}", app.error());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         app.close(CloseOptions::default()).await.unwrap();

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PARTITIONS, PATIENCE, cluster, counted, records_in, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, cluster, counted, records_in, word_count};
 use millstream::{
     cluster::{
         Isolation,
@@ -29,7 +29,7 @@ async fn report_when(app: &MetricsHandle, what: &str, is_so: impl Fn(&MetricsRep
         if is_so(&report) {
             return report;
         }
-        assert!(start.elapsed() < PATIENCE, "not {what}: {report:#?}");
+        assert!(start.elapsed() < TIMEOUT, "not {what}: {report:#?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -61,7 +61,7 @@ async fn lag_counts_unprocessed_records() {
         .start_on(cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     let metrics = app.metrics_handle();
 
     // Records without keys are distributed round-robin.
@@ -125,7 +125,7 @@ async fn restored_record_count_matches_the_changelog() {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    second.until_running(PATIENCE).await.unwrap();
+    second.until_running(TIMEOUT).await.unwrap();
     let report = second.metrics_handle().report();
     assert_eq!(report.stores.len(), PARTITIONS as usize);
     let restored: u64 = report.stores.iter().map(|store| store.restored_records).sum();

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Lines, PARTITIONS, PATIENCE, app, assert_exactly_once, cluster, counted, ended, word_count};
+use crate::support::{Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, cluster, counted, ended, word_count};
 use millstream::{
     CloseOptions, ErrorKind,
     cluster::{Cluster, memory::MemoryCluster},
@@ -11,7 +11,7 @@ use millstream::{
 
 fn delete_lines(cluster: &MemoryCluster) {
     let mut admin = cluster.admin("somebody").unwrap();
-    admin.delete_topics(&["lines".into()], PATIENCE).unwrap();
+    admin.delete_topics(&["lines".into()], TIMEOUT).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,7 +20,7 @@ async fn recreated_topic_is_read_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
     let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     lines.send_many(30);
     counted(&cluster, &lines.words).await;
 
@@ -41,7 +41,7 @@ async fn deleted_topic_is_named_in_the_error() {
     let timeout = Duration::from_millis(1500);
     let app = app(dir.path()).missing_topic_timeout(timeout);
     let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
 
     let start = Instant::now();
     delete_lines(&cluster);

@@ -17,7 +17,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, PATIENCE};
+use crate::support::{self, TIMEOUT};
 
 const KEYS: usize = 16;
 
@@ -106,7 +106,7 @@ impl Shop {
             let records = (0..KEYS).map(|n| (format!("key {n}"), 1_i64));
             self.cluster.write(topic, StringSerde, I64Serde, records).unwrap();
         }
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         for topic in ["orders-counts", "visits-counts"] {
             let mut counts = BTreeMap::<String, Vec<i64>>::new();
             for (key, count) in self.cluster.read(topic, StringSerde, I64Serde).unwrap() {
@@ -121,7 +121,7 @@ impl Shop {
 async fn until_it_has_a_task_or_fails(app: &KafkaStreams) {
     let start = Instant::now();
     while app.metrics().tasks_restored == 0 && app.error().is_none() {
-        assert!(start.elapsed() < PATIENCE, "no task and no error");
+        assert!(start.elapsed() < TIMEOUT, "no task and no error");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, PATIENCE, app, assert_exactly_once, counted, ended, plain_producer, visit, word_count,
+    self, Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, counted, ended, plain_producer, visit, word_count,
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams,
@@ -20,7 +20,7 @@ fn filled(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
     };
     let all: Vec<_> = (0..partitions).map(place).collect();
     let mut admin = cluster.admin("look").unwrap();
-    let offsets = admin.offsets(&all, Isolation::ReadCommitted, PATIENCE).unwrap();
+    let offsets = admin.offsets(&all, Isolation::ReadCommitted, TIMEOUT).unwrap();
     offsets.into_iter().map(|(_, end)| end).collect()
 }
 
@@ -60,12 +60,12 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
     hundred();
     let start = Instant::now();
     while filled(&cluster, "labels", 2).iter().sum::<i64>() < 100 {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.add_partitions("labels", 8).unwrap();
     while filled(&cluster, "labels", 8)[2..].contains(&0) {
-        assert!(start.elapsed() < PATIENCE, "{:?}", filled(&cluster, "labels", 8));
+        assert!(start.elapsed() < TIMEOUT, "{:?}", filled(&cluster, "labels", 8));
         hundred();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -95,7 +95,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
     send(producer.as_mut(), "prices", 2, "tea", "three");
     let start = Instant::now();
     while filled(&cluster, "priced", 1) == [0] {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         send(producer.as_mut(), "sales", 0, "tea", "sold");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -141,7 +141,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
     click(2);
     let start = Instant::now();
     while counts(1) < 4 {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.add_partitions("clicks", 4).unwrap();
@@ -159,7 +159,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
     click(4);
     while counts(2) < 4 {
         assert!(
-            start.elapsed() < PATIENCE * 2 && running.error().is_none(),
+            start.elapsed() < TIMEOUT * 2 && running.error().is_none(),
             "{:?}",
             running.error()
         );

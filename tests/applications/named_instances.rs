@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::{self, Lines, PATIENCE, assert_exactly_once, counted, ended, until, word_count};
+use crate::support::{self, Lines, TIMEOUT, assert_exactly_once, counted, ended, until, word_count};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
@@ -102,7 +102,7 @@ async fn a_new_topology_does_not_wait_for_a_predecessor_that_remained_in_the_gro
         }
         let app = named("pod", dir.path()).start_on(cluster.clone(), builder.build().unwrap());
         let app = app.await.unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         app.close(CloseOptions::default().remain_in_group()).await.unwrap();
     }
 }

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use crate::support::{self, PARTITIONS, PATIENCE, visit};
+use crate::support::{self, PARTITIONS, TIMEOUT, visit};
 use millstream::{
     CloseOptions, KafkaStreams,
     cluster::{
@@ -48,11 +48,7 @@ fn seen(cluster: &MemoryCluster) -> Vec<String> {
 async fn until_seen(cluster: &MemoryCluster, expected: &[&str]) {
     let start = Instant::now();
     while seen(cluster) != expected {
-        assert!(
-            start.elapsed() < PATIENCE,
-            "{:?} instead of {expected:?}",
-            seen(cluster)
-        );
+        assert!(start.elapsed() < TIMEOUT, "{:?} instead of {expected:?}", seen(cluster));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -74,7 +70,7 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir);
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
     app
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{PARTITIONS, PATIENCE, plain_producer, visit};
+use crate::support::{PARTITIONS, TIMEOUT, plain_producer, visit};
 use millstream::{
     CloseOptions, KafkaStreams,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
@@ -70,7 +70,7 @@ async fn ask(
     let start = Instant::now();
     let waits_for = |records: usize| {
         let processed = app.metrics().records_processed;
-        assert!(start.elapsed() < PATIENCE, "{processed} records processed");
+        assert!(start.elapsed() < TIMEOUT, "{processed} records processed");
         processed < records as u64
     };
     for (key, row) in rows {

@@ -14,7 +14,7 @@ use millstream::{
     testing::{Faults, Run, Simulator},
 };
 
-use crate::support::{self, PATIENCE, plain_producer, visit_records};
+use crate::support::{self, TIMEOUT, plain_producer, visit_records};
 
 /// Before the simulator's clock begins, and a whole minute.
 const START_MS: i64 = 1_699_990_020_000;
@@ -255,7 +255,7 @@ async fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = found() {
             return found;
         }
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(millis(10)).await;
     }
 }
@@ -288,7 +288,7 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
         .start_on(cluster.clone(), build(strict(), funnel))
         .await
         .unwrap();
-    second.until_caught_up(PATIENCE).await.unwrap();
+    second.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(received(&cluster), Vec::from_iter(START_MS..START_MS + 3_000));
 }
 
@@ -301,15 +301,15 @@ async fn late_foreign_and_mistimed_records_pass_and_leave_the_order_intact() {
         .start_on(cluster.clone(), build(EventTime::ordered(), funnel))
         .await
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     send(&cluster, "lines", [(1, START_MS - 1_000)]);
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     send(&cluster, "lines", (10..100).map(|n| (n % 3, START_MS + i64::from(n))));
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     expected.extend([START_MS - 1_000].into_iter().chain(START_MS + 10..START_MS + 100));
     assert_eq!(received(&cluster), expected);
     send(&cluster, ORDERED_TOPIC, [(0, 8)]);
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert!(received(&cluster).contains(&8));
 }
 
@@ -337,7 +337,7 @@ async fn markers_are_not_lag() {
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(hours(1));
     let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let records = || support::records_in(&cluster, ORDERED_TOPIC, Isolation::ReadUncommitted);
     let before = records();
     until(|| (records() > before + 20).then_some(())).await;
@@ -357,7 +357,7 @@ async fn ordering_can_be_enabled_for_an_application_with_state() {
             .start_on(cluster.clone(), build(event_time, windows))
             .await
             .unwrap();
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
     }
     let mut counts = BTreeMap::new();
@@ -427,7 +427,7 @@ async fn idle_time_and_finish_close_windows_behind_chained_repartitions() {
         });
         let app = app(directory.path()).start_on(cluster.clone(), topology).await.unwrap();
         if !closes_when_idle {
-            app.finish(PATIENCE).await.unwrap();
+            app.finish(TIMEOUT).await.unwrap();
         }
         let sums = until(|| {
             support::committed(&cluster, "counts")

@@ -22,7 +22,7 @@ use millstream::{
     queries::Freshness,
 };
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
     let config = MemoryClusterConfig {
@@ -45,7 +45,7 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
 async fn caught_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
     let topology = builder.build().unwrap();
     let app = app("kinds", dir).start_on(cluster, topology).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app
 }
 
@@ -189,7 +189,7 @@ async fn concurrent_readers_see_only_committed_state() {
             )
             .unwrap();
     }
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     done.store(true, SeqCst);
     assert!(reader.join().unwrap() > 100);
     let local = app.local(&sums).unwrap();
@@ -237,7 +237,7 @@ async fn standbys_serve_queries(protocol: GroupProtocol) {
             .map(|n| n.freshness)
             .collect::<Vec<_>>()
     };
-    let is_known = |freshness: &Freshness| matches!(freshness, Freshness::Copy(Some(behind)) if *behind < PATIENCE);
+    let is_known = |freshness: &Freshness| matches!(freshness, Freshness::Copy(Some(behind)) if *behind < TIMEOUT);
     until("the copy answers, too", || {
         let seen = with_copies(&keys[0]);
         seen.len() == 2 && seen.contains(&Freshness::Current) && seen.iter().any(is_known)
@@ -271,7 +271,7 @@ async fn paused_application_keeps_its_tasks_and_resumes() {
         .start_on(cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    handle.caught_up(PATIENCE).await.unwrap();
+    handle.caught_up(TIMEOUT).await.unwrap();
     handle.pause().unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.write("in", StringSerde, I64Serde, [("a", 1)]).unwrap();
@@ -279,7 +279,7 @@ async fn paused_application_keeps_its_tasks_and_resumes() {
     assert!(handle.is_paused() && handle.is_live());
     assert_eq!(handle.lag().await.unwrap(), 1);
     handle.resume().unwrap();
-    handle.caught_up(PATIENCE).await.unwrap();
+    handle.caught_up(TIMEOUT).await.unwrap();
     assert_eq!(*app.local(&counts).unwrap().get(&"a".into()).unwrap(), Some(1));
     app.close(CloseOptions::default()).await.unwrap();
 }

@@ -14,7 +14,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{PATIENCE, plain_producer, until};
+use crate::support::{TIMEOUT, plain_producer, until};
 
 const PARTITIONS: i32 = 8;
 
@@ -76,7 +76,7 @@ fn every_store_type() -> Topology {
 
 async fn caught_up(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> KafkaStreams {
     let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app
 }
 
@@ -109,7 +109,7 @@ async fn every_store_type_finds_a_key_whichever_partitioner_wrote_it() {
     // murmur2 assigns this key to partition 4.
     let split = "21".to_owned();
     write(&cluster, [1, 2, 2].map(|partition| (split.clone(), partition)));
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let error = counts.get(&split).unwrap_err();
     assert!(error.message().contains("partitions 1 and 2"), "{error}");
     assert_eq!(*counts.in_partition(2).get(&split).unwrap(), Some(2));

@@ -24,7 +24,7 @@ use millstream::{
 
 use crate::{
     http::{free_port, get, request},
-    support::{self, PATIENCE, until},
+    support::{self, TIMEOUT, until},
 };
 
 /// The connection of one instance to Kafka.
@@ -85,7 +85,7 @@ impl Node {
             .start_on(cluster.through(link.clone()), builder.build().unwrap())
             .await
             .unwrap();
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         Self {
             counts: app.local(&counts).unwrap(),
             app,
@@ -124,7 +124,7 @@ fn cluster() -> MemoryCluster {
 async fn owner_and_standby(cluster: &MemoryCluster) -> (Node, Node) {
     let owner = Node::start(cluster, |app| app.standby_replicas(1)).await;
     let standby = Node::start(cluster, |app| app).await;
-    until("the replica catches up", || standby.read(PATIENCE).is_ok()).await;
+    until("the replica catches up", || standby.read(TIMEOUT).is_ok()).await;
     (owner, standby)
 }
 
@@ -137,7 +137,7 @@ async fn staleness_stays_low_while_idle_and_covers_every_missed_update() {
 
     standby.link.drops_fetches.store(true, SeqCst);
     cluster.write("in", StringSerde, I64Serde, [("k", 1_i64)]).unwrap();
-    owner.app.until_caught_up(PATIENCE).await.unwrap();
+    owner.app.until_caught_up(TIMEOUT).await.unwrap();
     tokio::time::sleep(millis(1_100)).await;
     assert_eq!(standby.read(seconds(1)), Err(ErrorKind::Retry));
     assert!(matches!(standby.read(minutes(5)), Ok((Some(1), Freshness::Copy(Some(age)))) if age > seconds(1)));
@@ -169,16 +169,16 @@ async fn a_standby_on_a_third_instance_serves_reads_while_the_owner_is_frozen() 
     let (owner, standby) = owner_and_standby(&cluster).await;
     let _frozen = TcpListener::bind(("127.0.0.1", owner.port)).unwrap();
     let router = Node::start(&cluster, |app| app).await;
-    assert_eq!(router.read(PATIENCE), Err(ErrorKind::NotHere));
+    assert_eq!(router.read(TIMEOUT), Err(ErrorKind::NotHere));
     standby.serve().await;
     router.serve().await;
     let counts = router
         .app
         .remote(&router.app.store::<String, i64>("counts").unwrap())
         .unwrap();
-    let (counts, start) = (counts.with_copies().timeout(PATIENCE * 3), Instant::now());
+    let (counts, start) = (counts.with_copies().timeout(TIMEOUT * 3), Instant::now());
     assert_eq!(*counts.get(&"k".to_owned()).await.unwrap(), Some(1));
-    assert!(start.elapsed() < PATIENCE, "the owner used up its share of the timeout");
+    assert!(start.elapsed() < TIMEOUT, "the owner used up its share of the timeout");
     for (node, key, status) in [(&router, "/k", 200), (&router, "/absent", 404), (&standby, "", 200)] {
         let response = request(node.port, &format!("/tables/counts{key}?max_staleness_ms=30000"), "").await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
@@ -246,7 +246,7 @@ async fn queries_reach_a_named_replacement_at_its_new_address() {
             .app
             .remote(&other.app.store::<String, i64>("counts").unwrap())
             .unwrap();
-        assert_eq!(*counts.timeout(PATIENCE).get(&"k".to_owned()).await.unwrap(), Some(1));
+        assert_eq!(*counts.timeout(TIMEOUT).get(&"k".to_owned()).await.unwrap(), Some(1));
     }
 }
 
@@ -269,7 +269,7 @@ async fn task_blocked_by_a_hanging_transaction_reports_it() {
         .unwrap_err();
     let start = Instant::now();
     while !format!("{:?}", other.app.metrics_handle().report()).contains("UNSTABLE_OFFSET_COMMIT") {
-        assert!(start.elapsed() < 2 * PATIENCE, "the cause was not reported");
+        assert!(start.elapsed() < 2 * TIMEOUT, "the cause was not reported");
         tokio::time::sleep(millis(200)).await;
     }
     assert!(other.app.handle().is_live());

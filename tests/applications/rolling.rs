@@ -9,7 +9,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{PATIENCE, until};
+use crate::support::{TIMEOUT, until};
 
 const START_MS: i64 = 1_700_000_000_000;
 const CARDS: [&str; 4] = ["a", "ab", "b", "c"];
@@ -70,7 +70,7 @@ fn keys<V>(scan: impl Iterator<Item = Result<(String, V), millstream::Error>>) -
 async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
     let ((cluster, topology, count), dir) = (backlog(2_000), tempfile::tempdir().unwrap());
     let app = app(&dir).start_on(cluster, topology.clone()).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let features = app
         .local(&topology.queryable::<String, Features>("card").unwrap())
         .unwrap();
@@ -133,7 +133,7 @@ async fn standby_replicas_and_other_instances_serve_queries() {
             dir,
         ));
     }
-    instances[0].0.until_caught_up(PATIENCE).await.unwrap();
+    instances[0].0.until_caught_up(TIMEOUT).await.unwrap();
     let query = topology.queryable::<String, Features>("card").unwrap();
     for (app, port, _) in &instances {
         let (local, remote) = (app.local(&query).unwrap().with_copies(), app.remote(&query).unwrap());

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 pub(crate) const HOUR: i64 = 3_600_000;
 
@@ -43,7 +43,7 @@ impl Shop {
     /// Starts, processes all input, and closes.
     pub(crate) async fn run_as(&self, app: KafkaStreamsBuilder, topology: Topology) -> millstream::Result<()> {
         let app = app.start_on(self.cluster.clone(), topology).await?;
-        let result = app.until_caught_up(PATIENCE).await;
+        let result = app.until_caught_up(TIMEOUT).await;
         app.error().map_or(result, Err)?;
         app.close(CloseOptions::default()).await
     }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, PATIENCE};
+use crate::support::{self, TIMEOUT};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
 /// Tags each value with its source topic.
@@ -29,7 +29,7 @@ async fn gathered(cluster: &MemoryCluster, wanted: &[&str]) {
         if values == wanted {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{values:?}");
+        assert!(start.elapsed() < TIMEOUT, "{values:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -56,7 +56,7 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     write(&cluster, "log-mail", &["c", "d", "e"]);
     write(&cluster, "log-web", &["f"]);
     gathered(&cluster, &["a", "b", "c", "d", "e", "f"]).await;
-    running.until_caught_up(PATIENCE).await.unwrap();
+    running.until_caught_up(TIMEOUT).await.unwrap();
     running.close(CloseOptions::default()).await.unwrap();
 
     write(&cluster, "log-mail", &["g"]);

@@ -15,7 +15,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, PATIENCE, until};
+use crate::support::{self, TIMEOUT, until};
 
 const KEYS: i64 = 40;
 
@@ -77,9 +77,9 @@ fn records_in(cluster: &MemoryCluster, topic: &str) -> usize {
 
 /// The price of each key, as the running application joins it.
 async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     write(cluster, "asks", 0..KEYS, Some(0));
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     let joined_prices = cluster.read("out", StringSerde, I64Serde).unwrap();
     joined_prices
         .into_iter()
@@ -216,7 +216,7 @@ fn expire_prices(cluster: &MemoryCluster) {
     cluster
         .admin("broker")
         .unwrap()
-        .delete_records(&below, PATIENCE)
+        .delete_records(&below, TIMEOUT)
         .unwrap();
 }
 
@@ -282,7 +282,7 @@ async fn an_interrupted_backfill_after_an_earlier_release_starts_over() {
         .group_admin("operator")
         .unwrap()
         .unwrap()
-        .commit("word-count", &offsets, PATIENCE)
+        .commit("word-count", &offsets, TIMEOUT)
         .unwrap();
 
     // The last row does not fit into the changelog.
@@ -294,7 +294,7 @@ async fn an_interrupted_backfill_after_an_earlier_release_starts_over() {
     cluster
         .admin("operator")
         .unwrap()
-        .set_topic_configs(CHANGELOG, &larger, PATIENCE)
+        .set_topic_configs(CHANGELOG, &larger, TIMEOUT)
         .unwrap();
     run(app(&dirs[2]), &cluster, prices(Optimizations::NONE)).await;
     let logged: BTreeMap<String, i64> = cluster
@@ -373,7 +373,7 @@ async fn a_read_only_store_does_not_restore_records_from_the_future() {
     for dir in [tempdir().unwrap(), tempdir().unwrap()] {
         let app = app(&dir).start_on(cluster.clone(), topology.clone()).await.unwrap();
         until("tasks are restored", || app.metrics().tasks_restored == 4).await;
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         let rows = app.local(&app.store::<String, i64>("doubled").unwrap()).unwrap();
         let is_kept = |n: i64| rows.get(&format!("{n:02}")).is_ok_and(|row| *row == Some(6));
         until("all rows have the earlier price", || (0..KEYS).all(is_kept)).await;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PARTITIONS, PATIENCE, assert_exactly_once, counted, records_in, until, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, counted, records_in, until, word_count};
 use millstream::{
     CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     cluster::{
@@ -78,7 +78,7 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();
     while ![&first, &second].iter().all(|app| app.metrics().records_processed > 0) {
-        assert!(start.elapsed() < PATIENCE, "both have work");
+        assert!(start.elapsed() < TIMEOUT, "both have work");
         send(&mut lines, 30);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -112,7 +112,7 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    third.until_running(PATIENCE).await.unwrap();
+    third.until_running(TIMEOUT).await.unwrap();
     send(&mut lines, 300);
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     third.close(CloseOptions::default()).await.unwrap();

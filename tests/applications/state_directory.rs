@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, PATIENCE, plain_producer, until, visit};
+use crate::support::{PARTITIONS, TIMEOUT, plain_producer, until, visit};
 use millstream::{
     CloseOptions, Error, KafkaStreams, KafkaStreamsBuilder,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
@@ -31,7 +31,7 @@ fn words() -> MemoryCluster {
 async fn shout(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Error> {
     let app = KafkaStreams::builder("shouting").state_dir(dir);
     let app = app.start_on(cluster.clone(), shouting()).await?;
-    app.until_running(PATIENCE).await?;
+    app.until_running(TIMEOUT).await?;
     Ok(app)
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, Lines, PARTITIONS, PATIENCE, assert_exactly_once, counted, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, counted, word_count};
 use millstream::prelude::*;
 
 /// Waits until the instance has this many active threads and all tasks are running.
@@ -18,7 +18,7 @@ async fn until_there_are(app: &KafkaStreams, threads: usize) {
         if all_run && busy.len() == threads && app.state() == State::Running {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{threads}: {busy:?} {}", app.state());
+        assert!(start.elapsed() < TIMEOUT, "{threads}: {busy:?} {}", app.state());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

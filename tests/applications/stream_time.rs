@@ -17,7 +17,7 @@ use crate::{
     final_results::{
         FINALS, Finals, Input, app, cluster, forget_clocks, named, run, suppressed, topology, values, write,
     },
-    support::{NoWaker, PATIENCE},
+    support::{NoWaker, TIMEOUT},
 };
 
 const MINUTE: i64 = 60_000;
@@ -35,7 +35,7 @@ async fn until_sum(cluster: &MemoryCluster, sum: i64) {
     let start = Instant::now();
     while values(cluster, "").iter().sum::<i64>() != sum {
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "{:?} do not add up to {sum}",
             values(cluster, "")
         );
@@ -62,9 +62,9 @@ async fn idle_input_closes_the_windows_that_are_older_than_the_delay() {
             .unwrap();
         until_sum(&cluster, 400).await;
         write(&cluster, "in", [("recent", now_ms() - 5 * MINUTE)]);
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         assert_eq!((values(&cluster, "").len(), app.metrics().records_dropped), (400, 0));
-        app.finish(PATIENCE).await.unwrap();
+        app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, "recent"), [1]);
     }
 }
@@ -95,7 +95,7 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 
     let running = app(&dir).start_on(cluster.clone(), idle(suppressed)).await.unwrap();
-    running.until_caught_up(PATIENCE).await.unwrap();
+    running.until_caught_up(TIMEOUT).await.unwrap();
     tokio::time::sleep(millis(500)).await;
     while matches!(
         producer.poll_commit(&[], &GroupIdentity::nobody("slow")).unwrap(),
@@ -125,7 +125,7 @@ async fn finish_closes_stage_after_stage_on_all_instances_and_a_later_run_contin
     write(&cluster, "in", records(0));
     let start = |n: usize| app(&dirs[n]).start_on(cluster.clone(), topology(two_stages));
     let (one, two) = (start(0).await.unwrap(), start(1).await.unwrap());
-    futures::future::try_join(one.finish(PATIENCE), two.finish(PATIENCE))
+    futures::future::try_join(one.finish(TIMEOUT), two.finish(TIMEOUT))
         .await
         .unwrap();
     assert_eq!(values(&cluster, ""), [500]);
@@ -133,9 +133,9 @@ async fn finish_closes_stage_after_stage_on_all_instances_and_a_later_run_contin
     two.close(CloseOptions::default()).await.unwrap();
 
     let again = start(0).await.unwrap();
-    again.finish(PATIENCE).await.unwrap();
+    again.finish(TIMEOUT).await.unwrap();
     write(&cluster, "in", records(1));
-    again.finish(PATIENCE).await.unwrap();
+    again.finish(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [500, 500]);
 }
 
@@ -152,7 +152,7 @@ async fn finish_closes_the_windows_of_an_earlier_version() {
             .start_on(cluster.clone(), topology)
             .await
             .unwrap();
-        app.finish(PATIENCE).await.unwrap();
+        app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, ""), [1]);
     }
 }

@@ -7,7 +7,7 @@ use tempfile::tempdir;
 
 use crate::{
     final_results::{Input, app, cluster, run, topology, values, write},
-    support::{PATIENCE, until},
+    support::{TIMEOUT, until},
 };
 
 /// A key's first record sets a timer and its second cancels it. The timer emits its timestamp.
@@ -64,7 +64,7 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
         run(app(0), &cluster, &topology).await;
         write(&cluster, "in", [("key 7999", 1_000)]);
         let app = app(1).start_on(cluster.clone(), topology).await.unwrap();
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         assert!(values(&cluster, "") == [1_000; 8_000]);
         assert_eq!(
             compacted(&cluster, "shop-t-timers-changelog"),
@@ -151,7 +151,7 @@ async fn timers_fire_on_idle_input() {
     write(&cluster, "in", keys(30, 0).chain(keys(10, 999)));
     let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
     until("the timers have fired", || values(&cluster, "").len() >= 20).await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1_000; 20]);
 }
 
@@ -174,7 +174,7 @@ async fn overdue_wall_clock_timers_wait_for_the_backlog_and_its_async_calls() {
         .await
         .unwrap();
     until("the timer has fired", || !values(&cluster, "key 0499").is_empty()).await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1]);
 }
 
@@ -192,7 +192,7 @@ async fn a_promoted_standby_serves_and_fires_the_timers() {
     until("the standby has read timers", || second.metrics().standby_records > 0).await;
     first.close(CloseOptions::default()).await.unwrap();
     write(&cluster, "in", keys(40, 5_000));
-    second.until_caught_up(PATIENCE).await.unwrap();
+    second.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1_000; 40]);
     let timers = second
         .local(&topology.queryable::<(String, String), At>("t-timers").unwrap())
@@ -264,7 +264,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
             values(&cluster, "all").last() == Some(&2)
         })
         .await;
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         assert_eq!(app.metrics().rows_expired, 2 * 598);
         for changelog in ["shop-rows-changelog", "shop-plain-changelog"] {
             assert_eq!(compacted(&cluster, changelog), keys(2, 1).collect::<Vec<_>>());

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{self, Lines, PATIENCE, app, assert_exactly_once, cluster, counted};
+use crate::support::{self, Lines, TIMEOUT, app, assert_exactly_once, cluster, counted};
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
     cluster::{
@@ -129,7 +129,7 @@ async fn a_version_that_would_begin_with_empty_state_is_refused_and_says_what_wo
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     let accepting = app(dir.path()).topology_changes(TopologyChanges::Always);
     let accepting = accepting.start_on(cluster.clone(), unnamed(true)).await.unwrap();
-    accepting.until_running(PATIENCE).await.unwrap();
+    accepting.until_running(TIMEOUT).await.unwrap();
     accepting.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -141,7 +141,7 @@ async fn before_there_is_any_state_a_topology_may_change_as_it_likes() {
             .start_on(cluster.clone(), unnamed(filtered))
             .await
             .unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
     }
 }
@@ -169,7 +169,7 @@ async fn a_longer_retention_reaches_the_changelog() {
             .start_on(cluster.clone(), per_minute(kept))
             .await
             .unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
         seen.push(retention());
     }
@@ -302,7 +302,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
 
     // The first way out: the group gets its offsets back.
     let mut groups = cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("word-count", &offsets, PATIENCE).unwrap();
+    groups.commit("word-count", &offsets, TIMEOUT).unwrap();
     run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
         .await
         .unwrap();
@@ -315,7 +315,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
         .into_iter()
         .filter(|name| name.starts_with("word-count-"));
     let mut admin = cluster.admin("operator").unwrap();
-    admin.delete_topics(&internal.collect::<Vec<_>>(), PATIENCE).unwrap();
+    admin.delete_topics(&internal.collect::<Vec<_>>(), TIMEOUT).unwrap();
     app(dir.path()).clean_up().unwrap();
     let app: KafkaStreams = app(dir.path())
         .start_on(cluster.clone(), named(More::Nothing))
@@ -328,7 +328,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
         .count()
         < 2
     {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
@@ -340,7 +340,7 @@ async fn who_failed_before_the_first_commit_starts_again_at_any_time() {
     let topology = support::word_count_failing(1);
     let app = || {
         KafkaStreams::builder("word-count")
-            .commit_interval(PATIENCE)
+            .commit_interval(TIMEOUT)
             .record_cache_bytes(0)
             .state_dir(dir.path())
     };
@@ -349,7 +349,7 @@ async fn who_failed_before_the_first_commit_starts_again_at_any_time() {
     lines.send_many(30);
     let start = std::time::Instant::now();
     while support::records_in(&cluster, "word-count-counts-changelog", Isolation::ReadUncommitted) == 0 {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     lines.send("flaky");
@@ -359,6 +359,6 @@ async fn who_failed_before_the_first_commit_starts_again_at_any_time() {
     // What a broker does within ten minutes.
     cluster.clean_logs();
     let running = app().start_on(cluster.clone(), topology).await.unwrap();
-    running.until_running(PATIENCE).await.unwrap();
+    running.until_running(TIMEOUT).await.unwrap();
     running.close(CloseOptions::default()).await.unwrap();
 }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::{
     http::{free_port, get},
-    support::{PATIENCE, until},
+    support::{TIMEOUT, until},
 };
 
 const AUTHORIZED: &str = "Authorization: Bearer right\r\n";
@@ -62,7 +62,7 @@ async fn overview_when(port: u16, done: impl Fn(&Value) -> bool) -> Value {
         if done(&overview) {
             return overview;
         }
-        assert!(start.elapsed() < PATIENCE, "{overview}");
+        assert!(start.elapsed() < TIMEOUT, "{overview}");
         tokio::time::sleep(millis(100)).await;
     }
 }
@@ -106,7 +106,7 @@ async fn the_overview_counts_dead_letters_and_the_lag_of_a_paused_instance() {
         .unwrap();
     let (app, _dir) = start(&cluster, port, "right").await;
     serve(&app, port).await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.handle().pause().unwrap();
     // A round that began before the pause may still take records.
     tokio::time::sleep(millis(300)).await;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{Lines, PATIENCE, assert_exactly_once, cached_word_count, cluster, counted, word_count};
+use crate::support::{Lines, TIMEOUT, assert_exactly_once, cached_word_count, cluster, counted, word_count};
 use millstream::{CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State};
 
 fn app(guarantee: ProcessingGuarantee, dir: &std::path::Path) -> KafkaStreamsBuilder {
@@ -34,7 +34,7 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    first.until_running(PATIENCE).await.unwrap();
+    first.until_running(TIMEOUT).await.unwrap();
     lines.send_many(300);
     let second = app(guarantee, dirs[1].path())
         .start_on(cluster.clone(), word_count())
@@ -44,7 +44,7 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
     let start = Instant::now();
     while second.metrics().records_processed < 100 {
         assert!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < TIMEOUT,
             "the second instance gets no work: {:?}",
             second.metrics()
         );
@@ -67,7 +67,7 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap();
-    third.until_running(PATIENCE).await.unwrap();
+    third.until_running(TIMEOUT).await.unwrap();
     lines.send_many(30);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
@@ -130,7 +130,7 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
             .start_on(cluster.clone(), word_count())
             .await
             .unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         for _ in 0..20 {
             lines.send_many(20);
             tokio::time::sleep(Duration::from_millis(3)).await;
@@ -139,7 +139,7 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
         tokio::time::sleep(Duration::from_millis(2)).await;
         let start = Instant::now();
         while app.metrics().records_processed < awaited {
-            assert!(start.elapsed() < PATIENCE, "{:?}", app.metrics());
+            assert!(start.elapsed() < TIMEOUT, "{:?}", app.metrics());
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         processed += app.metrics().records_processed;
@@ -184,7 +184,7 @@ async fn a_lost_disk_is_restored_from_the_changelog() {
             .start_on(cluster.clone(), cached_word_count())
             .await
             .unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         restored = app.metrics().records_restored;
         for _ in 0..20 {
             lines.send_many(50);

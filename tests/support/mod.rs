@@ -93,7 +93,7 @@ impl Processor<String, i64, String, i64> for Count {
 }
 
 pub const PARTITIONS: i32 = 3;
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns a builder for an exactly-once word count with a short commit interval.
 pub fn app(dir: &Path) -> KafkaStreamsBuilder {
@@ -104,11 +104,11 @@ pub fn app(dir: &Path) -> KafkaStreamsBuilder {
         .state_dir(dir)
 }
 
-/// Polls until the condition holds, and fails after [`PATIENCE`].
+/// Polls until the condition holds, and fails after [`TIMEOUT`].
 pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
-        assert!(start.elapsed() < PATIENCE, "timed out waiting: {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -117,7 +117,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
 pub async fn ended(app: &KafkaStreams) {
     let start = Instant::now();
     while !app.state().is_final() {
-        assert!(start.elapsed() < PATIENCE, "still {}", app.state());
+        assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -273,7 +273,7 @@ pub async fn counted(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BT
             return now;
         }
         let reached: Vec<_> = now.iter().map(|(w, v)| (w, v.len(), v.last())).collect();
-        assert!(start.elapsed() < PATIENCE, "wanted {words:?}, got {reached:?}");
+        assert!(start.elapsed() < TIMEOUT, "wanted {words:?}, got {reached:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

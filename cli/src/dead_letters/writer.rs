@@ -22,7 +22,7 @@ use super::{
 };
 use crate::failure::{Exit, Failure, Result};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Writer<'a> {
     cluster: &'a dyn Cluster,
@@ -75,7 +75,7 @@ impl<'a> Writer<'a> {
         loop {
             match self.producer.send(&record) {
                 Ok(Sent::Queued) => return Ok(true),
-                Ok(Sent::Full) if start.elapsed() > PATIENCE => return Err(silent()),
+                Ok(Sent::Full) if start.elapsed() > TIMEOUT => return Err(silent()),
                 Ok(Sent::Full) => {
                     self.producer.serve()?;
                     thread::park_timeout(LOOK);
@@ -131,7 +131,7 @@ fn producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
 fn wait(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Result {
     let start = Instant::now();
     while let Step::Pending = step()? {
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             return Err(silent());
         }
         thread::park_timeout(LOOK);
@@ -140,6 +140,6 @@ fn wait(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Resu
 }
 
 fn silent() -> Failure {
-    let message = format!("the cluster has not responded for {PATIENCE:?}; try again");
+    let message = format!("the cluster has not responded for {TIMEOUT:?}; try again");
     Failure::new(Exit::Unreachable, message)
 }

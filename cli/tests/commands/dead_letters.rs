@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::support::{PATIENCE, command, succeed};
+use crate::support::{TIMEOUT, command, succeed};
 use millstream::{
     client::ReceivedRecord,
     cluster::{Cluster, StartOffset},
@@ -49,7 +49,7 @@ async fn letters() -> MemoryCluster {
         .start_on(cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     cluster
 }
@@ -140,7 +140,7 @@ async fn each_letter_is_replayed_once_across_runs_and_filters() {
 async fn letters_of_deleted_topic_are_not_replayed() {
     let cluster = letters().await;
     let mut admin = cluster.admin("test").unwrap();
-    admin.delete_topics(&["text".to_owned()], PATIENCE).unwrap();
+    admin.delete_topics(&["text".to_owned()], TIMEOUT).unwrap();
     let text = succeed(&cluster, &["dead-letters", "replay", "failed", "--yes"]);
     assert!(text.contains("the topic does not exist"), "{text}");
     cluster.create_topics(&["text"], 1).unwrap();

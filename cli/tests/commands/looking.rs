@@ -22,7 +22,7 @@ async fn a_running_application_is_described_with_its_members_and_topics() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a b"]);
     let app = start(&cluster, dir.path()).await;
-    app.until_caught_up(support::PATIENCE).await.unwrap();
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
     let text = succeed(&cluster, &["describe", APP]);
     assert!(text.starts_with("count: streams group, members: "), "{text}");
     let found = json(&cluster, &["describe", APP]);
@@ -50,7 +50,7 @@ async fn describe_lists_members_of_classic_group() {
         .start_on(cluster.clone(), support::topology())
         .await
         .unwrap();
-    app.until_caught_up(support::PATIENCE).await.unwrap();
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
     let found = json(&cluster, &["describe", APP]);
     assert_eq!(found["group"], "classic group");
     assert!(!found["members"].as_array().unwrap().is_empty(), "{found}");

@@ -8,7 +8,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{PATIENCE, succeed};
+use crate::support::{TIMEOUT, succeed};
 
 fn cluster(values: &[&str]) -> MemoryCluster {
     let cluster = MemoryCluster::new();
@@ -34,7 +34,7 @@ async fn process(cluster: &MemoryCluster, define: fn(&KStream<String, String>)) 
         .start_on(cluster.clone(), builder.build().unwrap())
         .await
         .unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 

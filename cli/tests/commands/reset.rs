@@ -106,7 +106,7 @@ async fn running_application_is_not_reset() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a"]);
     let app = start(&cluster, dir.path()).await;
-    app.until_caught_up(support::PATIENCE).await.unwrap();
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
     let before = cluster.topics();
     let (outcome, _) = command(&cluster, &["reset", APP, "--yes"]);
     let failure = outcome.unwrap_err();
@@ -135,7 +135,7 @@ fn topics_of_an_application_with_a_longer_name_stay() {
         metadata: String::new(),
     };
     for group in [APP, "count-eu"] {
-        groups.commit(group, &[offset("lines")], support::PATIENCE).unwrap();
+        groups.commit(group, &[offset("lines")], support::TIMEOUT).unwrap();
     }
     let text = succeed(&cluster, &["reset", APP, "--yes"]);
     assert!(text.contains("may belong to count-eu"), "{text}");
@@ -162,7 +162,7 @@ async fn process(cluster: &MemoryCluster, topology: &Topology, protocol: GroupPr
         .state_dir(dir.path())
         .group_protocol(protocol);
     let app = starting.start_on(cluster.clone(), topology.clone()).await.unwrap();
-    app.until_caught_up(support::PATIENCE).await.unwrap();
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -240,7 +240,7 @@ async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
         .group_admin("test")
         .unwrap()
         .unwrap()
-        .delete(APP, support::PATIENCE)
+        .delete(APP, support::TIMEOUT)
         .unwrap();
     let (outcome, _) = command(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
     assert!(outcome.unwrap_err().message.contains("--topic-from"));
@@ -258,13 +258,13 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
                 .group_admin("test")
                 .unwrap()
                 .unwrap()
-                .delete(APP, support::PATIENCE)
+                .delete(APP, support::TIMEOUT)
                 .unwrap()
         },
         |cluster| {
             let mut admin = cluster.admin("test").unwrap();
             admin
-                .delete_topics(&internal_topics(cluster), support::PATIENCE)
+                .delete_topics(&internal_topics(cluster), support::TIMEOUT)
                 .unwrap();
         },
     ];
@@ -294,7 +294,7 @@ async fn reset_recovers_from_offset_out_of_range() {
     cluster
         .admin("test")
         .unwrap()
-        .delete_records(&[(first, 2)], support::PATIENCE)
+        .delete_records(&[(first, 2)], support::TIMEOUT)
         .unwrap();
     let text = succeed(&cluster, &["reset", APP, "--yes"]);
     assert!(text.contains("warning: the oldest records of lines"), "{text}");

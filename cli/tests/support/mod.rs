@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 use millstream::{cluster::Cluster, prelude::*};
 use millstream_cli::{Exit, Failure, Invocation, Terminal};
 
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const APP: &str = "count";
 
 /// Counts words, through a repartition topic, in a store with a changelog.
@@ -55,7 +55,7 @@ pub async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
 /// Runs the application until it has counted everything, and stops it.
 pub async fn count(cluster: &MemoryCluster, dir: &Path) {
     let app = start(cluster, dir).await;
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 

@@ -18,7 +18,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, PATIENCE};
+use crate::support::{self, TIMEOUT};
 
 const CHANGELOG: &str = "shop-sums-changelog";
 
@@ -45,13 +45,13 @@ async fn start(
     topology: Topology,
 ) -> KafkaStreams {
     let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_running(PATIENCE).await.unwrap();
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app
 }
 
 async fn finish(app: KafkaStreams) {
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
 }
 
@@ -80,7 +80,7 @@ fn assert_says(error: &Error, kind: ErrorKind, text: &str) {
 async fn until(mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
-        assert!(start.elapsed() < PATIENCE, "the condition was not met in time");
+        assert!(start.elapsed() < TIMEOUT, "the condition was not met in time");
         tokio::time::sleep(millis(20)).await;
     }
 }
@@ -116,7 +116,7 @@ fn partition(topic: &str, partition: i32) -> TopicPartition {
 fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
     let mut admin = cluster.admin("operator").unwrap();
     admin
-        .offsets(&[partition], Isolation::ReadUncommitted, PATIENCE)
+        .offsets(&[partition], Isolation::ReadUncommitted, TIMEOUT)
         .unwrap()[0]
         .1
 }
@@ -125,7 +125,7 @@ fn delete(cluster: &MemoryCluster, topic: &str) {
     cluster
         .admin("operator")
         .unwrap()
-        .delete_topics(&[topic.to_owned()], PATIENCE)
+        .delete_topics(&[topic.to_owned()], TIMEOUT)
         .unwrap();
 }
 
@@ -142,7 +142,7 @@ fn set_offset(cluster: &MemoryCluster, partition: TopicPartition, offset: i64) {
         metadata: String::new(),
     };
     let mut groups = cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("shop", &[offset], PATIENCE).unwrap();
+    groups.commit("shop", &[offset], TIMEOUT).unwrap();
 }
 
 /// Does what `millstream reset shop --from latest` does.

@@ -59,7 +59,7 @@ async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
     run(&dir, &cluster, sums()).await;
     let offsets = cluster.committed_offsets("shop");
     let mut groups = cluster.group_admin("deployment").unwrap().unwrap();
-    groups.commit("shop-topology-change", &offsets, PATIENCE).unwrap();
+    groups.commit("shop-topology-change", &offsets, TIMEOUT).unwrap();
     let partitions: Vec<_> = offsets.into_iter().map(|offset| offset.partition).collect();
     cluster.expire_offsets("shop", &partitions);
     ones(&cluster, "in", 100);
@@ -125,7 +125,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
         let first = app(&dir).processing_guarantee(ProcessingGuarantee::AtLeastOnce);
         let first = first.commit_interval(hours(1)).record_cache_bytes(0);
         let first = first.start_on(cluster.clone(), crashing).await.unwrap();
-        first.until_running(PATIENCE).await.unwrap();
+        first.until_running(TIMEOUT).await.unwrap();
         ones(&cluster, "in", 20);
         until(|| total(&cluster) == 20).await;
         write(&cluster, "in", [("crash", 1)]);
@@ -149,7 +149,7 @@ async fn offsets_copied_to_another_cluster_are_continued() {
     recreate(&new, "in", 1);
     ones(&new, "in", 13);
     let mut groups = new.group_admin("mirror").unwrap().unwrap();
-    groups.commit("shop", &old.committed_offsets("shop"), PATIENCE).unwrap();
+    groups.commit("shop", &old.committed_offsets("shop"), TIMEOUT).unwrap();
     run(&dir, &new, copying()).await;
     assert_eq!(total(&new), 3);
 }

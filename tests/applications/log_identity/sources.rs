@@ -12,7 +12,7 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
         let (cluster, dir) = setup(8);
         let app = start(app(&dir), &cluster, sums_from(reset)).await;
         ones(&cluster, "in", 100);
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         delete(&cluster, "in");
         tokio::time::sleep(millis(gap)).await;
         cluster.create_topics(&["in"], 8).unwrap();
@@ -94,7 +94,7 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
         run(&dir, &cluster, sums()).await;
         ones(&cluster, "in", 10);
         let mut admin = cluster.admin("retention").unwrap();
-        admin.delete_records(&[(partition("in", 0), 14)], PATIENCE).unwrap();
+        admin.delete_records(&[(partition("in", 0), 14)], TIMEOUT).unwrap();
         assert_says(
             &failure(&dir, &cluster, sums()).await,
             ErrorKind::OffsetsLost,

@@ -29,7 +29,7 @@ const OLD_PRICES: [(&str, i64); 2] = [("tea", 3), ("milk", 1)];
 const NEW_PRICES: [(&str, i64); 3] = [("tea", 4), ("gin", 2), ("rum", 9)];
 
 async fn assert_new_prices(cluster: &MemoryCluster, app: KafkaStreams) {
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     write(cluster, "in", [("tea", 0), ("milk", 0)]);
     finish(app).await;
     assert_eq!(latest(cluster), [("tea".to_owned(), 4)].into());

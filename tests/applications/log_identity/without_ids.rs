@@ -110,7 +110,7 @@ async fn ids_that_appear_and_disappear_are_adopted() {
     for upgraded in [false, true, false, true] {
         old.upgraded.store(upgraded, SeqCst);
         ones(&cluster, "in", 25);
-        first.until_caught_up(PATIENCE).await.unwrap();
+        first.until_caught_up(TIMEOUT).await.unwrap();
     }
     finish(first).await;
     assert_eq!(total(&cluster), 100);
