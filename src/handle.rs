@@ -1,4 +1,4 @@
-//! A running application for everybody who does not own it: is it well, how far is it, what does it know?
+//! [`StreamsHandle`]: access to the health, progress and state of an instance without owning it.
 use std::{
     sync::{Arc, OnceLock, atomic::Ordering::SeqCst},
     time::{Duration, Instant},
@@ -19,12 +19,13 @@ use crate::{
     },
 };
 
-/// What follows a commit takes less, unless a disk has trouble or a stranger keeps a transaction open, which are not waited for.
+/// The timeout for committed results to become visible. Only a slow disk or another producer's open transaction takes
+/// longer, and neither is waited for.
 const MOMENT: Duration = Duration::from_secs(5);
-/// How often an application that is waited for is asked how far it is.
+/// The interval between lag checks while waiting for the application.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
 
-/// What there is once an instance has been made.
+/// The shared state of an instance, available once it has been created.
 pub(crate) struct Running {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) metrics: Arc<Metrics>,
@@ -211,7 +212,7 @@ impl StreamsHandle {
         }
     }
 
-    /// Waits until queries see what the brokers have accepted: an instance writes it to its stores a moment later.
+    /// Waits until queries see the committed state, which an instance writes to its stores shortly after the commit.
     async fn until_seen(&self) -> Result<()> {
         let start = Instant::now();
         while self.running()?.metrics.committing.load(SeqCst) != 0 && start.elapsed() < MOMENT {
@@ -220,13 +221,13 @@ impl StreamsHandle {
         Ok(())
     }
 
-    /// Waits until others can read the results, too. Brokers say that a transaction has been committed, and end it in one partition
-    /// after the other.
+    /// Waits until other consumers can read the results. Brokers acknowledge a commit before they have written its
+    /// marker to every partition.
     async fn until_readable(&self) -> Result<()> {
         let (start, progress) = (Instant::now(), self.running()?.progress.clone());
         let asked = progress.clone();
         let results = Arc::new(blocking(move || asked.results()).await?);
-        // There may be results of newer records among them.
+        // The end offsets may include uncommitted results of newer records.
         self.running()?.reins.request_commit();
         loop {
             let (asked, results) = (progress.clone(), results.clone());

@@ -1,64 +1,65 @@
-//! Mistakes that can be planted, to see the simulator find them. A test that nothing turns red proves nothing.
+//! Bugs that mutation tests inject to verify that the simulator detects them.
 //!
-//! What a client of the cluster can do wrong is made by `testing::mistakes`, which stands between the runtime and the cluster; what a
-//! serde can do wrong, by a serde of the tests. Only mistakes of the runtime itself are asked for where they would be made. Without
-//! the cargo feature `mutants` none can be active, and the compiler removes every trace of them.
+//! Only bugs of the runtime itself are injected in place. Client bugs come from `testing::mistakes`, which sits between
+//! the runtime and the cluster, and serde bugs from a test serde. Without the `mutants` feature no bug can be active,
+//! and the checks compile to nothing.
 
-/// A mistake in the runtime or the cluster. Each is one that was made in some system of this kind.
+/// An injectable bug in the runtime or the cluster. Each has occurred in a comparable system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mutant {
-    /// A client asks again when a commit gets no answer, and goes on with the same epoch.
+    /// A client retries a commit that got no response, and keeps its producer epoch.
     ReuseProducer,
-    /// A client asks again when offsets got no answer, and goes on with the same epoch.
+    /// A client retries an offset commit that got no response, and keeps its producer epoch.
     OffsetsAskedAgain,
-    /// The cluster does not know repeated batches again.
+    /// The cluster does not deduplicate retried batches.
     NoDeduplication,
     /// Committed offsets are one too high.
     OffsetTooHigh,
     /// Committed offsets are one too low.
     OffsetTooLow,
-    /// Tasks are given back without a commit or an abort.
+    /// Tasks are revoked without a commit or an abort.
     NoCommitOnRevoke,
-    /// Tasks go on where they are after an abort.
+    /// Tasks do not seek back to their committed offsets after an abort.
     NoSeekBack,
-    /// A commit without an answer counts as done.
+    /// A commit without a response is treated as successful.
     UnknownIsCommitted,
-    /// Restoring reads aborted records, too.
+    /// Restoration also reads aborted records.
     RestoreUncommitted,
-    /// State claims to stand for more of its changelog than it does.
+    /// A store's checkpoint is ahead of its contents.
     MarkTooHigh,
     /// State is written although the transaction was aborted.
     StateBeforeCommit,
-    /// State is written before the transaction it belongs to is committed.
+    /// State is written before its transaction is committed.
     StateBeforeTransaction,
-    /// The last commit before an orderly stop is left out.
+    /// The final commit of a clean shutdown is skipped.
     NoLastCommit,
-    /// An answer to a heartbeat from before a rejoin counts for the new membership, and nobody looks what the group believes.
+    /// A heartbeat response from before a rejoin is applied to the new membership, and the member never verifies its
+    /// assignment with the coordinator.
     OutdatedHeartbeat,
-    /// A task whose state could not be restored is not tried again.
+    /// A failed restoration is not retried.
     FailedRestoreForgotten,
-    /// At least once, offsets are committed before the results are acknowledged.
+    /// Under at-least-once, offsets are committed before the output is acknowledged.
     OffsetsBeforeFlush,
-    /// Whoever was replaced tries the same again.
+    /// A fenced producer retries the operation.
     FencedIsRetried,
-    /// Deletions are left out when state is restored.
+    /// Restoration skips tombstones.
     TombstonesNotRestored,
-    /// State that is being restored claims to be complete from the first batch on.
+    /// A restoring store is checkpointed as complete after the first batch.
     RestoredTooHigh,
-    /// Two restorations of a process may have the same number, so that one is cancelled for the other.
+    /// Two restorations in one process can share a ticket, so cancelling one cancels the other.
     SharedTickets,
-    /// What was fetched and not processed when the application stops counts as processed.
+    /// Records that are fetched but unprocessed at shutdown are committed as processed.
     LastBatchDropped,
-    /// Bytes that cannot be read are taken for null.
+    /// Bytes that fail to deserialize are treated as null.
     DecodeErrorIsNull,
-    /// A task begins empty where a copy of its state was kept.
+    /// A task starts with empty state although a standby replica exists.
     CopyIsNotUsed,
-    /// Of repartition topics one record is deleted that has not been processed.
+    /// Purging a repartition topic deletes one unprocessed record.
     PurgedTooMuch,
-    /// The reader of an ordered topic goes by the highest promise of its writers instead of the lowest.
+    /// The reader of an ordered topic uses the highest promise of its writers instead of the lowest.
     HighestPromiseTaken,
-    /// A task passes a promise on while it still holds earlier records.
+    /// A task forwards a promise while it still holds earlier records.
     PromiseBeforeHeldRecords,
     /// After a restart, the reader of an ordered topic processes everything after the committed offset again.
     NothingSkippedAfterRestart,
@@ -70,7 +71,7 @@ pub enum Mutant {
 
 #[cfg(feature = "mutants")]
 impl Mutant {
-    /// Those that affect any topology.
+    /// The bugs that affect any topology.
     pub const ALL: [Self; 24] = [
         Self::ReuseProducer,
         Self::OffsetsAskedAgain,
@@ -97,23 +98,23 @@ impl Mutant {
         Self::CopyIsNotUsed,
         Self::PurgedTooMuch,
     ];
-    /// Those that affect only ordered repartition.
+    /// The bugs that affect only ordered repartition.
     pub const ORDERING: [Self; 3] = [
         Self::HighestPromiseTaken,
         Self::PromiseBeforeHeldRecords,
         Self::NothingSkippedAfterRestart,
     ];
-    /// Those that affect only processing during a commit.
+    /// The bugs that affect only processing during a commit.
     pub const OVERLAP: [Self; 2] = [Self::LaterWritesCommitted, Self::HeldOutputForgotten];
 }
 
 #[cfg(feature = "mutants")]
 thread_local! {
-    /// Of the simulation that runs on this thread.
+    /// The bug injected into the simulation on this thread.
     static PLANTED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether the mistake is planted on this thread, or in the whole process by `MILLSTREAM_MUTANT=<name>`.
+/// Returns whether the bug is injected on this thread, or process-wide through `MILLSTREAM_MUTANT=<name>`.
 #[cfg(feature = "mutants")]
 pub fn planted(mutant: Mutant) -> bool {
     PLANTED.get() == Some(mutant) || of_the_process() == Some(mutant)
@@ -132,14 +133,14 @@ fn of_the_process() -> Option<Mutant> {
     })
 }
 
-/// Never.
+/// Always returns `false`, because the `mutants` feature is disabled.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub const fn planted(_mutant: Mutant) -> bool {
     false
 }
 
-/// Plants a mistake, or takes it away, on this thread.
+/// Injects a bug on this thread, or removes it if `mutant` is `None`.
 #[cfg(feature = "mutants")]
 pub fn plant(mutant: Option<Mutant>) {
     PLANTED.set(mutant);

@@ -1,4 +1,4 @@
-//! How far has an application worked its input off? Seen from the cluster, so that it holds for all of its instances.
+//! Measures an application's lag from the cluster, so that the result covers all instances.
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -24,27 +24,27 @@ use crate::{
     },
 };
 
-/// Asks the cluster about the application's input topics, the repartition topics among them.
+/// Queries the cluster for the offsets of the application's source and repartition topics.
 pub(crate) struct Progress {
     cluster: Arc<dyn Cluster>,
     application_id: String,
     /// The input topics that are known by name, and the sub-topology that reads each.
     topics: BTreeMap<String, u32>,
-    /// Those of them that nobody else writes.
+    /// The subset that only this application writes.
     repartition_topics: BTreeSet<String>,
     /// The sub-topologies that have operators with a clock, and the topics that they read by name.
     timed: BTreeMap<u32, Vec<String>>,
-    /// The repartition topics contain markers.
+    /// Whether the repartition topics contain markers.
     is_ordered: bool,
-    /// More topics, as they come and go.
+    /// Pattern subscriptions, whose topics change at run time.
     patterns: Arc<Patterns>,
-    /// What the topology is known to write.
+    /// The static output topics of the topology.
     outputs: BTreeSet<String>,
-    /// What this instance has written: also topics that are chosen record by record.
+    /// The topics that this instance has written to, including those chosen per record.
     written: Arc<KnownCounts>,
-    /// Where partitions begin that are not read from their first record, as long as nothing of them is committed.
+    /// The start offsets of partitions that do not reset to earliest. They apply until an offset is committed.
     begin: BTreeMap<TopicPartition, i64>,
-    /// Made when somebody asks for the first time.
+    /// Created on first use.
     clients: Mutex<Option<Clients>>,
     /// Separate clients for the web UI, so that its lookups cannot delay an interactive query.
     #[cfg(feature = "http")]
@@ -59,7 +59,7 @@ struct Clients {
 }
 
 impl Progress {
-    /// Before the application starts: the ends of the topics that it reads from their ends are looked up.
+    /// Looks up the end offsets of topics that reset to latest. Must be called before the application starts.
     pub(crate) fn new(
         cluster: Arc<dyn Cluster>,
         admin: &mut dyn Admin,
@@ -113,13 +113,13 @@ impl Progress {
         })
     }
 
-    /// Partitions of those of the topics that exist.
+    /// Returns the partition counts of the given topics, omitting those that do not exist.
     #[cfg(feature = "http")]
     pub(crate) fn partition_counts(&self, topics: &[String]) -> Result<Vec<(String, i32)>> {
         self.with_clients(|clients| Ok(clients.admin.partition_counts(topics, TIMEOUT)?))
     }
 
-    /// Records that are in the input topics, and whose processing is not committed.
+    /// Returns the number of input records whose processing is not committed.
     pub(crate) fn lag(&self) -> Result<u64> {
         Ok(self.remaining()?.records)
     }
@@ -164,12 +164,13 @@ impl Progress {
             topics.extend(all.filter(|topic| self.patterns.reader(topic).is_some()));
         }
         let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
-        // In this order: what the application had written when it committed is then part of the ends, so that a lag of zero
-        // over a topic and the repartition topic behind it means that both are worked off.
+        // Read the committed offsets before the end offsets. The ends then include all output of those commits, so zero
+        // lag on a topic and its downstream repartition topic means that both are fully processed.
         let offsets = clients.committed(&partitions)?;
         let committed = clients.positions(offsets.clone())?;
-        // Brokers mark the end of a transaction in one partition after the other, and the offsets may be first. What is in
-        // repartition topics counts without its mark; elsewhere strangers may have written it, and may take it back.
+        // Brokers write transaction markers one partition at a time, and the offsets may become visible first. Records
+        // in repartition topics therefore count without their marker. In other topics, an open transaction may belong
+        // to another producer and may be aborted.
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .into_iter()
             .partition(|p| self.repartition_topics.contains(&*p.topic));
@@ -212,7 +213,7 @@ impl Progress {
         })
     }
 
-    /// How far the topics reach that the application writes, open transactions included.
+    /// Returns the end offsets of the application's output topics, including open transactions.
     pub(crate) fn results(&self) -> Result<Results> {
         let mut topics = self.outputs.clone();
         topics.extend(self.written.topics());
@@ -224,7 +225,7 @@ impl Progress {
         })
     }
 
-    /// A partition in which some of these results are still hidden by an open transaction.
+    /// Returns a partition in which an open transaction still hides some of `results`.
     pub(crate) fn hidden(&self, results: &Results) -> Result<Option<TopicPartition>> {
         let stable = self.with_clients(|clients| clients.ends(&results.partitions, Isolation::ReadCommitted))?;
         let mut pairs = results.partitions.iter().zip(results.ends.iter().zip(stable));
@@ -259,7 +260,7 @@ pub(crate) struct Results {
     ends: Vec<i64>,
 }
 
-/// Nothing for topics that are read from their first record.
+/// Returns the start offsets of partitions, omitting topics that reset to earliest.
 fn begin_of(
     admin: &mut dyn Admin,
     topic: &str,

@@ -1,4 +1,4 @@
-//! What does a stream thread tell of itself and its tasks?
+//! Publishes the metrics of a stream thread and its tasks.
 
 use std::{
     collections::BTreeMap,
@@ -21,13 +21,13 @@ use crate::{
     task::{InputProgress, Task},
 };
 
-/// How old notes may get while the thread goes on.
+/// The maximum age of the published metrics while the thread is making progress.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// One for each stream thread.
+/// The shared metrics of one stream thread.
 pub(crate) type ThreadCell = Arc<Mutex<ThreadNote>>;
 
-/// What others read.
+/// The metrics snapshot that other threads read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ThreadNote {
     /// When even an idle thread will update this again; `None` unless the thread is running.
@@ -55,7 +55,7 @@ pub(crate) struct TaskNote {
 pub(crate) struct InputNote {
     pub(super) partition: TopicPartition,
     pub(super) processed: u64,
-    /// How many had been processed at the last commit.
+    /// The value of `processed` at the last commit.
     processed_at_commit: u64,
     pub(super) position: Option<i64>,
     pub(super) committed: Option<i64>,
@@ -83,7 +83,7 @@ impl InputNote {
         let has_skipped = self.position.is_some() && self.position != input.position;
         let is_at_end = input.position.zip(end).is_some_and(|(position, end)| position >= end);
         self.next_ms = input.next_ms.or(if is_at_end {
-            // Whatever follows is written from now on, however old the last record is.
+            // Any further record has yet to be written, however old the last one is.
             Some(now_ms)
         } else if self.processed != input.processed {
             input.newest_ms
@@ -99,7 +99,7 @@ impl InputNote {
         self.end = end;
     }
 
-    /// One sample, if there was any record in the commit.
+    /// Records one latency sample if the commit included a record.
     fn is_committed(&mut self, input: &InputProgress<'_>, now_ms: i64) {
         let is_new = input.processed > 0 && input.processed != self.processed_at_commit;
         if let Some(newest_ms) = input.newest_ms.filter(|_| is_new) {
@@ -111,7 +111,7 @@ impl InputNote {
 }
 
 impl TaskNote {
-    /// The note of one of its partitions, made if need be.
+    /// Returns the entry for a partition, creating it if necessary.
     fn input(&mut self, partition: &TopicPartition) -> Option<&mut InputNote> {
         let at = self.inputs.iter().position(|known| known.partition == *partition);
         let at = at.unwrap_or_else(|| {
@@ -137,7 +137,7 @@ impl TaskNote {
     }
 }
 
-/// The thread's side: what has to be remembered between two notes.
+/// The stream thread's private state between two metrics updates.
 pub(crate) struct Notes {
     cell: ThreadCell,
     due: Duration,
@@ -145,9 +145,9 @@ pub(crate) struct Notes {
     commit_began: Duration,
     processed: u64,
     dropped: DroppedRecords,
-    /// The commit under way.
+    /// The span of the commit in flight.
     pub(crate) commit: Span,
-    /// From the first task that comes or goes until all of them run.
+    /// Lasts from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,
 }
 
@@ -176,7 +176,7 @@ impl Notes {
         now.elapsed >= self.due
     }
 
-    /// All tasks of the thread; `None`: the task does not run yet.
+    /// Publishes the metrics of all tasks of the thread. A task that is not yet running is `None`.
     pub(crate) fn write<'a>(
         &mut self,
         tasks: impl Iterator<Item = (TaskId, Option<&'a Task>)>,
@@ -196,7 +196,7 @@ impl Notes {
         }
     }
 
-    /// After each round.
+    /// Adds the counts of one round.
     pub(crate) fn work(&mut self, processed: u64, dropped: &DroppedRecords) {
         self.processed += processed;
         self.dropped.add(dropped);
@@ -217,7 +217,7 @@ impl Notes {
         self.commit.clone()
     }
 
-    /// The brokers have said yes.
+    /// Records a successful commit.
     pub(crate) fn is_committed<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Now) {
         let took = now.elapsed.saturating_sub(self.commit_began);
         let mut note = lock(&self.cell);
@@ -232,15 +232,15 @@ impl Notes {
                 }
             }
         }
-        // Whoever gets the event may ask for a report.
+        // Release the lock first, because a subscriber to the event may request a report.
         drop(note);
-        // What is committed now should be seen soon.
+        // Publish the committed offsets promptly.
         self.due = Duration::ZERO;
         tracing::debug!(?took, "committed");
     }
 }
 
-/// A thread that has ended has no tasks.
+/// Clears the tasks of a thread that has stopped.
 impl Drop for Notes {
     fn drop(&mut self) {
         let mut note = lock(&self.cell);

@@ -1,5 +1,6 @@
-//! What an instance is made of: control, state updater and stream threads as stepped machines. Who steps them is not decided
-//! here: [`super::spawn`] does it with threads, the simulator with none.
+//! Builds an instance's control service, state updater and stream threads as sans-I/O state machines.
+//!
+//! [`super::spawn`] drives them on OS threads, and the simulator drives them directly.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -48,20 +49,20 @@ use crate::{
     task::{KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits},
 };
 
-/// Called with the error a stream thread ended with.
+/// Called with the error that stopped a stream thread.
 pub(crate) type ErrorHandler = Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>;
 
-/// An error that comes back at once must not become a busy loop.
+/// The backoff before a thread is replaced, so that a recurring error cannot cause a busy loop.
 const BEFORE_REPLACEMENT: Duration = Duration::from_millis(200);
 
-/// How often a stream thread looks whether the global stores are filled.
+/// The interval at which a stream thread checks whether the global stores are loaded.
 const BEFORE_GLOBALS: Duration = Duration::from_millis(10);
 
-/// What all machines are made from.
+/// The configuration and shared state from which all state machines are built.
 pub(crate) struct Blueprint {
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
-    /// The topology as the group is told.
+    /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
@@ -72,11 +73,11 @@ pub(crate) struct Blueprint {
     pub(crate) stop: Arc<StopFlags>,
     pub(crate) pace: Arc<dyn Pace>,
     pub(crate) calls: Arc<CallRuntime>,
-    /// For queries.
+    /// The store views for interactive queries.
     pub(crate) views: Arc<Views>,
     pub(crate) places: Arc<PartitionOwners>,
     pub(crate) sources: Arc<SourceCounts>,
-    /// Of the topics that are written to.
+    /// The partition counts of the output topics.
     pub(crate) counts: Arc<KnownCounts>,
 }
 
@@ -89,22 +90,22 @@ impl Blueprint {
     }
 }
 
-/// Who wakes whom: each is called by whoever steps the machine.
+/// The wakers of the services, supplied by their driver.
 pub(crate) struct ServiceWakers {
     pub(crate) control: Arc<dyn Waker>,
     pub(crate) updater: Arc<dyn Waker>,
     pub(crate) leader: Arc<dyn Waker>,
 }
 
-/// The machines of the services.
+/// The state machines of the services.
 pub(crate) struct Services {
     pub(crate) control: Control,
     pub(crate) updater: StateUpdater,
-    /// Where a member of the group may have to share the tasks out.
+    /// Present if this member may have to compute the group's assignment.
     pub(crate) leader: Option<GroupLeader>,
 }
 
-/// The services all stream threads of the instance use, and how to reach them.
+/// The services that an instance's stream threads share, and the channels to them.
 pub(crate) struct Assembly {
     pub(crate) b: Arc<Blueprint>,
     pub(crate) client_id: String,
@@ -141,12 +142,12 @@ impl Assembly {
         Ok((assembly, services))
     }
 
-    /// How many stream threads there are: none where the topology has nothing but global stores.
+    /// Returns the number of stream threads, which is zero if the topology has only global stores.
     pub(crate) fn stream_threads(&self) -> usize {
         stream_threads(&self.b.topology, &self.b.config)
     }
 
-    /// What makes the machine that fills the global stores, if there are any.
+    /// Returns the factory for the global thread, if the topology has global stores.
     pub(crate) fn globals(&self, waker: Arc<dyn Waker>) -> Option<GlobalMaker> {
         let client_id = format!("{}-global", self.client_id);
         let consumer = consumer_config(&self.b, format!("{client_id}-consumer"));
@@ -155,7 +156,7 @@ impl Assembly {
             .then(|| GlobalMaker::new(self.b.clone(), self.globals.clone(), consumer, client_id, waker))
     }
 
-    /// What makes the stream thread of this number (from 0), anew if need be.
+    /// Returns the factory for the stream thread with this zero-based index.
     pub(crate) fn thread(&self, index: usize, waker: Arc<dyn Park>) -> ThreadMaker {
         ThreadMaker {
             b: self.b.clone(),
@@ -169,9 +170,9 @@ impl Assembly {
         }
     }
 
-    /// All stream threads have ended: the services end, too.
+    /// Stops the services after all stream threads have stopped.
     pub(crate) fn threads_have_ended(&self) {
-        // Threads that end by themselves, for instance because the group was told to stop.
+        // Threads can stop without a call to `close`, for example when a group-wide shutdown is requested.
         self.b.state.become_(State::PendingShutdown);
         self.control.send(ToControl::Stop);
         self.updater.send(Command::Stop);
@@ -244,7 +245,7 @@ fn make_classic_control(
             spread_over: group.standby_tags.clone(),
             probing_interval_ms: i64::try_from(group.probing_interval.as_millis()).unwrap_or(i64::MAX),
         },
-        // Who takes longer than the rebalance time-out is thrown out.
+        // A member that exceeds the rebalance timeout is removed from the group.
         timeout: b.config.rebalance_timeout / 2,
         interval: b.config.metadata_max_age,
     };
@@ -325,7 +326,7 @@ fn consumer_config(b: &Blueprint, client_id: String) -> ConsumerConfig {
     ConsumerConfig { client_id, isolation }
 }
 
-/// Makes a stream thread, and another one if the first is to be replaced.
+/// Creates a stream thread and its replacements.
 pub(crate) struct ThreadMaker {
     b: Arc<Blueprint>,
     index: usize,
@@ -340,12 +341,13 @@ pub(crate) struct ThreadMaker {
 enum Stage {
     Making,
     Running(Box<StreamThread>),
-    /// Failed; another one takes its place at this time.
+    /// The thread has failed and is replaced at this time.
     Replaced(Duration),
     Over,
 }
 
-/// A stream thread with its successors. Made where it is stepped: a stream thread never leaves its thread.
+/// Runs a stream thread and its replacements. Created on the OS thread that drives it, which a stream thread never
+/// leaves.
 pub(crate) struct StreamRunner {
     maker: ThreadMaker,
     stage: Stage,
@@ -365,7 +367,7 @@ impl StreamRunner {
             .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "a stream thread has panicked")));
         match stepped {
             Ok(next) => next,
-            // It could not even be made, or broke apart: the handler has not heard of it yet.
+            // The thread could not be created or failed unexpectedly, so the handler has not seen the error yet.
             Err(error) => {
                 let action = (self.maker.b.on_error)(&error);
                 self.ended(Some((error, action)), now)
@@ -517,8 +519,8 @@ impl ThreadMaker {
         let shared = Arc::new(MemberShared::default());
         let config = MemberConfig {
             group_id: b.config.application_id.clone(),
-            // The same after a crash: joining again under the old id takes the old tasks over at once, where a new id would
-            // have to wait until the group has given up on the old one. The state directory is locked, so nobody else alive has it.
+            // The ID is stable across a crash. Rejoining with it reclaims the tasks immediately, whereas a new ID would
+            // wait for the old session to expire. The state directory lock ensures that no other live process uses it.
             member_id: format!("{}{}", member_prefix(&b.config, b.engine.process_id()), self.index + 1),
             process_id: b.engine.process_id().to_owned(),
             topology: self.description.clone(),

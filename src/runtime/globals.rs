@@ -1,8 +1,10 @@
-//! Who fills the global stores? One thread of the instance. It reads every partition of their topics, as a member of no group:
-//! first up to where they ended when it began, while the stream threads wait, and then whatever comes.
+//! The global thread, which loads and updates the global stores.
 //!
-//! The rows and how far they go are committed together, so that a restart goes on where the last run stopped. An error ends the
-//! instance: its joins would go on with rows that get older and older.
+//! It reads every partition of the global topics without joining a group. Stream threads wait until it has reached the
+//! end offsets found at start-up; after that it follows the topics.
+//!
+//! Rows and offsets are committed together, so a restart resumes where the last run stopped. An error stops the
+//! instance, because its joins would otherwise use increasingly stale rows.
 
 mod dead_letters;
 mod filler;
@@ -30,7 +32,7 @@ use crate::{
 
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// What the stream threads know of the global stores.
+/// The status of the global stores, shared with the stream threads.
 pub(crate) struct Globals {
     needed: bool,
     reader: OnceLock<GlobalReader>,
@@ -54,7 +56,7 @@ impl Globals {
         })
     }
 
-    /// Whether somebody has to fill them; that one hears of the end by this waker.
+    /// Registers the waker that signals shutdown, and returns whether a global thread is needed.
     pub(super) fn attend(&self, waker: Arc<dyn Waker>) -> bool {
         self.waker.get_or_init(|| waker);
         self.needed
@@ -68,7 +70,7 @@ impl Globals {
         self.reader.get()
     }
 
-    /// Nobody reads the stores any more.
+    /// Stops the global thread once the stores have no more readers.
     pub(super) fn stop(&self) {
         self.stop.store(true, SeqCst);
         if let Some(waker) = self.waker.get() {
@@ -77,7 +79,7 @@ impl Globals {
     }
 }
 
-/// What the machine is made from, on the thread that steps it.
+/// Creates the [`GlobalRunner`] on the thread that drives it.
 #[derive(Clone)]
 pub(crate) struct GlobalMaker {
     b: Arc<Blueprint>,
@@ -105,7 +107,7 @@ impl GlobalMaker {
     }
 }
 
-/// The clients of the machine.
+/// The Kafka clients of the global thread.
 struct Clients {
     consumer: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
@@ -113,18 +115,18 @@ struct Clients {
 
 enum Stage {
     Making,
-    /// The brokers are asked what there is to read.
+    /// Looking up the partitions and their offsets.
     Opening(Clients, Duration),
-    /// Up to where the topics ended when they were opened; the time is that of the last progress.
+    /// Loading up to the initial end offsets. Holds the time of the last progress.
     Filling(Box<Filler>, Clients, Duration),
-    /// The time is when topics are looked at for new partitions.
+    /// Following the topics. Holds the time of the next check for new partitions.
     Following(Box<Filler>, Clients, Duration),
-    /// Only waits for the end: readers may still be at work.
+    /// Waiting for shutdown, because readers may still be using the stores.
     Failed(Option<Box<Filler>>, bool),
     Over,
 }
 
-/// Fills the global stores and keeps them up to date.
+/// Loads the global stores and keeps them up to date.
 pub(crate) struct GlobalRunner {
     maker: GlobalMaker,
     stage: Stage,
@@ -222,7 +224,8 @@ impl GlobalRunner {
         Ok(Next::Again)
     }
 
-    /// The instance ends, whatever the handler says, except that it may take all others with it.
+    /// Stops the instance regardless of the handler's result, which can only escalate to stopping the whole
+    /// application.
     fn fail(&mut self, error: Error) {
         let b = &self.maker.b;
         tracing::error!(error = %error, "the global thread has failed");
@@ -252,7 +255,7 @@ impl GlobalRunner {
     }
 }
 
-/// Errors that pass by themselves, while they do not last.
+/// Returns whether errors of this class are usually transient.
 fn passes(class: ErrorClass) -> bool {
     matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
 }

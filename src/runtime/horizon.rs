@@ -1,4 +1,4 @@
-//! Finds out how far an idle source partition may promise in an ordered topology.
+//! Determines how far an idle source partition may promise in an ordered topology.
 //!
 //! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. The end offsets
 //! of that moment are the horizon. Tasks publish what they have seen with their offsets. So order depends neither on the clocks of
@@ -27,7 +27,7 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// How often offsets and partition counts are looked up while time stands still.
+/// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
@@ -73,7 +73,7 @@ pub(crate) struct HorizonTracker {
     seen: i64,
     /// When `seen` last rose, if it was close to the clock then.
     live_at: Option<Duration>,
-    /// Times that become the horizon, and when.
+    /// Future horizon times, and when each takes effect.
     upcoming: VecDeque<(i64, Duration)>,
     time: i64,
 }
@@ -151,7 +151,7 @@ impl HorizonTracker {
         Next::WaitUntil(self.step_at)
     }
 
-    /// Learns what the tasks of other instances have seen.
+    /// Fetches the highest times seen by the tasks of other instances.
     fn probe(&mut self, now: Duration) {
         while let Some((_, response)) = self.group.poll() {
             self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);

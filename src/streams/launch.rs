@@ -1,4 +1,4 @@
-//! How does an instance start? Settings and topics are checked first, so that a set-up that cannot work is an error at once.
+//! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
 use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -165,7 +165,8 @@ impl KafkaStreams {
     /// Waits until the instance has joined the group or has failed. Returns false after a timeout.
     pub(super) async fn until_joined(&self, limit: Duration) -> bool {
         let over = |s: &StateMachine| s.error().is_some() || s.state().is_final();
-        // Takes as long as the global topics are large; whether it goes on is for the global thread to see.
+        // No timeout, because loading time depends on the size of the global topics. The global thread detects a
+        // stalled load.
         self.state.until(|s| s.are_globals_ready() || over(s)).await;
         let known = |s: &StateMachine| s.all_joined() || over(s);
         tokio::time::timeout(limit, self.state.until(known)).await.is_ok()
@@ -174,7 +175,8 @@ impl KafkaStreams {
     /// Closes the instance if its start has failed.
     pub(super) async fn started(self, in_time: bool, limit: Duration) -> Result<Self> {
         match self.state.error() {
-            // A stream thread has joined and met a record. How soon must not decide whether the caller gets a handle.
+            // A stream thread joined and then failed on a record. Whether the caller gets a handle must not depend on
+            // that timing.
             Some(error)
                 if self.state.are_globals_ready()
                     && matches!(error.kind(), ErrorKind::Processing | ErrorKind::Production) =>
@@ -206,11 +208,11 @@ impl KafkaStreams {
     }
 }
 
-/// Opens the state directory, which no other instance may have.
+/// Opens and exclusively locks the state directory.
 fn state_of(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     loop {
         match state_dir::open(config, topology) {
-            // By an instance that has just been dropped.
+            // An instance that was just dropped may still hold the lock.
             Err(e) if e.kind() == ErrorKind::StateLocked && is_one_ending() => {
                 std::thread::sleep(Duration::from_millis(10));
             }

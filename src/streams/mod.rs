@@ -222,7 +222,7 @@ impl KafkaStreams {
     pub async fn close(mut self, options: CloseOptions) -> Result<()> {
         self.state.become_(State::PendingShutdown);
         let over = |s: &StateMachine| s.state().is_final();
-        // Stopping where they are takes a moment, too.
+        // Reserve time for a forced stop.
         let last_moment = (options.timeout / 10).min(Duration::from_secs(1));
         let in_time = !options.timeout.is_zero() && {
             self.instance.request_stop(options.stays);

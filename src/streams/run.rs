@@ -42,7 +42,7 @@ impl KafkaStreamsBuilder {
     }
 
     async fn serve(self, cluster: Arc<dyn Cluster>, topology: Topology, options: CloseOptions) -> Result<()> {
-        // One listener for all phases, so that no signal falls between two of them.
+        // One listener covers all phases, so that no signal is lost between them.
         let mut signal = pin!(stop_signal().map(|name| tracing::info!("{name} received, closing")));
         let (timeout, cancelled) = (self.join_timeout(), Arc::new(AtomicBool::new(false)));
         let mut creating = pin!(self.create(cluster, topology, cancelled.clone()));

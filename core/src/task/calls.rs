@@ -1,4 +1,4 @@
-//! The task's part in async operators: polling them, and publishing how many records they hold.
+//! Polls a task's async operators and publishes how many records they hold.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::{
     error::Result,
 };
 
-/// A name in the offset metadata. Its value is `records << 16 | sub-topology`, and every input of the task has it.
+/// An offset metadata entry on every input of the task. Its value is `records << 16 | sub-topology`.
 const HELD: &str = "#held";
 
 fn held_value(metadata: &str) -> Option<i64> {
@@ -60,7 +60,7 @@ impl Task {
         (held > 0).then(|| (HELD.to_owned(), (held << 16) | i64::from(self.id().subtopology as u16)))
     }
 
-    /// Starts calls, and forwards their results as long as `goes_on`. Returns whether there were any.
+    /// Starts calls and forwards their results while `goes_on` returns true. Returns whether any work was done.
     pub fn poll(&mut self, mut goes_on: impl FnMut(&TaskGraph) -> bool) -> Result<bool> {
         if !self.graph.has_async() {
             return Ok(false);

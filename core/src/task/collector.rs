@@ -1,4 +1,4 @@
-//! Where one task's output goes: sinks and changelogs, onto the thread's producer.
+//! Routes a task's sink and changelog records to the thread's producer.
 
 use std::{
     cell::{Cell, RefCell},
@@ -22,15 +22,16 @@ use crate::{
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
 
-/// A topic written to, found once per producer.
+/// A destination topic, resolved once per producer.
 struct Target {
     name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
-    /// The rank and the records of a changelog that waits for the acknowledgement of its effects.
+    /// The changelog's rank, and the records held until their effects are acknowledged.
     held: Option<(usize, RefCell<HeldRecords>)>,
     new_timers_rank: Option<usize>,
-    /// The stores whose caches must be empty before held records are sent between commits. None: they never are.
+    /// The stores whose caches must be empty before held records are sent between commits. If `None`, held records
+    /// always wait for a commit.
     affected: Option<Vec<StoreIndex>>,
     resolved: Cell<Option<Resolved>>,
     sticky: Cell<Sticky>,
@@ -51,20 +52,20 @@ impl Target {
     }
 }
 
-/// Output of one task.
+/// The record collector of one task.
 pub struct TaskCollector {
     output: Rc<Output>,
     task: TaskId,
     sinks: Vec<Target>,
     pub(super) stamper: Stamper,
-    /// By store; None: not logged to a topic of its own.
+    /// Indexed by store. `None` if the store has no dedicated changelog topic.
     changelogs: Vec<Option<Target>>,
-    /// Topics chosen record by record.
+    /// Topics that are chosen per record.
     dynamic: RefCell<FxHashMap<Box<str>, Rc<Target>>>,
 }
 
 impl TaskCollector {
-    /// `sinks` and `changelogs` by full topic name, in the order of the subtopology.
+    /// Creates a collector. `sinks` and `changelogs` are full topic names, in sub-topology order.
     pub fn new(
         output: Rc<Output>,
         task: TaskId,
@@ -287,7 +288,7 @@ impl TaskCollector {
         }
         Ok(ProducerRecord {
             topic: topic.handle,
-            // A changelog has a partition per task; the key does not decide.
+            // A changelog has one partition per task, regardless of the key.
             partition: self.task.partition,
             key: Some(key),
             value,
@@ -355,7 +356,7 @@ impl ChangeLogger for TaskCollector {
     }
 }
 
-/// The real error stays with [`Output`], where the thread looks for it.
+/// Wraps the error for the store. [`Output`] keeps the original, which the thread acts on.
 fn log_error(topic: &str, error: ClusterError) -> StateError {
     StateError::Changelog(format!("{topic}: {error}"))
 }

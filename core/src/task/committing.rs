@@ -1,4 +1,4 @@
-//! What a task does between the start of a commit and its success.
+//! The task's steps between the start of a commit and its success.
 
 use super::{InputProgress, Lineage, LogPosition, Task, input::Input};
 use crate::{
@@ -8,17 +8,17 @@ use crate::{
     state::{StateError, StoreIndex},
 };
 
-/// A task as it was when its offsets were taken for a commit.
+/// A snapshot of a task, taken together with its offsets for a commit.
 pub(super) struct Part {
     was_dirty: bool,
-    /// Present if the database has to record them.
+    /// The source positions, if the database has to record them.
     sources: Option<Vec<LogPosition>>,
-    /// Of each input: the number of processed records and their highest time.
+    /// The number of processed records and their highest timestamp, per input.
     progress: Vec<(u64, Option<i64>)>,
 }
 
 impl Task {
-    /// From here on, whatever the task does belongs to the next commit.
+    /// Takes the snapshot. Any later work belongs to the next commit.
     fn take_part(&mut self) -> Part {
         let mut has_offsets = false;
         for input in self.inputs.iter_mut().filter(|input| input.attempted.is_some()) {
@@ -51,7 +51,7 @@ impl Task {
         })
     }
 
-    /// The commit has succeeded: its writes become part of the database, together with the changelog positions they stand for.
+    /// Writes a successful commit's changes to the database, together with their changelog positions.
     pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
         let is_staged = self.staged.is_some() && !planted(Mutant::LaterWritesCommitted);
         let part = self.staged.take().unwrap_or_else(|| self.take_part());
@@ -82,7 +82,7 @@ impl Task {
         Ok(())
     }
 
-    /// An injected bug: writes rows without the offsets they stand for.
+    /// Writes rows without their changelog offsets. Used only as an injected bug.
     pub fn write_state_early(&mut self) -> Result<()> {
         self.graph.state().commit(&[]).map_err(|e| self.unwritten(e))
     }
@@ -93,7 +93,7 @@ impl Task {
             .caused_by(error)
     }
 
-    /// Fails if one of them has gone back.
+    /// Updates the changelog positions, and fails if one has moved backwards.
     fn advance_changelogs(&mut self, positions: &[(StoreIndex, i64)]) -> Result<()> {
         let partition = self.id().partition;
         for (store, position) in positions {

@@ -7,7 +7,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The ways out of an error about an offset that cannot be continued.
+/// Recovery advice for errors about an offset from which the task cannot resume.
 pub const SET_AN_OFFSET: &str = "stop all instances, then either choose where to continue (kafka-consumer-groups --reset-offsets \
     --execute --topic TOPIC:PARTITION with --to-offset, --to-earliest or --to-latest, for either kind of group) \
     or rebuild the state with `millstream reset`";
@@ -22,15 +22,16 @@ pub enum SourceKind {
     Repartition,
 }
 
-/// How an input came to its position, until a fetch confirms it.
+/// The origin of an input's position, tracked until a fetch confirms it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
     #[default]
     Processing,
-    /// A reset policy or a tool chose it, and no record has been processed since. If retention has passed it, reading begins at
-    /// the first record.
+    /// Set by a reset policy or a tool, with no record processed since. If retention has deleted the offset, reading
+    /// begins at the first record.
     Chosen,
-    /// Metadata says that the topic was recreated. The metadata may be stale, so nothing is committed before a fetch agrees.
+    /// Metadata reports that the topic was recreated. It may be stale, so nothing is committed until a fetch confirms
+    /// it.
     Recreated,
 }
 
@@ -87,7 +88,7 @@ impl SourceLog {
     }
 }
 
-/// The logs of a task as a whole.
+/// Task-wide state about source and changelog topics.
 #[derive(Debug, Default)]
 pub struct TaskLogs {
     /// The changelogs at the time the task was opened.
@@ -100,7 +101,7 @@ pub struct TaskLogs {
     pub wants_reopening: bool,
 }
 
-/// What the caller does with the result of a fetch.
+/// The action to take on a fetch result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resume {
     Use,
@@ -111,7 +112,7 @@ pub enum Resume {
 }
 
 impl Task {
-    /// Takes over what was found when the task was opened. `sources` has the order of the inputs.
+    /// Applies the log state that was found when the task was opened. `sources` is in input order.
     pub fn adopt(&mut self, logs: TaskLogs, sources: Vec<SourceLog>) {
         self.logs = logs;
         for (input, log) in self.inputs.iter_mut().zip(sources) {
@@ -169,7 +170,7 @@ impl Task {
         self.inputs.iter().filter_map(input).collect()
     }
 
-    /// The same with earlier positions of the sources.
+    /// Like [`lineage`](Self::lineage), with the given earlier source positions.
     pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {
@@ -194,7 +195,8 @@ impl Task {
         if seen.is_some() && seen == log.former_id {
             return Ok(Resume::Wait);
         }
-        // Brokers delete the offsets of a deleted topic. Without IDs, only that tells a recreated topic from stale metadata.
+        // Brokers delete the offsets of a deleted topic. Without IDs, that is the only way to distinguish a recreated
+        // topic from stale metadata.
         let may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, seen);
         let is_back = log.id.is_none() && may_be_new && input.position.is_some();
         let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
@@ -248,7 +250,7 @@ impl Task {
         }
     }
 
-    /// Continues at the offset from which the log has other records than those that were read.
+    /// Resumes at `end`, the offset where the log diverges from the records that were read.
     pub fn truncated(&mut self, index: usize, end: i64) -> Result<()> {
         let Some(input) = self.inputs.get_mut(index) else {
             return Ok(());
@@ -275,8 +277,10 @@ impl Task {
         Ok(())
     }
 
-    /// Handles a position outside the log. `bounds` is `None` if the consumer cannot tell them. `has_state`: the application has
-    /// stores, which may be downstream of this task.
+    /// Handles a position outside the log.
+    ///
+    /// `bounds` is `None` if the consumer does not know them. `has_state` is true if the application has stores, which
+    /// may be downstream of this task.
     pub fn out_of_range(&mut self, index: usize, bounds: Option<(i64, i64)>, has_state: bool) -> Result<()> {
         let Some(input) = self.inputs.get(index) else {
             return Ok(());

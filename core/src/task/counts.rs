@@ -1,5 +1,7 @@
-//! How many partitions have the topics that are written to? Producers know it from the first record on; somebody who may wait for
-//! brokers looks now and then whether it is still true.
+//! Caches the partition counts of output topics.
+//!
+//! Producers record a count with their first write. A thread that may block on brokers refreshes the counts
+//! periodically.
 
 use std::{
     collections::BTreeMap,
@@ -9,10 +11,10 @@ use std::{
     },
 };
 
-/// What the producers of an instance go by.
+/// The partition counts used by the producers of an instance.
 #[derive(Debug, Default)]
 pub struct KnownCounts {
-    /// Moves when some topic has got more partitions.
+    /// Incremented when a topic gains partitions.
     edition: AtomicU32,
     counts: Mutex<BTreeMap<Arc<str>, i32>>,
 }
@@ -27,7 +29,7 @@ impl KnownCounts {
         self.edition.load(Relaxed)
     }
 
-    /// A producer goes by this count from now on.
+    /// Records the count that a producer now uses.
     pub(super) fn learn(&self, topic: &str, partitions: i32) {
         self.lock().insert(topic.into(), partitions);
     }
@@ -36,7 +38,8 @@ impl KnownCounts {
         self.lock().keys().map(|name| name.to_string()).collect()
     }
 
-    /// What the brokers say. If there is more than is known, all producers ask again before their next record.
+    /// Compares the cache with counts from the brokers. If a topic has grown, all producers refresh their metadata
+    /// before their next record.
     pub fn compare(&self, counts: &[(String, i32)]) {
         let mut known = self.lock();
         let mut grown = false;

@@ -1,4 +1,4 @@
-//! The metadata of committed offsets may have been written by anybody who may commit for the group.
+//! Tests the offset metadata decoders on arbitrary input, because any client that commits for the group can write it.
 
 use crate::replay::decode_everything;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -9,7 +9,7 @@ use super::{CommittedMetadata, Lineage};
 fn the_decoder_of_offset_metadata_takes_any_bytes() {
     decode_everything("offset-metadata", |bytes| {
         assert!(Lineage::from_bytes(bytes).is_none_or(|lineage| lineage.to_bytes() == bytes));
-        // As text of a broker, and as the bytes behind such a text.
+        // Use the bytes both as the metadata string and as its base64 payload.
         let texts = [String::from_utf8_lossy(bytes).into_owned(), STANDARD.encode(bytes)];
         for text in texts {
             let known = CommittedMetadata::decode(&text);

@@ -1,10 +1,10 @@
-//! Which input has the smallest head timestamp? A binary heap whose order of equal times is that of Kafka Streams.
+//! A binary heap that selects the input with the smallest head timestamp, breaking ties as Kafka Streams does.
 //!
-//! An entry that is put in rises while it is strictly smaller than its parent; on removal the last entry goes to the root and
-//! sinks below the smaller child (the left one when both are equal) while that child is strictly smaller. The standard library's
-//! heap orders equal entries differently, and the order of outputs is part of the contract.
+//! An inserted entry sifts up while it is strictly smaller than its parent. On removal, the last entry moves to the
+//! root and is swapped with its smaller child (the left one on a tie) while that child is strictly smaller. The
+//! standard library's heap breaks ties differently, and output order is part of the contract.
 
-/// Entries are (head timestamp, input).
+/// A min-heap of `(head timestamp, input index)`.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
     entries: Vec<(i64, usize)>,
@@ -63,7 +63,7 @@ mod tests {
         for input in 0..4 {
             h.push(5, input);
         }
-        // Worked out by hand from the rules above: 0 leaves, 3 goes to the root; then 3 leaves, 2 goes to the root ...
+        // By the module's rules: 0 is popped and 3 moves to the root, then 3 is popped and 2 moves to the root.
         assert_eq!(std::iter::from_fn(|| h.pop()).collect::<Vec<_>>(), [0, 3, 2, 1]);
     }
 

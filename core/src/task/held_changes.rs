@@ -1,4 +1,4 @@
-//! Changelog records that wait for their effects under at-least-once.
+//! Holds back changelog records under at-least-once until their effects are acknowledged.
 //!
 //! They are sent after all output is acknowledged, rank by rank. `Topology::changelog_rank` explains the order.
 use std::{cell::RefCell, sync::Arc};

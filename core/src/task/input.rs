@@ -1,4 +1,4 @@
-//! One partition a task reads: what has been fetched, what has been processed, and its time.
+//! The buffer, position and partition time of one input partition.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,33 +11,33 @@ use crate::{
 struct Batch {
     records: Box<dyn RecordBatch>,
     next: usize,
-    /// The first record that the operators have not been told of.
+    /// The first record that has not been announced to the operators for prefetching.
     expected: usize,
 }
 
-/// So many records are told of at once: enough to wait for the memory of many rows together, and few enough for the processor's nearest
-/// cache.
+/// The number of records announced together: enough to overlap the memory loads of many rows, and few enough to fit the
+/// L1 cache.
 const EXPECTED: usize = 16;
 
-/// The brokers know no such partition.
+/// The retry state of a partition that is unknown to the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Absence {
     pub since: Duration,
-    /// When to ask for it again; None: it has been asked for, and there is no answer yet.
+    /// When to retry, or `None` while a retry is in flight.
     pub ask_at: Option<Duration>,
 }
 
-/// How far a partition has been processed, for whoever asks.
+/// The processing progress of one input partition.
 pub struct InputProgress<'a> {
     pub partition: &'a TopicPartition,
-    /// Records since the task was opened.
+    /// The number of records processed since the task was opened.
     pub processed: u64,
-    /// Offset of the next record.
+    /// The offset of the next record.
     pub position: Option<i64>,
     pub committed: Option<i64>,
-    /// Time of the next record, if it has arrived.
+    /// The timestamp of the next record, if it has been fetched.
     pub next_ms: Option<i64>,
-    /// Highest time that was processed.
+    /// The highest timestamp processed.
     pub newest_ms: Option<i64>,
 }
 
@@ -45,37 +45,37 @@ pub struct InputProgress<'a> {
 pub(super) struct Input {
     pub(super) partition: TopicPartition,
     pub(super) source: SourceIndex,
-    /// The source reads topics by a pattern: records say which one they are of.
+    /// Whether the source subscribes by pattern, in which case records carry their topic name.
     pub(super) by_pattern: bool,
     pub(super) reset: OffsetReset,
-    /// Where a reset by duration leads to.
+    /// The target timestamp of a reset by duration.
     pub(super) since: Option<i64>,
     batches: VecDeque<Batch>,
     buffered: usize,
-    /// Records that have arrived, without those that were forgotten.
+    /// The number of records fetched, excluding discarded ones.
     pub(super) arrived: u64,
-    /// Timestamp of the head record, once it has been looked at.
+    /// The timestamp of the head record, once extracted.
     pub(super) head_timestamp: Option<i64>,
-    /// Highest timestamp processed, -1 if none.
+    /// The highest timestamp processed, or -1.
     pub(super) partition_time: i64,
-    /// Next offset to process; None: not known before the first record.
+    /// The next offset to process, or `None` if it is unknown until the first record arrives.
     pub(super) position: Option<i64>,
-    /// How far it was processed when that offset turned out to be gone.
+    /// The last position before it was found to be out of range.
     came_to: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
     pub(super) log: SourceLog,
     pub(super) pacing: super::interleave::Pacing,
     pub(super) order: InputOrder,
-    /// The offset is to be committed even if it has not moved.
+    /// Whether to commit the offset even if it has not moved.
     pub(super) recommit: bool,
-    /// What a commit under way says, to become `committed`.
+    /// The offset and metadata of the commit in flight. They become `committed` on success.
     pub(super) attempted: Option<(i64, String)>,
-    /// The consumer has seen the end, and nothing has come since.
+    /// The end offset, if the consumer has reached it and no record has arrived since.
     pub(super) end: Option<i64>,
-    /// Until when an empty partition without lag is waited for.
+    /// The deadline for waiting on an empty partition without lag.
     pub(super) idle_until: Option<Duration>,
     pub(super) absence: Option<Absence>,
-    /// Somebody makes use of knowing the next records.
+    /// Whether any operator prefetches for upcoming records.
     looks_ahead: bool,
 }
 
@@ -120,7 +120,7 @@ impl Input {
         self.buffered
     }
 
-    /// Derived, so that nothing is counted for a record.
+    /// Returns the number of processed records. It is derived to avoid a counter update per record.
     pub(super) fn processed(&self) -> u64 {
         self.arrived.saturating_sub(self.buffered as u64)
     }
@@ -142,7 +142,7 @@ impl Input {
         }
     }
 
-    /// Whether the broker is known to have no more than what is buffered here.
+    /// Returns whether the broker is known to have no records beyond the buffered ones.
     pub(super) fn lag_is_zero(&self) -> bool {
         self.end.is_some()
     }
@@ -170,7 +170,7 @@ impl Input {
         self.settle_at_end();
     }
 
-    /// Behind the last record there may be control records; at rest the position is the end.
+    /// Moves the position of a drained input to the end offset, past any trailing control records.
     fn settle_at_end(&mut self) {
         if let (0, Some(end)) = (self.buffered, self.end) {
             self.position = Some(self.position.map_or(end, |p| p.max(end)));
@@ -185,13 +185,13 @@ impl Input {
         Some(record)
     }
 
-    /// Where the head is, for whoever processes it.
+    /// Returns the batch and index of the head record.
     #[inline]
     pub(super) fn next(&self) -> Option<(&dyn RecordBatch, usize)> {
         self.batches.front().map(|batch| (&*batch.records, batch.next))
     }
 
-    /// Tells of the next records before the first of them is processed.
+    /// Announces upcoming records to the operators, so that they can prefetch.
     #[inline]
     pub(super) fn look_ahead(&mut self, graph: &TaskGraph) {
         if self.looks_ahead
@@ -212,7 +212,7 @@ impl Input {
         }
     }
 
-    /// The head has been processed.
+    /// Advances past the head record after it has been processed.
     pub(super) fn advance(&mut self, offset: i64, timestamp: i64) {
         self.position = Some(offset + 1);
         self.partition_time = self.partition_time.max(timestamp);
@@ -227,8 +227,9 @@ impl Input {
         }
     }
 
-    /// What a commit has to say of this partition. Also when it is not known where to read on: without an offset a transaction would be
-    /// committed in the name of a member that the group has long replaced.
+    /// Returns the offset to commit, even if the next fetch position is unknown.
+    ///
+    /// A transaction without offsets is not fenced, so a member that the group has long replaced could commit it.
     pub(super) fn processed_to(&self) -> Option<i64> {
         self.position.or(self.came_to)
     }
@@ -245,7 +246,7 @@ impl Input {
         self.log.id.is_none() && self.log.opened_id.is_some() && self.arrived == 0 && self.end.is_none()
     }
 
-    /// There is no record at the position any more, and no other one is known. Gives whether there was one.
+    /// Discards a position that is no longer in the log. Returns whether there was one.
     pub(super) fn forget_position(&mut self) -> bool {
         self.clear_buffer();
         let position = self.position.take();
@@ -253,7 +254,7 @@ impl Input {
         position.is_some()
     }
 
-    /// Forgets what was fetched: the partition is read again from somewhere else.
+    /// Discards the fetched records before the partition is read from another position.
     pub(super) fn clear_buffer(&mut self) {
         self.arrived = self.processed();
         self.order.rewind(self.position);

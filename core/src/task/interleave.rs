@@ -13,7 +13,8 @@ pub const BACKLOG_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Written(RefCell<Vec<Unread>>);
 
-/// The count misses records while an older backlog is read, and the time misses those that do not advance it.
+/// Both fields are needed: the count misses records while an older backlog is read, and the time misses records that do
+/// not advance it.
 #[derive(Clone, Default)]
 struct Unread {
     count: u64,
@@ -49,7 +50,7 @@ pub struct SourceProgress {
     pub expects_more: bool,
     /// The earliest timestamp that is buffered or awaited.
     pub earliest: i64,
-    /// The same for the sources that feed it.
+    /// The earliest such timestamp of the upstream sources.
     pub upstream: i64,
     /// When it last had a backlog.
     pub backlog_at: Duration,

@@ -1,20 +1,20 @@
-//! The life of a task, as a table of transitions. A task that is gone has no phase.
+//! The task state machine. A closed task has no phase.
 
-/// Where a task is in its life.
+/// The lifecycle phase of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// Assigned; its committed offsets are being asked for.
+    /// Assigned, and waiting for its committed offsets.
     Created,
-    /// The state updater opens its database and brings it up to date.
+    /// The state updater is opening and restoring its database.
     Restoring,
-    /// Processes records. Commits belong to the thread, so there is no phase for them.
+    /// Processing records. The thread drives commits, so they have no phase.
     Running,
 }
 
 impl Phase {
-    /// Whether the step is part of a task's life.
+    /// Returns whether the transition to `next` is valid.
     pub fn may_become(self, next: Self) -> bool {
-        // Back to the start after an abort or a failed restore: from the committed offsets, through the same door.
+        // After an abort or a failed restoration, a task restarts from its committed offsets like a new one.
         matches!(
             (self, next),
             (Self::Created, Self::Restoring)

@@ -31,7 +31,7 @@ impl LogId {
         self.0.get()
     }
 
-    /// Returns whether these are different topics. An unknown ID differs from nothing.
+    /// Returns whether both IDs are known and different.
     pub fn differ(a: Option<Self>, b: Option<Self>) -> bool {
         a.zip(b).is_some_and(|(a, b)| a != b)
     }
@@ -82,7 +82,7 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The name under which a task's database keeps it.
+    /// The key of the lineage in a task's database.
     pub const NOTE: &str = "lineage";
 
     pub fn hash(name: &str) -> u32 {

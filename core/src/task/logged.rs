@@ -1,8 +1,8 @@
-//! Has a changelog lost what was written to it?
+//! Detects changelog data loss.
 //!
-//! The broker makes a deleted changelog anew, empty, without a word. Two things tell: its offsets go back while a task writes to
-//! it; and the committed offsets say, in their metadata, of which stores there are records. The second holds also where the disk of
-//! the instance holds nothing to compare with.
+//! The broker silently recreates a deleted changelog as an empty topic. There are two signs of that: the changelog's
+//! offsets move backwards while a task writes to it, or it is empty although the offset metadata lists the store as
+//! having records. The second also works without local state.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,20 +14,20 @@ use crate::{
     state::StoreIndex,
 };
 
-/// Begins a name among the processors' values of the metadata that is about stores with records. Behind it is the name of one,
-/// or, behind [`MANY`], the numbers that stand for the names of several.
+/// The prefix of the offset metadata entry for stores with changelog records. It is followed by one store name, or by
+/// [`MANY`] and the hashes of several.
 const LOGGED: &str = "millstream-logged/";
-/// No store is called so.
+/// Cannot occur in a store name.
 const MANY: char = '*';
-/// Of more stores in one sub-topology the metadata does not speak: brokers keep only so much of it.
+/// The maximum number of stores listed per sub-topology, because brokers limit the size of offset metadata.
 const MOST: usize = 256;
 
-/// A store with a changelog of its own.
+/// A store with a dedicated changelog topic.
 pub struct LoggedStore {
     pub store: StoreIndex,
     pub name: Arc<str>,
     pub changelog: Arc<str>,
-    /// Changelog offset (next to write) its rows stand for; `None`: nothing was ever written.
+    /// The next changelog offset to write, which the store's rows reflect. `None` if nothing was ever written.
     pub position: Option<i64>,
 }
 
@@ -36,7 +36,7 @@ impl LoggedStore {
         self.position.is_some_and(|p| p > 0)
     }
 
-    /// The next commit has moved the changelog to this offset.
+    /// Records the changelog position after a commit, and fails if it has moved backwards.
     pub(super) fn advance(&mut self, position: i64, partition: i32) -> Result<()> {
         match self.position.replace(position) {
             Some(before) if position < before => {
@@ -49,7 +49,7 @@ impl LoggedStore {
     }
 }
 
-/// What the metadata says of stores whose changelogs have records.
+/// Returns the metadata entry that lists the stores whose changelogs have records.
 pub(super) fn mark(stores: &[LoggedStore]) -> Option<(String, i64)> {
     let numbers = stores.iter().filter(|s| s.has_records()).map(|s| short_number(&s.name));
     let numbers: BTreeSet<[u8; 4]> = numbers.take(MOST).collect();
@@ -57,19 +57,19 @@ pub(super) fn mark(stores: &[LoggedStore]) -> Option<(String, i64)> {
     (!bytes.is_empty()).then(|| (format!("{LOGGED}{MANY}{}", STANDARD_NO_PAD.encode(bytes)), 1))
 }
 
-/// Whether a value of the metadata is one of ours, and no processor's.
+/// Returns whether a metadata entry is such a list rather than a processor's value.
 pub(super) fn is_mark(name: &str) -> bool {
     name.starts_with(LOGGED)
 }
 
-/// Two stores of one task have the same with a chance of one in four billion; then a changelog that was lost before anything was
-/// written to it counts as lost.
+/// Hashes a store name to 32 bits. Two stores of a task collide with a probability of one in four billion, in which
+/// case a missing changelog that was never written to is reported as lost.
 fn short_number(name: &str) -> [u8; 4] {
     let number = number_of(name);
     ((number ^ (number >> 32)) as u32).to_be_bytes()
 }
 
-/// The stores of whose changelogs the committed offsets say that they have records.
+/// The stores whose changelogs have records, according to the offset metadata.
 #[derive(Debug, Default)]
 pub struct LoggedStores {
     names: BTreeSet<String>,

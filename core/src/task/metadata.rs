@@ -1,32 +1,32 @@
-//! The metadata string of a committed offset: partition time, and what operators must remember over a restart.
+//! Encodes the metadata of a committed offset: the partition time, and operator values that must survive a restart.
 //!
-//! Format of Kafka Streams: base64 of `2 ++ partition time(8) ++ [count(4) {key length(4) key value(8)}]`; version 1 ends
-//! after the time. Text that is none of this means "nothing known", as there.
+//! The format is that of Kafka Streams: base64 of `2 ++ partition time(8) ++ [count(4) {key length(4) key value(8)}]`.
+//! Version 1 ends after the time. As in Kafka Streams, any other text decodes as empty metadata.
 //!
-//! Brokers keep 4096 bytes of it. Where names of processors would need more, they are written as numbers.
+//! Brokers limit the string to 4096 bytes. If it would be longer, processor names are replaced by hashes.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 use crate::dsl::engine::TaskGraph;
 
 const LATEST: u8 = 2;
-/// `offset.metadata.max.bytes` of a broker, by default.
+/// The broker's default `offset.metadata.max.bytes`.
 const LIMIT: usize = 4096;
-/// Begins a name that was written as a number. No store or processor is called so.
+/// The prefix of a hashed name. No store or processor name starts with it.
 const SHORTENED: char = '#';
-/// Begins names that are none of a processor.
+/// The prefix of reserved entries, which do not belong to a processor.
 pub(super) const OURS: &str = "millstream-";
-/// Name under which a commit is signed, among the processors' values.
+/// The entry that holds the commit signature.
 pub(super) const SIGNATURE: &str = "millstream-commit";
-/// Begins the name that holds a [`Lineage`](super::Lineage).
+/// The prefix of the entry that holds a [`Lineage`](super::Lineage).
 pub(super) const LINEAGE: &str = "millstream-logs/";
 
-/// What a committed offset remembers.
+/// The decoded metadata of a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedMetadata {
-    /// Highest timestamp seen on the partition, -1 if none.
+    /// The highest timestamp seen on the partition, or -1.
     pub partition_time: i64,
-    /// Name and value, sorted by name.
+    /// Named values, sorted by name.
     pub processors: Vec<(String, i64)>,
 }
 
@@ -60,7 +60,7 @@ impl CommittedMetadata {
         if short.len() <= LIMIT {
             return short;
         }
-        // Results depend on the values of processors, so the lineage gives way.
+        // Results depend on the processor values, so the lineage is dropped instead.
         if crate::repeated::left_out(LINEAGE).is_some() {
             tracing::warn!(
                 "the offset metadata has no room for topic IDs; a topic recreated between two runs may go unnoticed"
@@ -70,13 +70,13 @@ impl CommittedMetadata {
         write(self.partition_time, &processors)
     }
 
-    /// The value of a processor, under its name or the number that stands for it.
+    /// Returns a processor's value, stored under either its name or its hash.
     pub fn value_of(processors: &[(String, i64)], name: &str) -> Option<i64> {
         let under = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
         under(name).max(under(&shortened(name)))
     }
 
-    /// The same text with another signature.
+    /// Returns `text` with its commit signature replaced.
     pub fn signed(text: &str, signature: i64) -> String {
         let mut metadata = Self::decode(text);
         metadata.processors.retain(|(name, _)| name != SIGNATURE);
@@ -94,7 +94,7 @@ fn write(partition_time: i64, processors: &[(String, i64)]) -> String {
     let mut bytes = Vec::with_capacity(16);
     bytes.push(LATEST);
     bytes.extend(partition_time.to_be_bytes());
-    // Lengths are bounded by what a broker keeps long before they reach an i32.
+    // The broker's size limit keeps lengths far below `i32::MAX`.
     if let (false, Ok(count)) = (processors.is_empty(), i32::try_from(processors.len())) {
         bytes.extend(count.to_be_bytes());
         for (key, value) in processors {
@@ -110,7 +110,7 @@ fn shortened(name: &str) -> String {
     format!("{SHORTENED}{:016x}", number_of(name))
 }
 
-/// A number that stands for a name, for ever: it is written to brokers (FNV-1a, 64 bits).
+/// Hashes a name with 64-bit FNV-1a. The result is stored on brokers and must never change.
 pub(super) fn number_of(name: &str) -> u64 {
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     name.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
@@ -236,7 +236,7 @@ mod tests {
         for text in ["", "!", "AwAAAAAAAAAF", "hello"] {
             assert_eq!(CommittedMetadata::decode(text), CommittedMetadata::default(), "{text}");
         }
-        // A count beyond what follows must not allocate for it.
+        // A count that exceeds the remaining input must not cause an allocation.
         let mut greedy = vec![2; 9];
         greedy.extend([0x7f, 0xff, 0xff, 0xff]);
         assert_eq!(

@@ -1,7 +1,7 @@
-//! One task: which record is next, what is its time, what has been processed so far?
+//! A stream task: selects the next record, and tracks time and processed offsets.
 //!
-//! Stepped: no clock, no randomness, no I/O of its own. Records come in as lent batches, output leaves through [`Output`],
-//! which wraps the thread's producer; time is an argument.
+//! The module is sans-I/O and uses no clock or randomness. Records arrive as borrowed batches, time is an argument, and
+//! output goes through [`Output`], which wraps the thread's producer.
 
 mod calls;
 mod collector;

@@ -1,4 +1,4 @@
-//! Which partition does an outgoing record go to? As the Java producer decides, so that keys stay where they are.
+//! Partitions outgoing records as the Java producer does, so that both assign a key to the same partition.
 
 /// Murmur2 as Kafka's Java client computes it, seed 0x9747b28c.
 fn murmur2(data: &[u8]) -> u32 {
@@ -28,8 +28,10 @@ pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
     ((murmur2(key) & 0x7fff_ffff) % partitions.max(1) as u32) as i32
 }
 
-/// Records without a key stay on one partition until about a batch is full, then move on: few large batches instead of
-/// many small ones. Java draws the next one at random; we go round, so that a run can be repeated.
+/// The sticky partitioner for records without a key.
+///
+/// It stays on one partition for about one batch, which yields fewer and larger batches. Java picks the next partition
+/// at random; this one uses round-robin, so that runs are reproducible.
 #[derive(Clone, Copy, Debug)]
 pub struct Sticky {
     partition: i32,
@@ -39,7 +41,7 @@ pub struct Sticky {
 impl Sticky {
     const BATCH_BYTES: usize = 16 << 10;
 
-    /// Tasks begin on different partitions.
+    /// Starts at `partition`, so that tasks begin on different partitions.
     pub fn starting_at(partition: i32) -> Self {
         Self { partition, bytes: 0 }
     }
@@ -61,7 +63,7 @@ mod tests {
 
     #[test]
     fn hashes_are_those_of_the_java_client() {
-        // The pairs Kafka's own test of murmur2 uses.
+        // The vectors of Kafka's own murmur2 test.
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

@@ -1,6 +1,7 @@
-//! Do records with the same key meet? Topics that are joined must have them in partitions with the same number, so all their producers
-//! have to choose partitions by the same rule. Java's clients and Millstream do; librdkafka, and whatever is made of it, has another one
-//! unless it is told.
+//! Detects joined topics that are not co-partitioned.
+//!
+//! A join needs equal keys in the same partition number of each topic, so all producers must use the same partitioner.
+//! Java clients and Millstream share one; librdkafka and the clients built on it default to another.
 
 use super::partition_of;
 use crate::{
@@ -8,12 +9,12 @@ use crate::{
     dsl::engine::{SourceIndex, TaskGraph},
 };
 
-/// So many records with keys tell the rule of a topic.
+/// The number of keyed records sampled to identify a topic's partitioner.
 const ENOUGH: u32 = 50;
-/// Of these, so many may lie elsewhere: somebody has written a few by hand.
+/// The number of misplaced records tolerated in the sample, such as manually written ones.
 const FEW: u32 = 2;
 
-/// Where the records of a source lie.
+/// Counts how many sampled records of a source are in the expected partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     by_the_rule: u32,
@@ -29,20 +30,21 @@ impl Seen {
     }
 }
 
-/// Looks at the first records of topics that are joined.
+/// Samples the first records of joined topics.
 #[derive(Debug, Default)]
 pub struct Placement {
     partition: i32,
     partitions: i32,
-    /// Sources that are joined with each other, by their place in the sub-topology.
+    /// Groups of joined sources, by their index in the sub-topology.
     groups: Vec<Vec<usize>>,
     seen: Vec<Seen>,
-    /// The same for keys in the encoding of the application: equal keys in two encodings have different hashes.
+    /// The same check for keys re-encoded by the application, because equal keys hash differently in different
+    /// encodings.
     reencoded: Option<Box<Self>>,
 }
 
 impl Placement {
-    /// `partitions`: of each of the topics; with one there is nothing to go wrong.
+    /// Creates a check for topics with `partitions` partitions each. A single partition needs no check.
     pub fn new(partition: i32, partitions: i32, groups: &[Vec<usize>]) -> Self {
         let groups: Vec<Vec<usize>> = groups.iter().filter(|group| group.len() > 1).cloned().collect();
         let sources = groups.iter().flatten().max().map_or(0, |last| last + 1);
@@ -57,7 +59,7 @@ impl Placement {
         with(Some(Box::new(with(None))))
     }
 
-    /// Works as [`look`](Self::look), for the partitioner and for the key encoding of the producers.
+    /// Like [`look`](Self::look), but checks both the partitioner and the key encoding of the producers.
     pub(super) fn check(
         &mut self,
         graph: &TaskGraph,
@@ -72,7 +74,7 @@ impl Placement {
             .or_else(|| self.reencoded.as_mut()?.count(source, keys))
     }
 
-    /// Returns two sources whose records with the same key do not meet: one that goes by the rule, and one that does not. Once.
+    /// Returns two joined sources of which only the first uses the default partitioner. A mismatch is reported once.
     fn look(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
         self.count(source, (0..records.len()).filter_map(|n| records.get(n).key))
     }

@@ -1,22 +1,24 @@
-//! May a task with several partitions process now, or should it wait for an empty one? The rules of `max.task.idle.ms`.
+//! Implements `max.task.idle.ms`: whether a task processes now or waits for an empty partition.
 
 use std::time::Duration;
 
 use super::input::Input;
 
-/// Answer for a task.
+/// Whether a task may process records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
-    /// Process the smallest head.
+    /// The task may process the head record with the smallest timestamp.
     Ready,
-    /// Nothing is buffered, or records known to exist are still on their way.
+    /// Nothing is buffered, or records that are known to exist have not been fetched yet.
     NotReady,
-    /// Ready at this time, if nothing comes before.
+    /// Ready at this time, unless a record arrives earlier.
     At(Duration),
 }
 
-/// `max_idle` None: never wait. As in Kafka Streams, empty partitions are waited for one after the other, also while there is
-/// nothing to process: what comes to one later need not wait for those that have been idle for long.
+/// Decides whether the task may process. If `max_idle` is `None`, it never waits.
+///
+/// As in Kafka Streams, empty partitions are awaited one after another, even while there is nothing to process. A later
+/// record therefore does not wait for partitions that have long been idle.
 pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: Duration) -> Readiness {
     let any = inputs.iter().any(|i| i.buffered() > 0);
     if let Some(max_idle) = max_idle {
@@ -24,7 +26,7 @@ pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: D
             if input.buffered() > 0 {
                 input.idle_until = None;
             } else if !input.lag_is_zero() {
-                // Something is on the broker, or nobody knows: wait for the fetch.
+                // The lag is positive or unknown, so wait for the fetch.
                 input.idle_until = None;
                 return Readiness::NotReady;
             } else {

@@ -1,10 +1,10 @@
-//! Which records the brokers have refused, so that they are known when their input is processed once more.
+//! Remembers records that brokers rejected, to recognise them when their input is reprocessed.
 //!
-//! Brokers refuse a record long after it was sent, and with it goes the transaction. So everything since the last commit is
-//! undone and processed again, and this time the record is refused in the middle of the topology, where the production handler
-//! sees its operator and its input, and where leaving it out costs nothing else.
+//! A broker rejects a record long after it was sent, which fails the transaction. Everything since the last commit is
+//! then rolled back and reprocessed. This time the record is rejected synchronously inside the topology, where the
+//! production handler sees its operator and input, and where skipping it affects no other record.
 //!
-//! Some refuse a whole batch because of one record in it. Each record of such a batch is sent alone the next time.
+//! Some brokers reject a whole batch because of one record. Each record of such a batch is sent alone on the retry.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -12,12 +12,13 @@ use rustc_hash::FxHashMap;
 
 use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, RefusedRecord, TopicPartition};
 
-/// So many are remembered; others are refused, and remembered, later.
+/// The maximum number of remembered records. Further ones are rejected and remembered in a later attempt.
 const MOST: usize = 10_000;
-/// So often in a row records may be refused that nobody has sent before: they change each time, and will for ever.
+/// The maximum number of consecutive attempts in which only new records are rejected. Beyond it, the output is assumed
+/// to differ on every attempt, so retrying would never end.
 const MOST_STRANGERS: u32 = 5;
 
-/// Without the partition: a record without a key may be for another one the next time.
+/// Excludes the partition, because a record without a key may go to another one on the retry.
 type Key = (Arc<str>, RecordPrint);
 
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(super) struct Refusals {
 #[derive(Default)]
 struct Known {
     records: FxHashMap<Key, Refused>,
-    /// Whether a known one has come again since the last refusal.
+    /// Whether a remembered record has recurred since the last rejection.
     met: bool,
     strangers: u32,
 }
@@ -38,13 +39,13 @@ struct Refused {
     certain: bool,
 }
 
-/// What is known of a record.
+/// The result of looking up a record.
 pub(super) enum Verdict {
-    /// Nothing.
+    /// The record has not been rejected.
     Fine,
-    /// It may have been the reason why a batch was refused: it has to be sent alone.
+    /// The record was in a rejected batch and must be sent alone.
     Suspect,
-    /// Nobody takes it.
+    /// The record itself was rejected.
     Refused(ClusterError),
 }
 
@@ -53,7 +54,7 @@ impl Refusals {
         self.known.borrow().records.is_empty()
     }
 
-    /// Takes what brokers have refused. True: it helps to process the input again.
+    /// Remembers rejected records. Returns whether reprocessing the input can help.
     pub(super) fn learn(&self, refused: Vec<RefusedRecord>) -> bool {
         if refused.is_empty() {
             return false;
@@ -92,12 +93,12 @@ impl Refusals {
         })
     }
 
-    /// Brokers have taken the record when it came alone.
+    /// Clears a suspect record that the broker accepted when it was sent alone.
     pub(super) fn acquit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) {
         self.known.borrow_mut().records.remove(&key(topic, record));
     }
 
-    /// Everything has been committed: what was refused does not come again.
+    /// Clears all entries after a commit, because their input will not be reprocessed.
     pub(super) fn forget(&self) {
         if !self.is_empty() {
             self.known.take();

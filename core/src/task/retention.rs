@@ -15,7 +15,7 @@ pub(super) struct RetentionGuard {
     max_age_ms: i64,
     interval_ms: i64,
     acted_at: Cell<Option<i64>>,
-    /// Otherwise the content of the changelog must remain that of Kafka Streams, and the guard only warns.
+    /// If false, the changelog must match that of Kafka Streams, and the guard only warns.
     pub(super) may_write: bool,
 }
 

@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 
 use crate::cluster::{ClusterError, Producer, ProducerRecord, RecordSize, Result};
 
-/// Reads `max.message.bytes` of a topic. `None`: it is unknown.
+/// Reads `max.message.bytes` of a topic, or returns `None` if it is unknown.
 pub type LimitLookup = Box<dyn FnMut(&str) -> Option<usize>>;
 
 /// Both sizes count, because a broker may store a record with another compression than the producer's.
@@ -109,7 +109,8 @@ impl SizeLimits {
         }
     }
 
-    /// Whether a large record for a sink needs a check: a dead letter does, others after a rejection by their topic.
+    /// Returns whether a large sink record needs a check. Dead letters always do; other records do once their topic has
+    /// rejected one.
     pub(super) fn applies_to_sink(&mut self, topic: &str) -> bool {
         self.has_large_records = true;
         self.topics.contains_key(topic)
@@ -147,7 +148,7 @@ impl SizeLimits {
         }
     }
 
-    /// Notes that a broker has responded with MESSAGE_TOO_LARGE. Returns whether that changes the result of a check.
+    /// Records a `MESSAGE_TOO_LARGE` response. Returns whether that changes the result of a check.
     pub(super) fn learn(&mut self, name: &Arc<str>) -> bool {
         if !self.has_large_records {
             return false;

@@ -1,4 +1,4 @@
-//! The entry in the offset metadata of a table's source partition that says where the table's rows are.
+//! An offset metadata entry that records whether a table is restored from its source topic or its changelog.
 //!
 //! It is committed together with the table's changelog records, so it is reliable across crashes and deployments.
 
@@ -18,7 +18,7 @@ pub struct TableMarker {
 }
 
 impl TableMarker {
-    /// None: the offset was committed by an earlier release, by Kafka Streams or by a tool.
+    /// Reads the marker. Returns `None` if the offset was committed by an earlier release, Kafka Streams or a tool.
     pub fn of(metadata: &CommittedMetadata) -> Option<Self> {
         let bits = CommittedMetadata::value_of(&metadata.processors, NAME)?;
         Some(Self {

@@ -1,4 +1,4 @@
-//! The task: inputs, the graph of operators, and what a commit of it consists of.
+//! [`Task`]: its inputs, its operator graph and the offsets that it commits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,18 +24,18 @@ use crate::{
 /// The name of [`Task::keys_checked`] in the offset metadata.
 const KEYS_CHECKED: &str = "millstream-keys";
 
-/// A partition to read, with what is committed for it.
+/// An input partition and its committed offset.
 #[derive(Clone, Debug)]
 pub struct CommittedInput {
     pub partition: TopicPartition,
     pub source: SourceIndex,
     pub committed: Option<(i64, String)>,
     pub reset: OffsetReset,
-    /// Where a reset by duration leads to; None: to the end.
+    /// The target timestamp of a reset by duration. `None` resets to the end.
     pub since: Option<i64>,
 }
 
-/// What a task is made of.
+/// The components from which a [`Task`] is built.
 pub struct TaskParts {
     pub id: TaskId,
     pub graph: TaskGraph,
@@ -47,12 +47,12 @@ pub struct TaskParts {
     pub placement: Placement,
 }
 
-/// Name of a task, `<subtopology>_<partition>`.
+/// Formats a task ID as `<subtopology>_<partition>`.
 pub fn task_name(id: TaskId) -> String {
     format!("{}_{}", id.subtopology, id.partition)
 }
 
-/// A running task, on its stream thread.
+/// A running task, owned by its stream thread.
 pub struct Task {
     id: TaskId,
     pub(super) name: Arc<str>,
@@ -69,9 +69,9 @@ pub struct Task {
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
-    /// Something happened since the last commit.
+    /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
-    /// Its part in the commit in flight, if the task has continued since that began.
+    /// The snapshot for the commit in flight, if the task has continued processing since it began.
     pub(super) staged: Option<super::committing::Part>,
     dropped_seen: DroppedRecords,
     placement: Placement,
@@ -160,12 +160,12 @@ impl Task {
         self.dirty = true;
     }
 
-    /// Number of partitions it reads.
+    /// Returns the number of input partitions.
     pub fn inputs(&self) -> usize {
         self.inputs.len()
     }
 
-    /// The partition, if it has room for more records.
+    /// Returns the input's partition if its buffer has room for more records.
     pub fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
@@ -173,13 +173,13 @@ impl Task {
             .map(|i| &i.partition)
     }
 
-    /// Records operators dropped since the last call.
+    /// Returns the counts of records that operators dropped since the last call.
     pub fn newly_dropped(&mut self) -> DroppedRecords {
         let dropped = self.graph.dropped_by_reason();
         dropped.since(&std::mem::replace(&mut self.dropped_seen, dropped))
     }
 
-    /// How far it has come in each of its partitions.
+    /// Returns the progress of each input partition.
     pub fn progress(&self) -> impl Iterator<Item = InputProgress<'_>> {
         self.inputs.iter().map(Input::progress)
     }
@@ -188,7 +188,7 @@ impl Task {
         self.inputs.iter().map(|i| &i.partition)
     }
 
-    /// What the coordinator has accepted.
+    /// Returns the offsets that the group coordinator has accepted.
     pub fn committed_offsets(&self) -> impl Iterator<Item = (&TopicPartition, i64)> {
         let committed = |i: &'_ Input| i.committed.as_ref().map(|(offset, _)| *offset);
         self.inputs
@@ -196,7 +196,7 @@ impl Task {
             .filter_map(move |i| Some((&i.partition, committed(i)?)))
     }
 
-    /// Where a partition is to be read from.
+    /// Returns the offset from which to fetch an input.
     pub fn start_offset(&self, input: usize) -> Result<StartOffset> {
         let Some(input) = self.inputs.get(input) else {
             return Ok(StartOffset::Earliest);
@@ -215,7 +215,7 @@ impl Task {
         }
     }
 
-    /// Returns two joined sources if records with the same key turn out not to meet.
+    /// Buffers fetched records. Returns two joined sources if they turn out not to be co-partitioned.
     pub fn add_records(&mut self, input: usize, records: Box<dyn RecordBatch>) -> Result<Option<(usize, usize)>> {
         let Some(input) = self.inputs.get_mut(input) else {
             return Ok(None);
@@ -233,30 +233,30 @@ impl Task {
         }
     }
 
-    /// The committed offset does not exist any more: the reset policy decides where to go on.
+    /// Discards an out-of-range position, so that the reset policy applies.
     pub fn forget_position(&mut self, input: usize) {
         if let Some(input) = self.inputs.get_mut(input)
             && !input.forget_position()
             && matches!(input.reset, OffsetReset::ByDuration(_))
         {
-            // What the duration led to is gone itself: whatever is left is younger.
+            // The offset found for the duration has been deleted too, so all remaining records are newer.
             input.reset = OffsetReset::Earliest;
         }
     }
 
-    /// What was fetched and not processed is fetched again.
+    /// Discards the buffered records of an input, so that they are fetched again.
     pub fn fetch_again(&mut self, input: usize) {
         if let Some(input) = self.inputs.get_mut(input) {
             input.clear_buffer();
         }
     }
 
-    /// Whether the brokers know no such partition.
+    /// Returns the retry state of an input that is unknown to the brokers.
     pub fn absence(&self, input: usize) -> Option<Absence> {
         self.inputs.get(input).and_then(|i| i.absence)
     }
 
-    /// The brokers know no such partition. What was fetched of it will be read again. Returns since when it is missing.
+    /// Marks an input as unknown to the brokers and discards its buffer. Returns when it first went missing.
     pub fn is_absent(&mut self, input: usize, now: Duration, ask_at: Duration) -> Duration {
         let Some(input) = self.inputs.get_mut(input) else {
             return now;
@@ -270,15 +270,16 @@ impl Task {
         since
     }
 
-    /// It is asked for again.
+    /// Records that a retry for a missing input is in flight.
     pub fn asked_again(&mut self, input: usize) {
         if let Some(Absence { ask_at, .. }) = self.inputs.get_mut(input).and_then(|i| i.absence.as_mut()) {
             *ask_at = None;
         }
     }
 
-    /// Processes up to `max` records, as long as `goes_on`, which is asked after each. Returns how many, and when the task wants to
-    /// be asked again although nothing arrives.
+    /// Processes up to `max` records, stopping early if `goes_on` returns false after one of them.
+    ///
+    /// Returns the number processed, and when to call again even if no record arrives.
     pub fn process(
         &mut self,
         max: usize,
@@ -310,7 +311,7 @@ impl Task {
         }
     }
 
-    /// The common case without any choice: straight through the batch.
+    /// The fast path for a single input, which needs no record selection.
     fn process_single(&mut self, max: usize, mut goes_on: impl FnMut(&TaskGraph) -> bool) -> Result<usize> {
         let mut done = 0;
         while done < max {
@@ -354,7 +355,7 @@ impl Task {
             if !goes_on(&self.graph) {
                 break;
             }
-            // An input ran dry: whether the others may go on without it is asked anew.
+            // An input is drained, so check again whether the others may continue without it.
             if self.inputs.get(n).is_some_and(|i| i.buffered() == 0)
                 && (until.is_some() || readiness(&mut self.inputs, self.max_task_idle, now) != Readiness::Ready)
             {
@@ -375,7 +376,7 @@ impl Task {
         Ok(lowest)
     }
 
-    /// Puts the head of an input among the candidates.
+    /// Pushes the head record of an input onto the heap.
     fn offer(&mut self, n: usize) -> Result<()> {
         if let Some(input) = self.inputs.get_mut(n)
             && let Some(timestamp) = head_timestamp(input, &self.graph, &self.name)?
@@ -385,7 +386,7 @@ impl Task {
         Ok(())
     }
 
-    /// Sets the clock and runs punctuations that are due, as long as `has_time`, which is asked after each.
+    /// Sets the clock and runs due punctuations, stopping early if `has_time` returns false after one of them.
     pub fn punctuate(&mut self, wall_ms: i64, mut has_time: impl FnMut() -> bool) -> Result<()> {
         let ran = self
             .graph
@@ -395,17 +396,17 @@ impl Task {
         Ok(())
     }
 
-    /// Names the task, and the input record if the error belongs to a cached or held one.
+    /// Adds the task to an error, and the input record if the error belongs to a cached or held one.
     pub fn failure(&self, error: ProcessError) -> Error {
         failure(error, &self.name)
     }
 
-    /// Whether anything has happened since the last commit.
+    /// Returns whether the task has done any work since the last commit.
     pub fn is_dirty(&self) -> bool {
         self.dirty
     }
 
-    /// Everything the caches hold is forwarded and sent.
+    /// Flushes the record caches downstream and to the producer.
     pub fn flush_caches(&self) -> Result<()> {
         if self.dirty {
             self.graph.flush_caches().map_err(|e| self.failure(*e))?;
@@ -413,13 +414,15 @@ impl Task {
         Ok(())
     }
 
-    /// Whether a commit would change anything.
+    /// Returns whether a commit would change anything.
     pub fn needs_commit(&self) -> bool {
         self.dirty || self.inputs.iter().any(Input::needs_commit)
     }
 
-    /// Offsets that differ from what is committed. `signed`: if something happened but no offset moved, one offset is given all the
-    /// same, for the signature by which the outcome of the commit is recognised.
+    /// Returns the offsets that differ from the committed ones.
+    ///
+    /// If `signed` is set and the task did work without moving an offset, one offset is returned anyway. It carries the
+    /// signature that identifies the outcome of the commit.
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let mut processors = self.graph.processor_metadata();
         processors.extend(self.time_metadata());
@@ -473,7 +476,7 @@ impl Task {
         offsets
     }
 
-    /// What was fetched counts as processed: a mistake that can be planted.
+    /// Treats all buffered records as processed. Used only as an injected bug.
     pub fn drop_what_was_fetched(&mut self) {
         for input in &mut self.inputs {
             while let Some(offset) = input.head().map(|record| record.offset) {
@@ -490,8 +493,9 @@ impl Task {
         self.graph.next_wall_clock_punctuation()
     }
 
-    /// Takes the task apart: uncommitted writes are dropped, the database is what remains.
-    /// `clean`: user processors get their `close` called, and an error of it counts.
+    /// Closes the task, drops its uncommitted writes and returns its database.
+    ///
+    /// If `clean` is set, an error from a user processor's `close` is returned.
     pub fn close(self, clean: bool) -> (Option<TaskDatabase>, Result<()>) {
         let closed = self.graph.close();
         let result = match closed {
@@ -500,13 +504,13 @@ impl Task {
         };
         let state = self.graph.state().clone();
         state.discard();
-        // Store handles live in the operators, and the database comes back only when nobody holds one.
+        // Operators own store handles, and the database can be reclaimed only after all of them are dropped.
         drop(self.graph);
         (state.into_database(), result)
     }
 }
 
-/// Timestamp of the head record of an input; the extractor is asked once.
+/// Returns the timestamp of an input's head record, calling the extractor only once per record.
 pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Result<Option<i64>> {
     if let Some(known) = input.head_timestamp {
         return Ok(Some(known));
@@ -522,7 +526,7 @@ pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<st
     Ok(Some(timestamp))
 }
 
-/// One record of one input through the graph; false when there is none, or it has to wait for timers.
+/// Processes the head record of an input. Returns false if there is none, or if it has to wait for timers.
 #[inline]
 pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
     let Some(input) = inputs.get_mut(n) else {
@@ -563,7 +567,7 @@ pub(super) fn failure(error: ProcessError, task: &Arc<str>) -> Error {
     }
 }
 
-/// The error of a record, with its place.
+/// Adds the task, partition and offset to a processing error.
 #[cold]
 pub fn at_record(error: ProcessError, partition: &TopicPartition, offset: i64, task: &Arc<str>) -> Error {
     process_error(error)

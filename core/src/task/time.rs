@@ -1,4 +1,4 @@
-//! The time of a task apart from its records: idle input, the end of a bounded run, and recovery from a bad timestamp.
+//! Changes a task's time without records: on idle input, at the end of a bounded run, and after a bad timestamp.
 
 use std::time::Duration;
 
@@ -15,20 +15,22 @@ const DUE: &str = "#due";
 const REWOUND: &str = "#went-back";
 /// A task that is ahead of the wall clock by no more than this is not rewound.
 const CLOCK_SKEW_MS: i64 = 60_000;
-/// End offsets that were not reached for so long are looked up again: the log may have been truncated or recreated.
+/// End offsets that are not reached within this time are looked up again, because the log may have been truncated or
+/// recreated.
 const ENDS_VALID_MS: i64 = 30_000;
 
-/// What a task with windows has yet to emit.
+/// The output that a task with windows has yet to emit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Results of closed windows.
+    /// Whether results of closed windows are waiting.
     pub is_due: bool,
     /// The first stage that has an open window, or `u32::MAX`.
     pub open_stage: u32,
 }
 
 impl Pending {
-    /// None: the offset was not committed by a task with windows, or by an earlier version.
+    /// Reads the value from offset metadata. Returns `None` if the offset was committed by an earlier version or by a
+    /// task without windows.
     pub fn of_offset(metadata: &str) -> Option<Self> {
         let value = CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, PENDING)?;
         Some(Self {
@@ -38,7 +40,7 @@ impl Pending {
     }
 }
 
-/// Returns a lower bound for the clock time of the next due work of the task that committed an offset. None: it has none.
+/// Returns a lower bound for the clock time of the next due work of the task that committed an offset, if it has any.
 pub fn next_due_time(metadata: &str) -> Option<i64> {
     CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, DUE)
 }
@@ -60,11 +62,11 @@ pub struct TaskTime {
     ends: Option<Ends>,
     /// When the ends may be looked up again.
     pub look_at: Duration,
-    /// What the offsets of all inputs say.
+    /// The value committed with the offsets of all inputs.
     reported: Option<Pending>,
     /// The lowest [`next_due_time`] of those offsets.
     reported_due: Option<i64>,
-    /// The value of `rewind_stream_time` that has been dealt with.
+    /// The value of `rewind_stream_time` that has already been applied.
     rewound: Option<i64>,
 }
 
@@ -73,7 +75,7 @@ impl TaskTime {
         self.rewound.is_some()
     }
 
-    /// Idle time then comes from the promises, which account for the other partitions and for due work.
+    /// Takes idle time from the promises instead, which account for the other partitions and for due work.
     pub(super) fn follow_lanes(&mut self) {
         self.external.clear();
     }
@@ -87,7 +89,8 @@ impl TaskTime {
 }
 
 impl Task {
-    /// Applies the event-time settings to a task that was just opened. `is_written`: whether the application writes a topic.
+    /// Applies the event-time settings to a task that was just opened. `is_written` returns whether the application
+    /// writes to a topic.
     pub fn start_time(&mut self, idle_delay: Option<Duration>, is_written: impl Fn(&TopicRef) -> bool) {
         let reported = |input: &Input| Pending::of_offset(&input.committed.as_ref()?.1);
         let first = self.inputs.first().and_then(reported);
@@ -188,7 +191,7 @@ impl Task {
         is_wanted.then(|| inputs().map(|input| input.partition.clone()).collect())
     }
 
-    /// Takes the high watermarks of those partitions, looked up after `wall_ms`.
+    /// Stores the high watermarks of those partitions, looked up after `wall_ms`.
     pub fn found_ends(&mut self, wall_ms: i64, offsets: Vec<i64>) {
         self.time.ends = Some(Ends { wall_ms, offsets });
     }
@@ -200,7 +203,7 @@ impl Task {
         }
     }
 
-    /// Emits what is due, as long as `has_time`, and closes all windows of the first `finished` stages.
+    /// Emits due results while `has_time` returns true, and closes all windows of the first `finished` stages.
     pub fn advance_time(&mut self, wall_ms: i64, finished: u32, mut has_time: impl FnMut() -> bool) -> Result<()> {
         self.pass_ends();
         let latest = wall_ms.saturating_sub(self.time.delay_ms.unwrap_or(0));
@@ -218,7 +221,7 @@ impl Task {
         Ok(())
     }
 
-    /// Once the task has processed all that its sources had at some time, that time has passed.
+    /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
     fn pass_ends(&mut self) {
         let Some(ends) = &self.time.ends else { return };
         let inputs = || self.time.external.iter().map(|n| &self.inputs[*n]);

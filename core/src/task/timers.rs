@@ -1,4 +1,4 @@
-//! The task's part in timers and TTL: when wall-clock timers may start, and the changelog records that wait for the commit.
+//! Task support for timers and TTL: starts wall-clock timers, and releases changelog records held for the commit.
 use std::rc::Rc;
 
 use super::{Task, TaskCollector};

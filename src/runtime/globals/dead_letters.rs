@@ -1,6 +1,7 @@
 //! The only output of the global thread: dead letters, written without a transaction.
 //!
-//! A letter that cannot be written is logged and does not stop the instance, because its record stays in the global topic.
+//! A dead letter that cannot be written is logged and does not stop the instance, because its record stays in the
+//! global topic.
 
 use std::{cell::RefCell, fmt::Display, rc::Rc, sync::Arc, time::Duration};
 
@@ -14,7 +15,7 @@ use crate::{
 
 pub(super) struct DeadLetters {
     maker: GlobalMaker,
-    /// Created for the first letter, and again after an error.
+    /// Created for the first dead letter, and again after an error.
     producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
 }
 
@@ -49,7 +50,7 @@ impl DeadLetters {
         Ok((output, collector))
     }
 
-    /// Returns whether no letter is in flight.
+    /// Returns whether no dead letter is in flight.
     pub(super) fn poll_flush(&self) -> bool {
         let mut producer = self.producer.borrow_mut();
         match producer.as_ref().map(|(output, _)| output.poll_flush()) {
@@ -90,7 +91,7 @@ impl Collector for DeadLetters {
             return Ok(());
         }
         self.producer.replace(Some((output, collector)));
-        // The caller shortens a letter that is rejected.
+        // The caller truncates a dead letter that is rejected.
         sent.inspect(|()| add(&self.maker.b.metrics.dead_letters, 1))
     }
 

@@ -1,4 +1,4 @@
-//! The global stores, the operators that fill them, and how far their topics have been read.
+//! Reads the global topics into their stores and tracks the offsets.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
-/// What errors name as their task; also the directory.
+/// The task name in errors, and the name of the state directory.
 const TASK: &str = "global";
 /// The ID of a topic is stored as the position of this partition, so that it is committed and deleted with the other positions.
 const ID_SLOT: i32 = -1;
@@ -28,12 +28,12 @@ struct Input {
     source: SourceIndex,
     store: StoreIndex,
     partition: TopicPartition,
-    /// Filled once the position is here.
+    /// The offset at which the initial load is complete.
     target: i64,
-    /// Next to read; what is committed stands for all before it.
+    /// The next offset to read. The committed rows reflect all earlier records.
     position: i64,
     partition_time: i64,
-    /// Nothing has come since its end was reached.
+    /// Whether no record has arrived since the end was reached.
     at_end: bool,
 }
 
@@ -49,7 +49,8 @@ impl Input {
         stored.and_then(|()| state.commit()).map_err(|e| unusable(e, "written"))
     }
 
-    /// Fails if a fetch has reached another topic than the rows are from. Rows without an ID adopt the current one.
+    /// Fails if the fetched topic ID differs from the one stored with the rows. Rows without an ID adopt the current
+    /// one.
     fn check_id(&self, state: &GlobalState, consumer: &dyn Consumer) -> Result<()> {
         match (
             self.stored_id(state)?,
@@ -93,21 +94,22 @@ fn is_foreign(stored: Option<i64>, current: Option<LogId>) -> bool {
 }
 
 pub(super) struct Filler {
-    // Operators hold handles of the stores: they go first.
+    // Declared before `state`, so that the operators' store handles are dropped first.
     graph: TaskGraph,
     state: GlobalState,
     inputs: Vec<Input>,
     task: Arc<str>,
-    /// The last round has heard of the end of a partition.
+    /// Whether the last round reached the end of a partition.
     heard_of_end: bool,
     dead_letters: Rc<DeadLetters>,
-    /// Rows and positions wait for their dead letters, so that a crash repeats a letter instead of losing it.
+    /// Rows and positions are committed after their dead letters, so that a crash duplicates a dead letter instead of
+    /// losing it.
     needs_commit: bool,
     records: u64,
     dropped: DroppedRecords,
 }
 
-/// A global topic, the store it fills, and what the broker says of its partitions.
+/// A global topic, its store and the offset bounds of its partitions.
 struct Topic {
     name: Arc<str>,
     store: StoreIndex,
@@ -120,12 +122,12 @@ struct Bounds {
     first: i64,
     /// High watermark.
     end: i64,
-    /// Where our consumer can get now: a reader of committed records does not wait for the end of transactions that are open.
+    /// The offset that the consumer can reach now. Under `read_committed`, it does not wait for open transactions.
     target: i64,
 }
 
 impl Filler {
-    /// Asks the brokers what there is, opens the stores and begins to read where they stand.
+    /// Looks up the partitions, opens the stores and starts reading at their stored positions.
     pub(super) fn open(maker: &GlobalMaker, clients: &mut Clients, now: Now) -> Result<Self> {
         let (b, dead_letters) = (&*maker.b, Rc::new(DeadLetters::new(maker.clone())));
         let topics = topics(b, clients)?;
@@ -192,7 +194,7 @@ impl Filler {
         })
     }
 
-    /// Partitions that topics have got since they were opened are read from their beginning.
+    /// Starts reading newly added partitions from the beginning.
     pub(super) fn take_new_partitions(&mut self, clients: &mut Clients) -> Result<()> {
         let mut known: BTreeMap<Arc<str>, (SourceIndex, StoreIndex, i32)> = BTreeMap::new();
         for Input {
@@ -240,7 +242,7 @@ impl Filler {
         Ok(())
     }
 
-    /// Records read so far.
+    /// Returns the number of records read.
     pub(super) fn records(&self) -> u64 {
         self.records
     }
@@ -253,12 +255,12 @@ impl Filler {
         self.state.reader().map_err(|e| unusable(e, "read"))
     }
 
-    /// The rows, for queries.
+    /// Returns a view of the committed rows for interactive queries.
     pub(super) fn view(&self) -> Result<Option<CommittedView>> {
         self.state.view().map_err(|e| unusable(e, "read"))
     }
 
-    /// One batch of each partition, committed together. True if anything was read.
+    /// Processes one batch per partition and commits them together. Returns whether anything was read.
     pub(super) fn round(&mut self, clients: &mut Clients, now: Now, b: &Blueprint) -> Result<bool> {
         self.graph
             .advance_wall_clock(now.wall_ms)
@@ -307,7 +309,7 @@ impl Filler {
                 self.records += records.len() as u64;
                 process(&self.graph, input, records.as_ref(), &self.task)?;
             }
-            // Behind the last record there may be control records.
+            // Control records may follow the last data record.
             Ok(Fetched::End { position }) => {
                 input.at_end = true;
                 self.heard_of_end = true;
@@ -343,7 +345,7 @@ impl Filler {
         Ok(true)
     }
 
-    /// Nothing has arrived for this long.
+    /// Returns the error for a load that has made no progress within the timeout.
     pub(super) fn stuck(&self, patience: Duration) -> Error {
         let waiting = self.inputs.iter().find(|i| i.position < i.target);
         let error = Error::new(
@@ -359,7 +361,7 @@ impl Filler {
         }
     }
 
-    /// `damaged`: nothing of it is to be used again.
+    /// Closes the stores. If `damaged` is set, their contents are not reused.
     pub(super) fn close(self, damaged: bool) -> Result<()> {
         let Self { graph, state, .. } = self;
         if let Err(e) = graph.close() {
@@ -370,7 +372,7 @@ impl Filler {
     }
 }
 
-/// The records through the operators. An error has passed the handlers.
+/// Passes the records through the operators. The handlers have already seen any error that is returned.
 fn process(graph: &TaskGraph, input: &mut Input, records: &dyn RecordBatch, task: &Arc<str>) -> Result<()> {
     graph.set_partition(input.partition.partition);
     for index in 0..records.len() {
@@ -393,7 +395,7 @@ fn process(graph: &TaskGraph, input: &mut Input, records: &dyn RecordBatch, task
     Ok(())
 }
 
-/// Every partition of every global topic, with its bounds.
+/// Looks up the offset bounds of every partition of every global topic.
 fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
     let stores = b.topology.global_stores().iter().zip(0..);
     let named = stores.filter_map(|(store, index)| Some((store.source_changelog.clone()?, StoreIndex(index))));
@@ -430,10 +432,12 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
     Ok(topics)
 }
 
-/// Where the rows of a store stand, partition by partition. A store that does not fit its topic is emptied: what is missing has
-/// been deleted, or another topic has taken the name.
+/// Returns a store's position in each partition.
 ///
-/// `forgets`: whether the rows are older than what the topic remembers of deletions.
+/// A store that does not match its topic is emptied, because records it needs have been deleted or the topic was
+/// recreated.
+///
+/// `forgets` is true if the rows are older than the topic's tombstone retention.
 fn positions(
     state: &GlobalState,
     topic: &Topic,
@@ -454,7 +458,7 @@ fn positions(
              away; reloading it from the beginning"
         );
     }
-    // Rows without any position are what a crash left of emptying; usually there are none.
+    // Rows without a position can only be left by a crash during a reset. Usually there are none.
     if misfits || stored.iter().all(|(_, at)| at.is_none()) {
         state.reset(topic.store, &topic.name)?;
         return Ok(stored.iter().map(|_| None).collect());

@@ -1,4 +1,4 @@
-//! Taking and giving tasks: news of the group, committed offsets, the state updater, and the first record.
+//! Handles task assignment and revocation: group events, committed offsets, restoration and task start-up.
 
 use std::{rc::Rc, sync::Arc, time::Instant};
 
@@ -22,11 +22,11 @@ use crate::{
     task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
 };
 
-/// A request for committed offsets that is under way.
+/// The offset fetch request in flight, if any.
 pub(super) type Asking = Option<(RequestId, Vec<TaskId>)>;
 
 impl StreamThread {
-    /// True if the step is used up (a commit was started, or the thread has ended).
+    /// Handles group events. Returns true if the step must end because a commit began or the thread stopped.
     pub(super) fn handle_events(&mut self, now: Now) -> Result<bool> {
         while let Some(news) = self.events.pop_front() {
             match news {
@@ -96,7 +96,8 @@ impl StreamThread {
         self.cx.stop.threads_wanted().unwrap_or(self.cx.config.stream_threads)
     }
 
-    /// Tells the state engine how many databases will share its budgets, before it opens them. Threads get about equally many tasks.
+    /// Reports to the state engine how many databases will share its budgets, before it opens them. Assumes that tasks
+    /// are spread evenly over threads.
     fn announce_tasks(&self) {
         let all = || {
             self.slots
@@ -122,7 +123,7 @@ impl StreamThread {
         }
     }
 
-    /// Bytes of the record cache and of committed rows for one of the tasks that there are now.
+    /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
     fn memory_of_a_task(&self) -> (usize, usize) {
         let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
         (
@@ -131,7 +132,7 @@ impl StreamThread {
         )
     }
 
-    /// The number of tasks has changed.
+    /// Redistributes the memory budgets after the number of tasks has changed.
     fn share_memory(&self) {
         let (cache_bytes, row_bytes) = self.memory_of_a_task();
         for task in self.slots.values().filter_map(Slot::running) {
@@ -146,7 +147,7 @@ impl StreamThread {
         }
     }
 
-    /// After the last commit: closes the tasks and says so.
+    /// Closes revoked tasks after their final commit, and acknowledges the revocation.
     pub(super) fn revoke(&mut self, lists: &TaskLists) {
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
@@ -163,7 +164,7 @@ impl StreamThread {
         self.link.acknowledge(self.owned());
     }
 
-    /// `clean`: after a commit.
+    /// Closes all tasks. `clean` means that their work has been committed.
     pub(super) fn close_all(&mut self, clean: bool) {
         let all: Vec<TaskId> = self.slots.keys().copied().collect();
         for id in all {
@@ -176,7 +177,7 @@ impl StreamThread {
         self.output.forget_positions();
     }
 
-    /// A running task goes back to where it was at the last commit.
+    /// Restarts a running task from its last commit.
     pub(super) fn revive(&mut self, id: TaskId) {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
@@ -185,7 +186,7 @@ impl StreamThread {
         }
     }
 
-    /// The slot is gone afterwards; uncommitted writes are dropped.
+    /// Closes a task, removes its slot and drops its uncommitted writes.
     pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.remove(&id) {
@@ -216,7 +217,7 @@ impl StreamThread {
         }
     }
 
-    /// Moves every task that is not running one station on.
+    /// Advances each task that is not yet running towards its next phase.
     pub(super) fn bring_up(&mut self, now: Now) -> Result<()> {
         self.watch_offsets(now);
         self.offsets_arrived(now)?;
@@ -250,10 +251,10 @@ impl StreamThread {
             }));
         }
         let request = GroupRequest::FetchOffsets {
-            // A classic group answers everybody.
+            // A classic group does not validate the member on an offset fetch.
             identity: Some(identity).filter(|_| !self.cx.config.group.is_classic()),
             partitions,
-            // The previous owner's transaction must be settled, or we would process its records again.
+            // The previous owner's transaction must be complete, or its records would be processed again.
             require_stable: true,
         };
         self.asking = Some((self.offsets.send(request), tasks));
@@ -269,7 +270,7 @@ impl StreamThread {
             Ok(GroupResponse::FetchOffsets(committed)) => committed,
             Ok(_) => Vec::new(),
             Err(e) if e.class == ErrorClass::Fatal => return Err(e.into()),
-            // Unstable offsets, a moved coordinator, or an epoch that has just changed: the same question again.
+            // Retry after unstable offsets, a coordinator change or a new member epoch.
             Err(e) => {
                 tracing::debug!(thread = self.cx.index, error = %e, "committed offsets are not available yet");
                 self.report_unstable_offsets(&tasks, &e);
@@ -341,7 +342,7 @@ impl StreamThread {
                 }
                 Ok(())
             }
-            // Given back while it was on its way.
+            // The task was revoked while it was being opened.
             Ok(task) => {
                 self.cx
                     .updater
@@ -349,7 +350,7 @@ impl StreamThread {
                 Ok(())
             }
             Err(e) => {
-                // If the error is one to recover from, it is opened again.
+                // After a recoverable error, the task is opened again.
                 if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| wanted) {
                     if !planted(Mutant::FailedRestoreForgotten) {
                         slot.become_(Slot::Created);

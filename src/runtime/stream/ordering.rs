@@ -1,4 +1,4 @@
-//! The thread's part in ordered repartition: when tasks send markers and publish the times they have seen.
+//! Schedules when the tasks of an ordered topology send markers and publish the times they have seen.
 
 use std::{rc::Rc, time::Duration};
 
@@ -7,7 +7,7 @@ use crate::{clock::Now, config::StreamsConfig, error::Result, runtime::spill::Sp
 
 const HELD_IN_MEMORY: usize = 16 << 20;
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
-/// Other tasks wait for what a commit publishes, so it comes within this time, whatever the commit interval is.
+/// The maximum delay of a commit that other tasks wait for, regardless of the commit interval.
 const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 pub(super) struct Ordering {

@@ -12,7 +12,7 @@ use crate::{
 
 /// The shortest and the longest interval between two lookups of a task's end offsets.
 const LOOKUP_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
-/// Lookups block the thread, so they take about one part in so many of its time.
+/// Lookups block the thread, so they are limited to about `1 / LOOKUP_SHARE` of its time.
 const LOOKUP_SHARE: u32 = 10;
 
 /// Applies the settings to a task that was just opened.
@@ -41,7 +41,7 @@ pub(super) fn advance(
     (now, tasks): (Now, usize),
     round: &mut Round<'_>,
 ) -> Result<bool> {
-    // A consumer that is cut off also receives nothing, and neither does one behind an open transaction.
+    // An empty fetch does not prove idleness: the consumer may be disconnected or blocked by an open transaction.
     if now.elapsed >= task.time.look_at
         && let Some(partitions) = task.ends_wanted(now.wall_ms)
     {

@@ -1,4 +1,4 @@
-//! Fetch, process, punctuate.
+//! The processing round of a stream thread: fetch, process and punctuate.
 
 use std::{
     ops::Bound::{self, Excluded, Included, Unbounded},
@@ -23,12 +23,12 @@ use crate::{
 
 const BATCHES_PER_TURN: usize = 8;
 
-/// What one round came to.
+/// The outcome of one round.
 #[derive(Default)]
 pub(super) struct Work {
-    /// Something was done, so there may be more.
+    /// Whether any work was done, in which case there may be more.
     pub(super) any: bool,
-    /// When a task wants to be asked again although nothing arrives.
+    /// When a task must run again even if no record arrives.
     pub(super) wake_at: Option<Duration>,
 }
 
@@ -51,7 +51,7 @@ impl StreamThread {
         self.caches.begin_round(self.slots.values().filter_map(Slot::running));
     }
 
-    /// Returns when the pause after the last round ends, unless it has. Fetching continues meanwhile.
+    /// Returns the end of the pause after the last round, if it is still in effect. Fetching continues meanwhile.
     pub(super) fn paused_until(&mut self, now: Now) -> Result<Option<Duration>> {
         if now.elapsed >= self.next_round {
             return Ok(None);
@@ -60,7 +60,7 @@ impl StreamThread {
         Ok(Some(self.next_round))
     }
 
-    /// One bounded turn of each task, as long as there is time. Also returns the time at its end.
+    /// Gives each task one bounded turn until the round's time is up. Also returns the time at the end of the round.
     pub(super) fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
         let mut work = Work::default();
         let tasks = self.slots.len();
@@ -122,7 +122,7 @@ impl StreamThread {
     }
 }
 
-/// Processes up to `batch` records. Returns their number, and whether the task could go on with another batch.
+/// Processes up to `batch` records. Returns their number, and whether the task could continue with another batch.
 fn process(
     task: &mut Task,
     batch: usize,
@@ -151,7 +151,8 @@ fn serve(consumer: &mut dyn Consumer) -> Result<()> {
     }
 }
 
-/// All tasks, first those behind the one at which time was up in the last round: otherwise a slow one would be the only one.
+/// Returns ranges that cover all tasks, starting after the one that used up the last round, so that a slow task cannot
+/// starve the others.
 fn order(worked_last: Option<TaskId>) -> impl Iterator<Item = (Bound<TaskId>, Bound<TaskId>)> {
     let (first, second) = match worked_last {
         Some(id) => ((Excluded(id), Unbounded), Some((Unbounded, Included(id)))),

@@ -1,4 +1,4 @@
-//! What ordering keeps in the metadata of committed offsets.
+//! The ordering state that is stored in offset metadata.
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
@@ -11,7 +11,7 @@ pub(super) const SEEN: &str = "millstream-seen";
 pub(super) const STAMPED: &str = "millstream-stamped";
 const MERGE: &str = "millstream-merge/";
 
-/// The place of a record in the output of a merge; the last part is its offset.
+/// The position of a record in the output of a merge. The last element is its offset.
 pub(super) type Place = (Stamp, WriterId, i64);
 
 /// Describes, in constant size, which records after the committed offset have been processed.

@@ -1,4 +1,4 @@
-//! What the records of a task wait for in a topology with ordered repartition.
+//! Reports what blocks a task's records in a topology with ordered repartition.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ pub struct Holdup {
     pub topic: Arc<str>,
     /// The slowest task that writes to the topic. `None` if the task waits for the brokers, or the topic is a source topic.
     pub writer: Option<Arc<str>>,
-    /// The number of records that have been fetched and wait.
+    /// The number of fetched records that are waiting.
     pub records: u64,
     /// How long the writer or topic has made no progress.
     pub lasting: Duration,

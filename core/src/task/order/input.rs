@@ -1,4 +1,4 @@
-//! What an input does differently in a topology with ordering.
+//! Input handling that is specific to ordered topologies.
 
 use std::io;
 
@@ -58,7 +58,7 @@ impl InputOrder {
         entries
     }
 
-    /// The partition is read again from `position`.
+    /// Prepares to read the partition again from `position`.
     pub(in crate::task) fn rewind(&mut self, position: Option<i64>) {
         match self {
             Self::Unordered => {}
@@ -96,10 +96,11 @@ impl Input {
                 return Ok(());
             }
             InputOrder::Source(source) if !records.is_empty() => {
-                // What has been seen is published with an offset, also before the first record is processed.
+                // The highest time seen is published with an offset, so one is needed before the first record is
+                // processed.
                 self.position.get_or_insert(records.get(0).offset);
                 let last = records.get(records.len() - 1);
-                // An error is reported when it is the record's turn.
+                // An extractor error is reported later, when the record is processed.
                 let time = source.see_ahead(
                     graph
                         .extract_timestamp(self.source, &last, self.partition_time)

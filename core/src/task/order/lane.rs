@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// A place in the order of a lane.
+/// A position in the processing order of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn {
     pub(super) stamp: Stamp,
@@ -39,11 +39,11 @@ impl Turn {
 }
 
 pub(super) struct Lane {
-    /// Its index in the order plan.
+    /// The lane's index in the order plan.
     pub(super) number: usize,
     /// Indices of the task's inputs, in declaration order.
     pub(super) inputs: Vec<usize>,
-    /// Some of its operators follow the clock.
+    /// Whether any of its operators is driven by the clock.
     pub(super) has_due_work: bool,
     /// No record or due work that is still to be processed has a lower stamp.
     pub(super) promise: Stamp,

@@ -1,7 +1,7 @@
 //! Merges the writers of one partition of an ordered topic by stamp.
 //!
-//! The topic is the log of this buffer: the committed offset stays at the oldest record that is still needed, and after a
-//! restart the [`Checkpoint`] tells which of the following records to skip.
+//! The topic itself makes this buffer durable: the committed offset stays at the oldest record that is still needed,
+//! and after a restart the [`Checkpoint`] identifies which of the following records to skip.
 
 use std::{
     cmp::Reverse,
@@ -27,7 +27,7 @@ use crate::{
 #[derive(Default)]
 struct Writer {
     id: WriterId,
-    /// The merge waits for it. A writer of an earlier version of the topology may never write again.
+    /// Whether the merge waits for this writer. A writer from an earlier version of the topology may never write again.
     is_expected: bool,
     queue: Queue,
     /// Stamps are raised to this one, so that the records of a writer never overtake each other.
@@ -44,7 +44,8 @@ pub(in crate::task) struct Merge {
     /// The number of tasks of each writer number. Empty until it is known.
     tasks: Vec<i32>,
     heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
-    /// Records that arrived after their place had been passed. They go first, which keeps the checkpoint small.
+    /// Records that arrived after the merge had passed their position. They are released first, which keeps the
+    /// checkpoint small.
     overdue: Queue,
     /// The lowest promise among the writers without a held record.
     bound: (Stamp, WriterId),
@@ -83,7 +84,7 @@ impl Merge {
         merge
     }
 
-    /// Drops what is held, because the partition is read again from `position`.
+    /// Drops the held records before the partition is read again from `position`.
     pub(super) fn rewind(&mut self, position: Option<i64>) {
         let tasks = std::mem::take(&mut self.tasks);
         *self = Self::new(self.store.clone(), position, self.checkpoint());
@@ -205,13 +206,13 @@ impl Merge {
         self.bound = bound.unwrap_or((Stamp::MAX, WriterId::default()));
     }
 
-    /// Returns the earliest place that a record can have which has not arrived, and the writer it would come from.
+    /// Returns the earliest stamp that a future record can have, and the writer it would come from.
     #[inline]
     pub(super) fn bound(&self) -> (Stamp, WriterId) {
         self.bound
     }
 
-    /// Returns the place of the next record, whether or not it may be released yet.
+    /// Returns the stamp and writer of the next record, whether or not it may be released yet.
     #[inline]
     pub(super) fn peek(&self) -> Option<(Stamp, WriterId)> {
         if !self.is_ready() {

@@ -1,4 +1,4 @@
-//! Ordered repartition: a task processes its inputs in the order of their stamps, and tells its readers how far it has come.
+//! Ordered repartition: a task processes its inputs in stamp order and reports its progress to downstream readers.
 
 mod checkpoint;
 mod holdup;
@@ -40,7 +40,7 @@ use crate::{
 /// A consistent cut of the application's input.
 #[derive(Debug, Default)]
 pub struct Horizon {
-    /// Every source record up to this time is below the end offset of its partition. -1: nothing is known.
+    /// Every source record up to this time is below the end offset of its partition. -1 if unknown.
     pub time: i64,
     pub ends: BTreeMap<TopicPartition, i64>,
     /// For each ordered topic, the number of tasks of each of its writers.
@@ -62,7 +62,7 @@ pub(super) struct TaskOrder {
 impl TaskOrder {
     /// Returns the stamp that the clock of a lane may advance to.
     ///
-    /// Stamps never go back. After a rewind they are still in the future, so the records' timestamps replace them.
+    /// Stamps never decrease. After a rewind they are still in the future, so record timestamps are used instead.
     #[inline(always)]
     fn clock_limit(&self, lane: &Lane, outlook: &Outlook, inputs: &[Input]) -> u128 {
         let limit = outlook.limit(self.slack_ms);

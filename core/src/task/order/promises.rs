@@ -1,4 +1,4 @@
-//! What a task with ordering does between batches: follow the horizon, send markers, and report what it waits for.
+//! Ordering work between batches: following the horizon, sending markers and reporting what blocks the task.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,8 @@ const FOREIGN: &str =
     "another producer wrote to an ordered repartition topic; its records are processed in arrival order";
 
 impl Task {
-    /// Updates the promises of the lanes. Returns whether that has released a record. `buffer`: the size of a full buffer.
+    /// Updates the promises of the lanes, and returns whether that released a record. `buffer` is the size of a full
+    /// input buffer.
     pub fn follow(&mut self, horizon: &Horizon, buffer: usize, now: Now) -> Result<bool> {
         let Some(order) = &mut self.order else { return Ok(false) };
         for input in &mut self.inputs {
@@ -79,8 +80,8 @@ impl Task {
         if !self.graph.is_emitting() {
             let promise = order.lanes.iter().map(|lane| lane.promise).min();
             order.collector.stamper.promise.set(promise.unwrap_or_default());
-            // Output without a cause, such as that of a wall-clock timer, belongs right before the promise. At the promise
-            // itself, readers would wait for the other writers to pass it.
+            // Output without an input record, such as that of a wall-clock timer, is stamped just before the promise.
+            // At the promise itself, readers would wait for the other writers to pass it.
             if let ([lane], None) = (&order.lanes[..], self.graph.held_stamp()) {
                 let earliest = Stamp(lane.promise.0.saturating_sub(1));
                 order
@@ -93,7 +94,7 @@ impl Task {
         Ok(is_ready)
     }
 
-    /// Goes back to the position of each input that was scanned ahead and has processed its buffer.
+    /// Seeks back to the position of each input that was scanned ahead and has drained its buffer.
     pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
         for n in 0..self.inputs.len() {
             let input = &mut self.inputs[n];
@@ -158,7 +159,7 @@ impl Task {
         writers.for_each(|writer| writer.promised.set((Stamp::default(), -1)));
     }
 
-    /// Returns what the task's records have been waiting for longest.
+    /// Returns the cause that has blocked the task's records the longest.
     pub fn holdup(&self, now: Duration) -> Option<Holdup> {
         let order = self.order.as_ref()?;
         let blocked = order.lanes.iter().filter_map(|lane| Some((lane, lane.blocked?)));

@@ -19,14 +19,14 @@ pub trait ChunkStore {
     fn put(self: Rc<Self>, chunk: Vec<u8>) -> io::Result<Box<dyn StoredChunk>>;
 }
 
-/// Dropping it frees its space.
+/// A full chunk in a [`ChunkStore`]. Dropping it frees its space.
 pub trait StoredChunk {
     fn load(self: Box<Self>) -> io::Result<Vec<u8>>;
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Has the head at `at`, unless the queue is empty.
+    /// The first chunk. The head record starts at `at`, unless the queue is empty.
     front: Vec<u8>,
     at: usize,
     middle: VecDeque<Box<dyn StoredChunk>>,
@@ -37,7 +37,7 @@ pub(super) struct Queue {
 pub(super) struct Held<'a> {
     record: RawRecord<'a>,
     headers: &'a [u8],
-    /// The space it takes.
+    /// The encoded size.
     pub(super) bytes: usize,
 }
 

@@ -2,7 +2,8 @@
 
 use super::{milestone::Milestone, stamp::Stamp};
 
-/// A timestamp this far ahead of both the clock and its partition does not move the stamps, because they never go back.
+/// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because they can never
+/// decrease.
 const IMPLAUSIBLE_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for the first timestamp of a partition, which tests often take from another clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
@@ -67,7 +68,7 @@ impl Source {
         time
     }
 
-    /// Notes the timestamp of a record that is not next.
+    /// Records the timestamp of a record beyond the head.
     pub(super) fn see_ahead(&mut self, timestamp: i64) -> i64 {
         if timestamp.saturating_sub(self.seen.max(self.wall_ms)) <= IMPLAUSIBLE_MS {
             self.seen = self.seen.max(timestamp);

@@ -9,8 +9,10 @@ const MAGIC: [u8; 3] = [0xf7, b'O', 1];
 const TRAILER: usize = 24;
 const OFFSET_BITS: u32 = 38;
 
-/// The place of a source record in the order of all input: `time(64) topic(10) partition(16) offset(38)` bits. Whatever the
-/// record causes downstream has the same stamp. Topic zero is reserved for due work, such as timers and closed windows.
+/// The position of a source record in the total order of all input: `time(64) topic(10) partition(16) offset(38)` bits.
+///
+/// All records derived from it have the same stamp. Topic zero is reserved for due work, such as timers and closed
+/// windows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(pub(super) u128);
 
@@ -63,8 +65,10 @@ impl WriterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     Value(Option<&'a [u8]>),
-    /// Makes the promise that every record makes: no later stamp of this writer is lower. With `close_when_idle` it also has the
-    /// time up to which readers may close windows, otherwise -1. That time is behind the stamp if the writer has open windows.
+    /// A promise without data: as with any record, no later stamp of this writer is lower.
+    ///
+    /// With `close_when_idle`, the value is the time up to which readers may close windows; otherwise it is -1. That
+    /// time lags the stamp if the writer has open windows.
     Marker(i64),
 }
 

@@ -1,4 +1,4 @@
-//! The merge against a sort, with restarts at any point, and the formats against arbitrary bytes.
+//! Compares the merge with a sort under arbitrary restarts, and tests the decoders on arbitrary bytes.
 
 use std::{io, rc::Rc};
 

@@ -1,7 +1,7 @@
-//! Everything the tasks of one thread write, through the thread's one producer.
+//! Sends the output of all tasks of a thread through the thread's single producer.
 //!
-//! Keeps what must survive the change of a producer: whether a transaction is open, the first error (the producer is finished
-//! then, and nothing more is accepted), and the changelog positions the acknowledgements stand for.
+//! [`Output`] keeps the state that must outlive a producer: whether a transaction is open, the first fatal error (after
+//! which no record is accepted), and the acknowledged changelog positions.
 
 mod overlap;
 
@@ -26,17 +26,17 @@ use crate::{
 
 use super::refusals::{Refusals, Verdict};
 
-/// Waits for room, of a millisecond each, until a record that is sent alone has been answered.
+/// The maximum number of 1 ms waits for the response to a record that is sent alone.
 const LONGEST_WAIT_ALONE: u32 = 120_000;
 
-/// Makes a producer of the thread, always with the same transactional id.
+/// Creates a producer for the thread, always with the same transactional ID.
 pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
 
-/// A topic of the present producer.
+/// A topic handle that is valid for the current producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Resolved {
     generation: u32,
-    /// Of [`KnownCounts`].
+    /// The version of [`KnownCounts`] that `partitions` reflects.
     edition: u32,
     pub(super) handle: TopicHandle,
     pub(super) partitions: i32,
@@ -46,13 +46,13 @@ pub(super) struct Resolved {
 pub struct Output {
     producer: RefCell<Option<Box<dyn Producer>>>,
     factory: RefCell<ProducerFactory>,
-    /// Waits a moment for room in the producer's buffers; false: give up (the thread is to stop).
+    /// Waits briefly for space in the producer's buffers. Returns false if the thread is stopping.
     wait_for_room: RefCell<Box<dyn FnMut() -> bool>>,
     pub(super) exactly_once: bool,
     /// Changelog records that the next flush sends last.
     pub(super) released: RefCell<Vec<super::held_changes::Released>>,
     next_release: Cell<Duration>,
-    /// Counts producers: handles of topics belong to one of them.
+    /// Incremented for each new producer, which invalidates topic handles.
     generation: Cell<u32>,
     in_transaction: Cell<bool>,
     error: RefCell<Option<ClusterError>>,
@@ -68,7 +68,7 @@ pub struct Output {
     pub written: FxHashMap<String, std::rc::Rc<super::interleave::Written>>,
     /// The wall clock at the start of the current round.
     pub wall_ms: Cell<i64>,
-    /// The last records were rejected with INVALID_TIMESTAMP.
+    /// Whether the last records were rejected with `INVALID_TIMESTAMP`.
     invalid_timestamp: Cell<bool>,
     overlap: overlap::Overlap,
 }
@@ -107,17 +107,17 @@ impl Output {
         Ok(output)
     }
 
-    /// Shares what is known of topics with whoever looks whether it is still true.
+    /// Shares the partition counts with the thread that refreshes them.
     pub fn sharing(self, counts: Arc<KnownCounts>) -> Self {
         Self { counts, ..self }
     }
 
-    /// Drops the producer and makes a new one. What the old one had acknowledged is remembered: a commit whose outcome is
-    /// open may turn out to have succeeded.
+    /// Replaces the producer. Acknowledged positions are kept, because a commit with an unknown outcome may turn out to
+    /// have succeeded.
     pub fn renew(&self) -> Result<()> {
         self.collect_acknowledged();
         self.overlap.lose();
-        // The old one first: two incarnations must not be alive at once.
+        // Drop the old producer first: two incarnations must never coexist.
         *self.producer.borrow_mut() = None;
         self.generation.set(self.generation.get().wrapping_add(1));
         self.in_transaction.set(false);
@@ -152,7 +152,8 @@ impl Output {
                 partitions: p.partition_count(handle)?,
             })
         });
-        // A record cannot wait in the middle of the topology: no answer now means everything since the last commit is done again.
+        // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
+        // everything since the last commit.
         let resolved = self.noting(found.map_err(|e| match e.class {
             ErrorClass::Retry | ErrorClass::Unknown => ClusterError {
                 class: ErrorClass::AbortTransaction,
@@ -165,7 +166,8 @@ impl Output {
         Ok(resolved)
     }
 
-    /// Some topic has got more partitions. Without an answer things stay as they are until somebody looks again.
+    /// Refreshes the partition count after some topic has grown. On failure, the old count is kept until the next
+    /// refresh.
     fn ask_again(&self, cache: &Cell<Option<Resolved>>, name: &str, mut resolved: Resolved) -> Resolved {
         match self.with(|p| p.partition_count_now(resolved.handle)) {
             Ok(partitions) => resolved.partitions = partitions,
@@ -176,7 +178,7 @@ impl Output {
         resolved
     }
 
-    /// Writes of this topic partition are those of a store.
+    /// Registers a topic partition as the changelog of a store.
     pub(super) fn register_changelog(&self, topic: Resolved, partition: i32, task: TaskId, store: StoreIndex) {
         self.changelogs
             .borrow_mut()
@@ -192,7 +194,7 @@ impl Output {
         self.send(topic, record)
     }
 
-    /// Fails with `Refused` if the record is too large. Returns whether it has been written to find that out.
+    /// Fails with `Refused` if the record is too large. Returns whether it was already sent as a probe.
     pub(super) fn admit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
         if !self.refusals.is_empty()
             && let Verdict::Refused(error) = self.refusals.look_up(topic, record)
@@ -211,7 +213,7 @@ impl Output {
         sent.map(|()| true)
     }
 
-    /// An error of the class `Refused` is about this record only.
+    /// Sends a record. An error of class `Refused` affects only this record.
     pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         if self.overlap.is_holding() && self.hold(record)? {
             return Ok(());
@@ -233,7 +235,7 @@ impl Output {
         }
     }
 
-    /// Waits until everything has been acknowledged.
+    /// Waits until all records are acknowledged.
     fn drain(&self) -> Result<()> {
         for _ in 0..LONGEST_WAIT_ALONE {
             if let Step::Done(()) = self.noting(self.with(|p| p.poll_flush()))? {
@@ -260,7 +262,7 @@ impl Output {
                     self.sent.set(self.sent.get() + 1);
                     return Ok(());
                 }
-                // Room comes with acknowledgements, and those only when they are served.
+                // Buffer space is freed only when delivery reports are polled.
                 Ok(Sent::Full) => {
                     self.noting(self.with(|p| p.serve()))?;
                     self.wait()?;
@@ -270,7 +272,7 @@ impl Output {
         }
     }
 
-    /// The first error that finishes the producer is kept: whatever fails after it fails because of it.
+    /// Records the first fatal producer error, which is the cause of any later failure.
     fn noting<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|error| self.note(error))
     }
@@ -295,12 +297,12 @@ impl Output {
         error
     }
 
-    /// Whether the broker has rejected a record for its timestamp since the last commit.
+    /// Returns whether the broker has rejected a record's timestamp since the last commit.
     pub fn has_rejected_timestamp(&self) -> bool {
         self.invalid_timestamp.get() && !self.refusals.is_empty()
     }
 
-    /// Why the producer is finished.
+    /// Returns the error that made the producer unusable, if any.
     pub fn error(&self) -> Option<ClusterError> {
         self.error.borrow().clone()
     }
@@ -325,7 +327,7 @@ impl Output {
         self.in_transaction.get()
     }
 
-    /// Whether anything was written that is not final: it would be, if nobody threw it away.
+    /// Returns whether there is output that is not yet committed or acknowledged.
     pub fn is_writing(&self) -> bool {
         if self.exactly_once {
             return self.in_transaction();
@@ -351,7 +353,7 @@ impl Output {
         Ok(())
     }
 
-    /// Delivery reports; an undeliverable record shows here.
+    /// Polls delivery reports, and fails if a record could not be delivered.
     pub fn serve(&self) -> Result<()> {
         match self.noting(self.with(|p| p.serve())) {
             Err(e) if e.class == ErrorClass::Retry => Ok(()),
@@ -391,7 +393,7 @@ impl Output {
         Ok(step)
     }
 
-    /// Whether the producer may begin another transaction.
+    /// Returns whether the producer may begin another transaction.
     pub fn is_settled(&self) -> bool {
         self.producer.borrow().as_ref().is_none_or(|p| p.is_settled())
     }
@@ -423,14 +425,14 @@ impl Output {
         }
     }
 
-    /// Changelog positions (next to write) of one task since they were last taken.
+    /// Takes a task's changelog positions (the next offsets to write) that were acknowledged since the last call.
     pub fn take_positions(&self, task: TaskId) -> Vec<(StoreIndex, i64)> {
         self.collect_acknowledged();
         let positions = self.acknowledged.borrow_mut().remove(&task);
         positions.into_iter().flatten().collect()
     }
 
-    /// Forgets positions of writes that do not count (aborted, or of tasks that are gone).
+    /// Discards the positions of aborted writes and closed tasks.
     pub fn forget_positions(&self) {
         self.collect_acknowledged();
         self.acknowledged.borrow_mut().clear();
@@ -454,7 +456,7 @@ impl Output {
         self.dead_letters.take()
     }
 
-    /// Records handed to the producer so far.
+    /// Returns the number of records passed to the producer.
     pub fn records_sent(&self) -> u64 {
         self.sent.get()
     }

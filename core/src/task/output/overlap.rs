@@ -11,7 +11,7 @@ use crate::{
     task::held_changes::HeldRecords,
 };
 
-/// Waits of a millisecond each, after which a record that needs the producer stops waiting for the commit.
+/// The maximum number of 1 ms waits for the commit by a record that needs the producer.
 const LONGEST_WAIT: u32 = 10_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
