@@ -1,5 +1,5 @@
-//! Where does the output of the topology go? Records sent to topics and written to changelogs, kept as bytes in the
-//! order of production, and those that come back in as input.
+//! Captures the topology's sink and changelog records as bytes, in production order, and loops back those that are also
+//! input.
 use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, VecDeque},
@@ -17,7 +17,7 @@ use crate::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Source
 
 type Callback = Rc<RefCell<dyn FnMut(ProducedRef<'_>)>>;
 
-/// What happens to the records of one topic.
+/// How the records of one topic are handled.
 #[derive(Clone)]
 pub(super) enum Keep {
     All,
@@ -28,7 +28,7 @@ pub(super) enum Keep {
 struct Topic {
     name: Rc<str>,
     keep: Keep,
-    /// Its records are input as well.
+    /// The source that also reads the topic, if any.
     feeds: Option<Feed>,
     /// Positions in the log that no output handle has read.
     unread: VecDeque<usize>,
@@ -38,7 +38,7 @@ struct Topic {
 struct Topics {
     all: Vec<Topic>,
     by_name: HashMap<Rc<str>, usize>,
-    /// For topics that are first seen when a record goes to them.
+    /// Resolves the sources of topics that are first seen when a record is sent.
     feeds: Rc<Feeds>,
     keep_new: Option<Keep>,
 }
@@ -67,9 +67,9 @@ pub(super) struct Capture {
     changelogs: Vec<Option<usize>>,
     log: RefCell<RecordLog>,
     looped: RefCell<VecDeque<(SourceIndex, Box<QueuedRecord>)>>,
-    /// One that is done with: the next one finds memory.
+    /// A spare record whose allocations the next one reuses.
     done: Cell<Option<Box<QueuedRecord>>>,
-    /// Length of the log at the last completed step: what a failed step wrote is cut off there.
+    /// The log length after the last completed step. The output of a failed step is truncated there.
     completed: Cell<usize>,
     stamp: Cell<(u128, usize)>,
 }
@@ -95,7 +95,7 @@ impl Capture {
         }
     }
 
-    /// Names the topics whose records are input as well.
+    /// Registers the topics that are also input.
     pub(super) fn connect(&self, feeds: Rc<Feeds>) {
         let mut topics = self.topics.borrow_mut();
         for topic in &mut topics.all {
@@ -157,12 +157,12 @@ impl Capture {
         }
     }
 
-    /// One step is done: its records stay.
+    /// Keeps the records of a completed step.
     pub(super) fn complete(&self) {
         self.completed.set(self.log.borrow().len());
     }
 
-    /// A step failed: as after an aborted transaction, nobody sees what it wrote.
+    /// Discards the records of a failed step, as an aborted transaction would.
     pub(super) fn abandon(&self) {
         let keep = self.completed.get();
         self.log.borrow_mut().truncate(keep);
@@ -178,13 +178,13 @@ impl Capture {
         self.looped.borrow_mut().pop_front()
     }
 
-    /// The record that comes back, if it is the only one: no other can have to go before it.
+    /// Takes the looped-back record if it is the only one, in which case no other can precede it.
     pub(super) fn only_looped(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
         let mut looped = self.looped.borrow_mut();
         if looped.len() == 1 { looped.pop_front() } else { None }
     }
 
-    /// A record that came back is done with.
+    /// Recycles a looped-back record after it has been processed.
     pub(super) fn done(&self, record: Box<QueuedRecord>) {
         self.done.set(Some(record));
     }
@@ -195,7 +195,7 @@ impl Capture {
         topics.all[index].keep = keep;
     }
 
-    /// For every topic, also those that are seen later.
+    /// Sets the handling of all topics, including those seen later.
     pub(super) fn keep_all(&self, keep: &Keep) {
         let mut topics = self.topics.borrow_mut();
         topics.keep_new = Some(keep.clone());

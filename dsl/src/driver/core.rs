@@ -1,4 +1,6 @@
-//! The loop of the driver: queue, choose, process, punctuate, commit, loop back; one task with all sub-topologies.
+//! The driver's processing loop, which runs all sub-topologies in one task.
+//!
+//! Each step selects a queued record, processes it, punctuates, commits and loops output back.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -23,17 +25,17 @@ use crate::{
     topology::{StoreDefinition, Topology},
 };
 
-/// Records after which the overlay is handed to the stores below it. Reads see the overlay, so this shows nowhere;
-/// doing it for each record would only cost time.
+/// The number of records between commits of the overlay to the underlying stores. Reads see the overlay, so committing
+/// after each record would only cost time.
 const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 
-/// The time of a head that has already been skipped, and only holds its place.
+/// The timestamp of a head record that has been skipped and is only a placeholder.
 const SKIPPED: i64 = -1;
 
-/// The one task of the driver.
+/// The ID of the driver's only task.
 const TASK_ID: &str = "0_0";
 
-/// What the builder has gathered.
+/// The settings collected by the builder.
 pub(super) struct Settings {
     pub(super) application_id: String,
     pub(super) cache_bytes: usize,
@@ -52,7 +54,7 @@ struct Inputs {
     heap: TimeHeap<SourceIndex>,
 }
 
-/// Everything behind the handles of a driver.
+/// The state shared by a driver's handles.
 pub(super) struct Core {
     pub(super) graph: TaskGraph,
     calls: Option<Calls>,
@@ -62,7 +64,7 @@ pub(super) struct Core {
     feeds: Rc<Feeds>,
     stores: Vec<StoreSpec>,
     pub(super) topology: Topology,
-    /// Some sink chooses its topic, or failed records go to one: any topic may get records.
+    /// Whether any topic may receive records, because of a dynamic sink or a dead-letter topic.
     open_outputs: bool,
     wall_clock_ms: Cell<i64>,
     max_task_idle_ms: i64,
@@ -86,7 +88,7 @@ impl HeaderSource for LentHeaders<'_> {
     }
 }
 
-/// Marks the driver as busy, also when a step fails.
+/// Marks the driver as busy until dropped, so that a failed step also clears the flag.
 struct Busy<'a>(&'a Cell<bool>);
 
 impl<'a> Busy<'a> {
@@ -185,7 +187,7 @@ impl Core {
         })
     }
 
-    /// The topic in the capture.
+    /// Returns the index of a topic in the capture.
     pub(super) fn output(&self, topic: &str) -> Result<usize> {
         if self.open_outputs || self.capture.knows(topic) {
             return Ok(self.capture.topic_index(topic));
@@ -198,7 +200,7 @@ impl Core {
         })
     }
 
-    /// What the topology says about a store.
+    /// Returns the specification of a store.
     pub(super) fn store(&self, name: &str) -> Result<&StoreSpec> {
         self.stores.iter().find(|s| &*s.name == name).ok_or_else(|| {
             let mut known: Vec<&str> = self.stores.iter().map(|s| &*s.name).collect();
@@ -214,7 +216,7 @@ impl Core {
         self.wall_clock_ms.get()
     }
 
-    /// The stores, with everything written to them committed.
+    /// Commits pending writes and returns the stores.
     pub(super) fn state(&self) -> Result<&TaskState> {
         if self.records_since_commit.replace(0) > 0 {
             self.graph.state().commit(&[])?;
@@ -222,7 +224,7 @@ impl Core {
         Ok(self.graph.state())
     }
 
-    /// One input record, and everything that follows from it.
+    /// Processes an input record and all records that result from it.
     pub(super) fn pipe(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let result = self.pipe_inner(source, record);
@@ -232,7 +234,7 @@ impl Core {
         result
     }
 
-    /// With all queues empty and nothing to wait for, a record would be queued only to be taken off again.
+    /// Returns whether a record can bypass the queues, because all are empty and none is awaited.
     fn needs_no_queue(&self) -> bool {
         self.max_task_idle_ms <= 0 && self.inputs.borrow().heap.is_empty()
     }
@@ -306,7 +308,7 @@ impl Core {
         self.after_step()
     }
 
-    /// Moves the wall clock on.
+    /// Advances the wall clock.
     pub(super) fn advance_wall_clock(&self, by_ms: i64) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let now = self.wall_clock_ms.get().saturating_add(by_ms);
@@ -351,7 +353,7 @@ impl Core {
     }
 
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
-        // Global tables have no queue: their updates are there before whatever comes next.
+        // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
             return self.process_at_once(source, Piped::of(&record), None);
         }
@@ -367,9 +369,11 @@ impl Core {
         self.update_head(source)
     }
 
-    /// The first waiting record with a valid time becomes the head; others are skipped here, when they get to the
-    /// front, not when their turn comes. If there are only such, the last one is the head, without a time: as in Kafka
-    /// Streams the topic then has data, and nobody looks at what comes behind before it has had its turn.
+    /// Makes the first queued record with a valid timestamp the head.
+    ///
+    /// Invalid records are skipped when they reach the front, not when they would be processed. If all are invalid, the
+    /// last one becomes a head without a timestamp. As in Kafka Streams, the topic then counts as non-empty, and later
+    /// records are not examined until that head has been selected.
     fn update_head(&self, source: SourceIndex) -> Result<()> {
         let mut skipped = None;
         loop {
@@ -389,7 +393,7 @@ impl Core {
             let timestamp = with_raw(&record, |raw| {
                 self.graph.extract_timestamp(source, &raw, partition_time)
             })?;
-            // Only where topics are waited for it can be seen when a record that cannot be read is skipped.
+            // The moment at which an undeserializable record is skipped is observable only if empty topics are awaited.
             let can_read = self.max_task_idle_ms <= 0 || with_raw(&record, |raw| self.graph.can_read(source, &raw))?;
             if timestamp < 0 || !can_read {
                 with_raw(&record, |raw| self.graph.process(source, raw, timestamp))?;
@@ -403,7 +407,7 @@ impl Core {
         }
     }
 
-    /// Processes while a record may be processed.
+    /// Processes records until none is ready.
     fn complete_work(&self) -> Result<()> {
         self.loop_back()?;
         while self.ready() {
@@ -439,7 +443,7 @@ impl Core {
             return true;
         }
         let now = self.wall_clock_ms.get();
-        // One after the other: the time of a topic begins when that of those before it is over.
+        // Topics are awaited in sequence: each wait begins when the previous one ends.
         for source in &inputs.waited_for {
             let queue = &mut inputs.sources[source.0 as usize];
             if queue.head.is_some() {
@@ -454,7 +458,7 @@ impl Core {
         true
     }
 
-    /// After a record: punctuation in stream time, then a commit.
+    /// Runs stream-time punctuations and commits after a record.
     fn after_step(&self) -> Result<()> {
         self.graph.punctuate_stream_time()?;
         self.commit()
@@ -477,7 +481,7 @@ impl Core {
         Ok(())
     }
 
-    /// What was produced for topics that are read as well goes to their queues, in the order of production.
+    /// Queues the records produced to topics that are also read, in production order.
     fn loop_back(&self) -> Result<()> {
         while self.needs_no_queue()
             && let Some((feed, record)) = self.capture.only_looped()

@@ -1,4 +1,4 @@
-//! What can go wrong with a driver: wrong names, wrong types, and whatever stopped the topology.
+//! Errors of the test driver.
 use millstream_state::StateError;
 
 use crate::engine::ProcessError;

@@ -1,4 +1,4 @@
-//! Which source reads a topic? By name, or by the pattern of a source.
+//! Maps topics to the sources that read them, by name or by pattern.
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 use std::rc::Rc;
@@ -9,11 +9,11 @@ use rustc_hash::FxHasher;
 use super::error::{DriverError, Result};
 use crate::engine::{SourceIndex, TopicRef};
 
-/// Where the records of a topic go.
+/// The source that receives a topic's records.
 #[derive(Clone, Debug)]
 pub(super) struct Feed {
     pub(super) source: SourceIndex,
-    /// The name, where the source reads topics by a pattern.
+    /// The topic name, if the source subscribes by pattern.
     pub(super) topic: Option<Rc<str>>,
 }
 

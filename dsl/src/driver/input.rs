@@ -41,7 +41,7 @@ pub struct TestInput<K, V> {
     feed: Feed,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
-    /// Time of the next record without one; None: what the wall clock of the driver shows.
+    /// The timestamp of the next record that has none. If `None`, the driver's wall clock is used.
     clock_ms: Cell<Option<i64>>,
     advance_ms: i64,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
@@ -191,7 +191,7 @@ impl<K, V> TestInput<K, V> {
     }
 
     fn send(&self, key: &K, value: &V, timestamp: i64, headers: &Headers) -> Result<()> {
-        // A callback of the driver may pipe into the same handle: it finds the driver busy, and no buffers.
+        // Take the buffers, because a callback may pipe into this handle. That call then fails as busy.
         let (mut key_bytes, mut value_bytes) = self.buffers.take();
         let write_part = |part, ok: std::result::Result<bool, serde::SerdeError>| {
             ok.map_err(|e| DriverError::Serialize {

@@ -1,4 +1,4 @@
-//! The bytes of produced records in one growing buffer, so that keeping a record allocates nothing of its own.
+//! Stores produced records in one growing buffer, to avoid an allocation per record.
 use millstream_state::Headers;
 
 /// A borrowed output record, as passed to [`TopologyTestDriver::on_output`](super::TopologyTestDriver::on_output).
@@ -52,7 +52,7 @@ impl RecordLog {
         })
     }
 
-    /// Gives the position of the record.
+    /// Appends a record and returns its position.
     pub(super) fn push(
         &mut self,
         topic: usize,

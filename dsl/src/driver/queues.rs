@@ -1,4 +1,4 @@
-//! The queues of the source topics. Those that are not empty stand in a heap, by the time of their heads.
+//! The queues of the source topics. Non-empty queues are kept in a heap ordered by head timestamp.
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::topology::java_hash::java_partition_order;
 /// A record as it is piped, borrowed from the caller.
 #[derive(Clone, Copy)]
 pub(super) struct Piped<'a> {
-    /// Of a source that reads topics by a pattern.
+    /// The topic, if the source subscribes by pattern.
     pub(super) topic: Option<&'a Rc<str>>,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
@@ -33,11 +33,11 @@ impl<'a> Piped<'a> {
 /// A record that waits in a queue, with its bytes.
 #[derive(Debug, Default)]
 pub(super) struct QueuedRecord {
-    /// Of a source that reads topics by a pattern.
+    /// The topic, if the source subscribes by pattern.
     pub(super) topic: Option<Rc<str>>,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
-    /// As piped or produced; the extractor decides about the time that counts when the record becomes the head.
+    /// The timestamp as piped or produced. The extractor runs when the record becomes the head.
     pub(super) timestamp: i64,
     pub(super) offset: i64,
     pub(super) headers: Headers,
@@ -46,7 +46,7 @@ pub(super) struct QueuedRecord {
 }
 
 impl QueuedRecord {
-    /// In the memory of a record that is done with.
+    /// Copies `record` into this one, reusing its allocations.
     pub(super) fn set(&mut self, record: &Piped<'_>) {
         self.topic = record.topic.cloned();
         copy(record.key, &mut self.key);
@@ -69,11 +69,11 @@ fn copy(from: Option<&[u8]>, to: &mut Option<Vec<u8>>) {
 #[derive(Debug)]
 pub(super) struct SourceQueue {
     pub(super) next_offset: i64,
-    /// Highest time of a record taken off, -1 before the first.
+    /// The highest timestamp dequeued, or -1.
     pub(super) partition_time: i64,
     /// When waiting for records of this empty topic ends.
     pub(super) idle_deadline_ms: Option<i64>,
-    /// The head with the time its extractor gave.
+    /// The head record and its extracted timestamp.
     pub(super) head: Option<(QueuedRecord, i64)>,
     pub(super) waiting: VecDeque<QueuedRecord>,
 }
@@ -98,7 +98,8 @@ impl SourceQueue {
     }
 }
 
-/// In which order empty topics are waited for: Kafka Streams keeps the queues of a task in a hash map.
+/// Returns the order in which empty topics are awaited: that of the hash map in which Kafka Streams keeps a task's
+/// queues.
 pub(super) fn order_of_waiting(graph: &TaskGraph, application_id: &str) -> Vec<SourceIndex> {
     let (sources, topics): (Vec<_>, Vec<_>) = (0..)
         .map(SourceIndex)

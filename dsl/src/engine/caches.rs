@@ -71,8 +71,9 @@ impl NodeScope<'_> {
 impl TaskGraph {
     /// Flushes the caches upstream of table joins before a record of another source than the last.
     ///
-    /// A join reads the other table through its cache. If both sides held updates, each would see a row that the join has
-    /// not been told of: two deletions would hide each other, and a row that never leaves the cache would keep its result.
+    /// A join reads the other table through its cache. If both sides held updates, each would see a row that the join
+    /// has not received: two deletions would hide each other, and a row that never leaves the cache would keep its
+    /// result.
     #[inline]
     pub(super) fn switch_to(&self, source: SourceIndex) -> ProcessResult {
         if self.last_source.replace(Some(source)) == Some(source) {

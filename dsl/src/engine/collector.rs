@@ -1,4 +1,4 @@
-//! Where a task's output goes.
+//! The destination of a task's output.
 use millstream_state::Headers;
 
 use super::BoxError;
@@ -70,7 +70,7 @@ impl CollectorError {
     pub(crate) fn is_refusal(&self) -> bool {
         self.0.is::<Refusal>()
     }
-    /// The error, and whether only its record is refused.
+    /// Returns the error, and whether it affects only its own record.
     pub(crate) fn sorted(self) -> (BoxError, bool) {
         match self.0.downcast::<Refusal>() {
             Ok(refusal) => (refusal.0, true),

@@ -1,4 +1,4 @@
-//! What operators see of their task while a record is processed.
+//! The task context that operators use while processing a record.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -52,9 +52,9 @@ pub struct TaskContext {
     /// Whether the record fills a global table: it belongs to no task's stream time and, by default, to no handler.
     pub(super) in_global: Cell<bool>,
     keeps_source: bool,
-    /// Whether some operator is the user's, who can change headers.
+    /// Whether the task has a user processor, which can change headers.
     headers_may_change: Cell<bool>,
-    /// The bytes of the record that is processed, if they are kept; updates that wait share them.
+    /// The bytes of the current record, if they are kept. Cached updates share them.
     source: RefCell<Option<Rc<SourceRecord>>>,
     /// The key of a buffered record, for a row that was restored without its source bytes.
     buffered_key: RefCell<Option<Rc<SourceRecord>>>,
@@ -62,7 +62,7 @@ pub struct TaskContext {
     no_headers: Headers,
     stream_punctuations: PunctuationQueue,
     wall_punctuations: PunctuationQueue,
-    /// What runs around operators, for what they schedule.
+    /// The wrappers of operators, which also apply to their punctuations.
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
     pub(super) shared: super::shared::SharedObjects,
     pub(super) timer: CallTimer,
@@ -74,7 +74,7 @@ pub struct TaskContext {
     handlers_fail: bool,
 }
 
-/// The record that is processed: what stores keep of it is copied only when they do.
+/// The current record, copied only if a store keeps it.
 struct CurrentRecord<'a> {
     context: &'a TaskContext,
     timestamp: i64,
@@ -179,7 +179,7 @@ impl TaskContext {
     pub fn topic(&self) -> Option<Rc<str>> {
         Some(self.topic.borrow().clone()).filter(|t| !t.is_empty())
     }
-    /// Says in an error which record was processed, unless it is known.
+    /// Adds the current input record to an error that has none.
     pub(crate) fn note_input(&self, error: &mut ProcessError) {
         let topic = self.topic.borrow();
         if error.input.is_none() && !topic.is_empty() {
@@ -348,7 +348,7 @@ impl TaskContext {
 
     fn keep_source(&self, raw: &RawRecord<'_>) {
         let mut source = self.source.borrow_mut();
-        // The last record's buffers are used again, unless one of its updates still waits.
+        // Reuse the last record's buffers, unless a cached update still shares them.
         match source.as_mut().and_then(Rc::get_mut) {
             Some(kept) => {
                 keep(&mut kept.key, raw.key);
@@ -417,7 +417,7 @@ impl TaskContext {
         result
     }
 
-    /// Something runs around the operator `node`.
+    /// Registers a wrapper for the operator `node`.
     pub(crate) fn wrap(&self, node: &Arc<str>, around: Rc<dyn Around>) {
         self.wrapped.borrow_mut().insert(node.clone(), around);
     }
@@ -465,8 +465,8 @@ impl TaskContext {
     #[inline]
     pub fn call<T>(&self, node: &Arc<str>, f: impl FnOnce() -> T) -> Result<T, Box<ProcessError>> {
         let start_ms = self.timer.now_ms();
-        // What the closure captures is either the record (by shared reference) or the user's own `Fn`, which other
-        // records may call again: a broken invariant in there is the user's, exactly as after an exception in Java.
+        // The closure captures only the record (by shared reference) or the user's `Fn`, which later records may call
+        // again. As after an exception in Java, the user is responsible for its invariants.
         let result = catch_unwind(AssertUnwindSafe(f));
         if self.timer.now_ms() != start_ms {
             self.timer.note(self, node, start_ms);
@@ -484,9 +484,11 @@ impl TaskContext {
             .map_err(|e| ProcessError::caused(ProcessErrorKind::UserFunction, node, e))
     }
 
-    /// What an operator ends with when it has met an error: what was wrong with the record goes to the processing handler,
-    /// unless the error comes from behind the operator, where handlers have been asked. A failed store stops the task
-    /// whatever a handler says. A store that has rejected an update is intact, so the production handler decides.
+    /// Routes an operator's error to the appropriate handler.
+    ///
+    /// A record error goes to the processing handler, unless it comes from downstream, where handlers have already seen
+    /// it. A store failure always stops the task. A store that only rejected an update is intact, so the production
+    /// handler decides.
     #[cold]
     pub(crate) fn operator_failed(
         &self,
@@ -516,7 +518,7 @@ impl TaskContext {
             handlers.processing.on_processing_error(context, error)
         })
     }
-    /// Bytes could not be read: asks the deserialization handler.
+    /// Calls the deserialization handler for bytes that could not be deserialized.
     #[cold]
     pub(crate) fn deserialization_failed(
         &self,
@@ -582,7 +584,7 @@ impl TaskContext {
         }
     }
 
-    /// Provenance headers of KIP-1034, so that existing tools understand them.
+    /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
         let Some(topic) = &self.handlers.dead_letter_topic else {
             return Ok(());
@@ -629,7 +631,8 @@ fn is_rejected_update(error: &ProcessError) -> bool {
     causes.any(|cause| matches!(cause.downcast_ref(), Some(StateError::UpdateRejected { .. })))
 }
 
-/// Whether a serde lacked something that no record is to blame for. Nobody may give a record up for that.
+/// Returns whether a serde failed because of its environment rather than the record. Such an error must never skip a
+/// record.
 fn is_of_the_surroundings(error: &ProcessError) -> bool {
     let causes = std::iter::successors(error.source(), |&error| error.source());
     causes

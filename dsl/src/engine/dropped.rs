@@ -1,4 +1,4 @@
-//! Why was a record dropped? Counted by reason, so that an operator can tell late records from broken ones.
+//! Counts dropped records by reason, to distinguish late records from invalid ones.
 use std::cell::Cell;
 
 /// Why an operator dropped a record.
@@ -92,7 +92,7 @@ impl DroppedRecords {
     }
 }
 
-/// What a task counts while it runs.
+/// The drop counters of a running task.
 #[derive(Default)]
 pub(super) struct DropCounters([Cell<u64>; DropReason::ALL.len()]);
 

@@ -1,4 +1,4 @@
-//! What a task is given when it is built.
+//! The resources that a task is built with.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::TaskState;

@@ -1,4 +1,4 @@
-//! What stops a record, and in which operator it happened.
+//! Processing errors, and the operator in which they occurred.
 use std::{any::Any, error::Error, sync::Arc};
 
 /// Any error of user code.
@@ -24,7 +24,7 @@ pub struct ProcessError {
     pub(crate) input: Option<Input>,
 }
 
-/// The record of a source topic that was processed when something failed.
+/// The source record that was being processed when an error occurred.
 #[derive(Debug)]
 pub(crate) struct Input {
     pub(crate) topic: Arc<str>,
@@ -32,19 +32,18 @@ pub(crate) struct Input {
     pub(crate) offset: i64,
 }
 
-/// Whether handlers have been asked about an error. Whoever holds one looks here, so that none is asked twice and none is
-/// forgotten.
+/// Tracks whether the handlers have seen an error, so that they see each one exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
-    /// No: the operator that the error happened in does so.
+    /// Not yet handled. The operator in which it occurred calls the handlers.
     NotYet,
-    /// Not the processing handler: the operator in front of the sink that it happened in ends with its record.
+    /// Raised in a sink, and not yet seen by the processing handler. The upstream operator abandons the record.
     InSink,
-    /// It has left that operator, too: whoever gave it the record asks.
+    /// Propagated out of that upstream operator, whose caller calls the handler.
     InFrontOfSink,
-    /// Yes, or there is none for it: the task stops.
+    /// Already handled, or no handler applies. The task stops.
     Yes,
-    /// It is not a failure: the record is to be offered again.
+    /// Not a failure: the record must be offered again.
     Deferred,
 }
 
@@ -110,7 +109,7 @@ impl ProcessError {
         let input = self.input.as_ref()?;
         Some((&input.topic, input.partition, input.offset))
     }
-    /// The error of a sink, which the operator in front of it has to deal with.
+    /// Marks the error as a sink's, which the upstream operator has to handle.
     pub(crate) fn in_sink(mut self: Box<Self>) -> Box<Self> {
         self.asked = Asked::InSink;
         self

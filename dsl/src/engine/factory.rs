@@ -1,4 +1,4 @@
-//! How the nodes of a topology become operators of a task.
+//! Factories that turn the nodes of a topology into the operators of a task.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::StoreSpec;
@@ -9,13 +9,13 @@ use super::{
     wrapper::{Around, Wrapped},
 };
 
-/// Puts something around the port of an operator.
+/// Wraps the port of an operator in an interceptor.
 type Wrap = fn(&dyn Any, &Arc<str>, Rc<dyn Around>) -> Option<AnyPort>;
 
 /// A type-erased `StreamPort<K, V>` or `TablePort<K, V>`, returned by `NodeFactory::instantiate`.
 pub struct AnyPort {
     edge: Box<dyn Any>,
-    /// Knows the types.
+    /// Monomorphized for the port's key and value types.
     wrap: Wrap,
     /// The operator is a sink, or passes records to sinks without calling a user function.
     pub(crate) only_writes: bool,
@@ -32,7 +32,7 @@ impl AnyPort {
             ..self
         }
     }
-    /// The edge with something around its operator.
+    /// Returns the edge with its operator wrapped in `around`.
     pub(crate) fn wrapped(self, name: &Arc<str>, around: Rc<dyn Around>) -> Self {
         let (takes_late, feeds_join) = (self.takes_late, self.feeds_join);
         Self {
@@ -131,7 +131,7 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
 type Named<P> = (Arc<str>, P);
 pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 
-/// Functions an operator wants to be called at certain moments of its task.
+/// The callbacks that an operator registers for task lifecycle events.
 #[derive(Default)]
 pub(crate) struct Hooks {
     pub(crate) init: Vec<Hook>,
@@ -153,7 +153,7 @@ pub(crate) struct MetadataHook {
 /// A store that a node is connected to, or a global one.
 pub(crate) struct ReachableStore<'a> {
     pub(crate) spec: &'a StoreSpec,
-    /// Serdes of its keys and values; whoever reads the store knows their types.
+    /// Its key and value serdes, which readers downcast to the types they expect.
     pub(crate) serdes: Option<&'a Arc<dyn Any + Send + Sync>>,
 }
 
@@ -166,7 +166,7 @@ pub struct NodeScope<'a> {
     /// No other node is connected to these stores.
     pub(crate) owns_stores: bool,
     pub(crate) sink: Option<SinkIndex>,
-    /// Name on the cluster of the topic of a sink with a fixed one.
+    /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
     pub(crate) hooks: &'a mut Hooks,
     /// The stores that the node may use.

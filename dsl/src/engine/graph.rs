@@ -1,4 +1,4 @@
-//! The operators of one task, and the steps its owner drives it with.
+//! The operator graph of one task, and the methods that drive it.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -22,7 +22,7 @@ pub(crate) struct Entry {
     pub(crate) global: bool,
 }
 impl Entry {
-    /// The record with its topic, which only sources of several topics are told from outside.
+    /// Returns the record with its topic set. The caller supplies the topic only for sources that read several.
     fn with_topic<'a>(&'a self, record: &RawRecord<'a>) -> RawRecord<'a> {
         RawRecord {
             topic: record.topic.or(Some(&self.topic)),
@@ -85,14 +85,13 @@ impl TaskGraph {
         let entry = self.entry(source).ok()?;
         entry.port.reencoded_key(&self.context, &entry.with_topic(record))
     }
-    /// Whether the bytes of a record can be decoded. `process` finds that out, too; this is for who has to know before the
-    /// record's turn has come.
+    /// Returns whether a record can be deserialized, for callers that need to know before it is processed.
     pub(crate) fn can_read(&self, source: SourceIndex, record: &RawRecord<'_>) -> Result<bool, Box<ProcessError>> {
         let entry = self.entry(source)?;
         Ok(entry.port.can_read(&self.context, &entry.with_topic(record)))
     }
-    /// Sends one record through the graph, depth first. Handlers have been applied: an error means stop. `timestamp` is
-    /// what `extract_timestamp` gave.
+    /// Sends one record through the graph, depth first. An error has passed the handlers and stops the task.
+    /// `timestamp` is the result of `extract_timestamp`.
     pub fn process(&self, source: SourceIndex, record: RawRecord<'_>, timestamp: i64) -> ProcessResult {
         let entry = self.entry(source)?;
         self.switch_to(source)?;
@@ -126,14 +125,14 @@ impl TaskGraph {
     ) -> ProcessResult {
         let topic = by_pattern.as_ref().unwrap_or(&entry.topic);
         self.context.enter_record(topic, record, entry.global);
-        // A record inside a record does not happen (the owner queues what loops back), so the headers can be reused.
+        // Processing is never re-entrant (the owner queues looped-back records), so the headers can be reused.
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
         let process = || entry.port.process(&self.context, record, timestamp, &headers);
         self.context.effects.track(self.context.collector(), process)
     }
-    /// Makes dead letters say whether they can be replayed. Otherwise, as in the test driver, they have exactly the
-    /// headers and the place among the outputs that Kafka Streams gives them.
+    /// Makes dead letters record whether they can be replayed. Otherwise, as in the test driver, their headers and
+    /// their position among the outputs are exactly those of Kafka Streams.
     #[doc(hidden)]
     pub fn track_effects(&self) {
         let has_letters = self.context.handlers().dead_letter_topic.is_some();
@@ -165,7 +164,8 @@ impl TaskGraph {
     pub fn advance_wall_clock(&self, now_ms: i64) -> Result<bool, Box<ProcessError>> {
         self.advance_wall_clock_while(now_ms, &mut || true)
     }
-    /// The same, as long as `has_time`, which is called after each punctuation. The others stay due.
+    /// Like [`advance_wall_clock`](Self::advance_wall_clock), but stops if `has_time` returns false after a
+    /// punctuation. The remaining ones stay due.
     #[doc(hidden)]
     pub fn advance_wall_clock_while(
         &self,

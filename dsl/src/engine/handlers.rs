@@ -1,4 +1,5 @@
-//! What to do with a record that cannot be read, processed or produced: fail, or go on without it.
+//! Error handlers, which decide whether a deserialization, processing or production error skips the record or stops the
+//! task.
 use std::sync::Arc;
 
 use millstream_state::Headers;

@@ -1,7 +1,7 @@
-//! What comes first of several things with a time, and which of those that come at once.
+//! A min-heap by time that breaks ties as `java.util.PriorityQueue` does.
 //!
-//! Kafka Streams keeps topics by the time of their heads, and schedules by when they are due, in a `java.util.PriorityQueue`.
-//! Which of equal ones it gives first shows in the order of results, so this heap moves its entries as that one does.
+//! Kafka Streams uses that queue to order topics by head timestamp and punctuations by due time. Its order of equal
+//! entries affects the order of results, so this heap moves entries in the same way.
 
 /// A binary heap, earliest first.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ impl<T> TimeHeap<T> {
         time(one).is_some_and(|one| time(two).is_some_and(|two| one < two))
     }
 
-    /// Rises while strictly earlier than the parent.
+    /// Inserts an entry, which sifts up while it is strictly earlier than its parent.
     pub(crate) fn push(&mut self, time: i64, entry: T) {
         self.entries.push((time, entry));
         let mut at = self.entries.len() - 1;
@@ -44,7 +44,8 @@ impl<T> TimeHeap<T> {
         }
     }
 
-    /// The last entry goes to the root and sinks below the earlier child (the left one of equal ones).
+    /// Removes the earliest entry. The last one moves to the root and sifts down past the earlier child (the left one
+    /// on a tie).
     pub(crate) fn pop(&mut self) -> Option<(i64, T)> {
         if self.entries.is_empty() {
             return None;

@@ -33,7 +33,7 @@ mod topic;
 pub(crate) mod warnings;
 mod wrapper;
 
-// Names that were here first; their homes are above this module.
+// Re-exported for compatibility.
 pub use crate::topology::{StoreDefinition, Subtopology, Topology};
 pub use caches::TableCache;
 #[doc(inline)]

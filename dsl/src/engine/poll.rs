@@ -158,7 +158,7 @@ impl TaskGraph {
             .any(|(index, holder)| holder.has_calls_to_start() || self.can_release(index))
     }
 
-    /// Starts calls, and forwards results as long as `has_time`. Returns whether there is something to commit.
+    /// Starts calls and forwards results while `has_time` returns true. Returns whether there is something to commit.
     pub fn poll(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
         let interrupted = self.is_emitting().then(|| cx.collector().stamp(false));

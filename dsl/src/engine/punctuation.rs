@@ -1,4 +1,4 @@
-//! When scheduled functions run: the queue of punctuations of one time (stream time or wall clock).
+//! The punctuation queue for one type of time: stream time or wall clock.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -37,7 +37,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Missed intervals collapse into one run; later runs stay on the grid. None: time ends before the next one.
+    /// Returns the next due time, or `None` on overflow. Missed intervals collapse into one run, and later runs stay
+    /// aligned.
     fn next_due(&self, due: i64, now: i64) -> Option<i64> {
         let next = due.checked_add(self.interval)?;
         if now < next {
@@ -87,7 +88,7 @@ impl PunctuationQueue {
         now: i64,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<super::ProcessError>> {
-        // Asked after every record.
+        // A fast path, because this runs after every record.
         let is_due = self.entries.borrow().first().is_some_and(|due| due <= now);
         if is_due {
             self.run_due(cx, now, has_time)

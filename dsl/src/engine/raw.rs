@@ -1,4 +1,4 @@
-//! A record as the cluster lends it, before it is decoded.
+//! Records as borrowed from the consumer, before deserialization.
 pub use millstream_record::{HeaderSource, RawHeaders, RawRecord};
 
 /// The key and timestamp of an upcoming record.

@@ -1,4 +1,4 @@
-//! Who takes a record: the typed edges of a task's graph. Erased once, when the task is built; a hop is one virtual call.
+//! The typed edges of a task's graph. Types are erased once, when the task is built, and each hop is one virtual call.
 use std::rc::Rc;
 
 use millstream_state::Headers;
@@ -63,9 +63,10 @@ impl<K, V> Children<K, V> {
     }
 }
 
-/// Gives a record to an operator, and deals with an error of a sink behind it: the operator does not go on with the record,
-/// and the processing handler decides whether anybody does. An error of a sink right behind a source stops the task. Both
-/// as in Kafka Streams, where sinks are no processors.
+/// Delivers a record to an operator and handles errors of its sinks.
+///
+/// After a sink error, the operator abandons the record and the processing handler decides whether to continue. An
+/// error of a sink directly after a source stops the task. Both match Kafka Streams, where sinks are not processors.
 #[inline]
 pub(crate) fn deliver<K, V>(cx: &TaskContext, port: &StreamPort<K, V>, record: Record<'_, K, V>) -> ProcessResult {
     let result = port.receive(cx, record);
@@ -94,7 +95,7 @@ pub(crate) fn settle(
     }
 }
 
-/// Gives a record to several operators. They see what one of them does to its headers, as it is one record.
+/// Delivers a record to several operators. They share it, so each sees the header changes of earlier ones.
 pub(crate) fn forward_to_all<'p, K: 'p, V: 'p>(
     cx: &TaskContext,
     record: Record<'_, K, V>,

@@ -1,4 +1,4 @@
-//! What travels along an edge: a record of a stream or a change of a table, all by reference.
+//! The borrowed values that pass between operators: stream records and table updates.
 use millstream_state::Headers;
 
 /// A borrowed record passed between operators. It is `Copy`.
@@ -14,8 +14,8 @@ pub struct Record<'a, K: ?Sized, V: ?Sized> {
     pub headers: &'a Headers,
     /// The serialized key, if the key is unchanged and its serde has a unique encoding.
     pub key_bytes: Option<&'a [u8]>,
-    /// Whether this is a changed copy of another record: what happens to its headers must not be seen by those who hold
-    /// the other one. They are copied when somebody may change them, and not before.
+    /// Whether this is a modified copy, whose header changes must not be visible through the original. The headers are
+    /// copied lazily, before an operator that may change them.
     pub(crate) is_copy: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The clocks of a task in its offset metadata, so that a closed window stays closed, and how they are rewound.
+//! Saves a task's clocks in offset metadata, so that closed windows stay closed, and rewinds them.
 use super::{ProcessResult, TaskGraph, mutants::planted, time::TimedNode};
 
 const STREAM_TIME: &str = "#time";
@@ -35,7 +35,7 @@ impl TimedNode {
 }
 
 impl TaskGraph {
-    /// Begins the names of [`saved_times`](Self::saved_times) that can be estimated from the stores if they are missing.
+    /// The prefix of the [`saved_times`](Self::saved_times) entries that can be estimated from the stores if missing.
     #[doc(hidden)]
     pub const ESTIMABLE: &'static str = "#r";
 

@@ -1,4 +1,4 @@
-//! What operators of one task share: objects by name, and how often results that wait for time may be looked for.
+//! State that the operators of a task share: named objects and the emit interval.
 use std::{
     any::Any,
     cell::{Cell, RefCell},
@@ -25,14 +25,15 @@ impl Default for SharedObjects {
 }
 
 impl TaskContext {
-    /// The object of this name, made at the first call. One name has one type; another type gives an object of its own.
+    /// Returns the object with this name, creating it on first use. A name has one type; requesting another yields a
+    /// separate object.
     pub(crate) fn shared<T: Default + 'static>(&self, name: &str) -> Rc<T> {
         let name = format!("{name}/{}", std::any::type_name::<T>());
         let mut objects = self.shared.objects.borrow_mut();
         let object = objects.entry(name).or_insert_with(|| Rc::new(T::default())).clone();
         object.downcast().unwrap_or_default()
     }
-    /// Least time between two looks for results that wait for time to pass, in milliseconds of the wall clock.
+    /// Returns the minimum wall-clock interval, in milliseconds, between checks for due results.
     pub(crate) fn emit_interval_ms(&self) -> i64 {
         if self.time.prompt.get() {
             0

@@ -1,4 +1,4 @@
-//! Where records enter: a source decodes key and value once.
+//! Source nodes, which deserialize each key and value once.
 use std::rc::Rc;
 
 use millstream_state::Headers;

@@ -9,7 +9,7 @@ use super::{
 /// How long a record may spend on the results that it makes due. The rest is emitted between commits.
 const INLINE_MS: u64 = 200;
 
-/// Called after each emitted result. False: stop, and keep the rest for the next call.
+/// Called after each emitted result. If it returns false, the remaining results wait for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
 
 /// The event time of one operator. The times are -1 at first.
@@ -85,9 +85,9 @@ impl Clock {
 /// How far the rows of a store have been emitted, in the order of their time.
 #[derive(Default)]
 pub(crate) struct Emitted {
-    /// All rows before this time are out.
+    /// All rows before this time have been emitted.
     pub(crate) next: Cell<i64>,
-    /// So many rows of that time are out as well.
+    /// The number of rows of that time that have also been emitted.
     pub(crate) rows: Cell<i64>,
 }
 
@@ -128,7 +128,8 @@ pub(crate) trait TimedOperator {
 pub struct Timing {
     /// Identifies the clock across deployments. The parts of a join or cogroup give the same store.
     pub(crate) store: Arc<str>,
-    /// So long after a record, all its windows have closed. None: as in the aggregation upstream.
+    /// The time after a record by which all its windows have closed. If `None`, that of the upstream aggregation
+    /// applies.
     pub(crate) span_ms: Option<i64>,
     /// Results wait that long, and keep their old timestamps.
     pub(crate) holds: bool,
@@ -263,9 +264,11 @@ impl TaskContext {
 }
 
 impl TaskGraph {
-    /// Emits what is due, in topology order, as long as `has_time`. `times` has the time that each source has reached without
-    /// records, and may be empty. Operators of the first `finished` stages close all their windows. Returns whether there is
-    /// something to commit. If it [was interrupted](Self::is_emitting), call it again before the next record.
+    /// Emits due results in topology order while `has_time` returns true. Returns whether there is something to commit.
+    ///
+    /// `times` has the time that each source has reached without records, and may be empty. Operators of the first
+    /// `finished` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it before
+    /// the next record.
     #[doc(hidden)]
     pub fn advance_time(
         &self,
@@ -276,7 +279,7 @@ impl TaskGraph {
         self.advance_stages(u32::MAX, times, finished, has_time)
     }
 
-    /// The same for the operators of the first `stages` stages.
+    /// Like [`advance_time`](Self::advance_time), for the operators of the first `stages` stages.
     pub(crate) fn advance_stages(
         &self,
         stages: u32,
@@ -371,7 +374,7 @@ impl TaskGraph {
                 .is_some_and(|due| due <= time)
     }
 
-    /// The input time up to which the operators in front of a sink have emitted what they held back.
+    /// Returns the input time up to which the operators upstream of a sink have emitted their held results.
     #[doc(hidden)]
     pub fn emitted_until(&self, sink: SinkIndex) -> i64 {
         let holders = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));

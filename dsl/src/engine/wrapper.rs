@@ -1,4 +1,4 @@
-//! What runs around every operator of a topology, without being part of it?
+//! Interceptors that run around the operators of a topology.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -72,7 +72,7 @@ pub struct WrappedPunctuation {
     pub kind: PunctuationType,
 }
 
-/// A schedule's function with what is around its operator.
+/// Wraps a punctuator in its operator's interceptor.
 pub(super) fn around_punctuator(
     name: Arc<str>,
     around: Rc<dyn Around>,
@@ -84,7 +84,7 @@ pub(super) fn around_punctuator(
         let run = &mut || punctuator(cx, timestamp);
         match cx.call(&name, || around.around_punctuation(cx, punctuation, run)) {
             Ok(result) => result,
-            // A panic of the wrapper itself: those of operators have been caught.
+            // The wrapper itself panicked; operator panics have already been caught.
             Err(error) => cx.processing_failed(error, timestamp, cx.no_headers()),
         }
     })
@@ -107,7 +107,7 @@ where
     }
 }
 
-/// An operator with something around it.
+/// An operator and its interceptor.
 pub(super) struct Wrapped<P> {
     pub(super) name: Arc<str>,
     pub(super) around: Rc<dyn Around>,
@@ -122,7 +122,7 @@ impl<P> Wrapped<P> {
     ) -> ProcessResult {
         match cx.call(&self.name, || self.around.around(cx, record, process)) {
             Ok(result) => result,
-            // A panic of the wrapper itself: those of operators have been caught.
+            // The wrapper itself panicked; operator panics have already been caught.
             Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
         }
     }

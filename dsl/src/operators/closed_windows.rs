@@ -51,11 +51,11 @@ pub(crate) struct ClosedWindows {
     pub(crate) emitted: Rc<Emitted>,
     /// False: the aggregation emits updates instead.
     on_close: bool,
-    /// A row closes so long after its time.
+    /// How long after its time a row closes.
     span_ms: i64,
     /// The wall-clock time before which a record emits only what would expire.
     throttled_until: Cell<i64>,
-    /// What is left of the last fetch, and the time up to which that went.
+    /// The remaining rows of the last fetch, and the time up to which it read.
     fetched: RefCell<VecDeque<ClosedRow>>,
     fetched_to: Cell<i64>,
 }

@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
 
 impl<K: 'static, V: 'static, I: DefaultSerde> Rule<K, V, I> {
     fn store(&self, name: String) -> Store<I, Vec<u8>> {
-        // Twice the time: a record may be late by as much, and looks as far back from there.
+        // Retention is twice the interval: a record may be one interval late, and looks back another.
         Store::window(name, self.within.saturating_mul(2), self.within, false).with(I::default_serde(), BytesSerde)
     }
 

@@ -1,4 +1,4 @@
-//! From keys that may be null to keys that are there: `drop_null_keys`.
+//! `drop_null_keys`: filters out null keys and unwraps the key type.
 use crate::{
     engine::{Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
@@ -39,7 +39,7 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
             key_serde: None,
             value_serde: self.value_serde.clone(),
             key_changing: false,
-            // Records in front have another type of key, which no repartition topic from behind has.
+            // The key type changes, so a downstream repartition topic cannot move upstream of this node.
             value_changing: true,
         };
         self.chain(name, derived, |_, children| DropNullKeys { children })

@@ -1,4 +1,4 @@
-//! Which records go on: `filter` and `filter_not`.
+//! The `filter` and `filter_not` operators.
 use std::sync::Arc;
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Any number of records from one: `flat_map`.
+//! The `flat_map` operator.
 use std::sync::Arc;
 
 use crate::{

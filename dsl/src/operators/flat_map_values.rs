@@ -1,4 +1,4 @@
-//! Any number of values of one key from one record: `flat_map_values`.
+//! The `flat_map_values` operator.
 use std::sync::Arc;
 
 use crate::{

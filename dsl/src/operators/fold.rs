@@ -1,4 +1,4 @@
-//! What an aggregation does to its result when a record comes: counting, reducing and aggregating in one form.
+//! The update step that `count`, `reduce` and `aggregate` share.
 use std::sync::Arc;
 
 use crate::{
@@ -42,7 +42,7 @@ impl<A> From<Option<A>> for Folded<'_, A> {
 type Function<K, V, A> = Arc<dyn for<'a> Fn(&K, &'a V, Option<A>) -> Result<Folded<'a, A>, BoxError> + Send + Sync>;
 type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// Key, value and the result so far (None: there is none) to the new result.
+/// Computes the new result from a key, a value and the current result, if any.
 pub(crate) struct Fold<K, V, A> {
     pub(crate) apply: Function<K, V, A>,
     /// None for reductions, which have nothing before the first value.
@@ -58,7 +58,7 @@ impl<K, V, A> Clone for Fold<K, V, A> {
 }
 
 impl<K, V, A> Fold<K, V, A> {
-    /// The initial result; none of a reduction.
+    /// Returns the initial result, or `None` for a reduction.
     pub(crate) fn first(&self, cx: &TaskContext, node: &Arc<str>) -> Result<Option<A>, Box<ProcessError>> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()

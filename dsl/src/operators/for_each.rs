@@ -1,4 +1,4 @@
-//! The end of a stream in a function: `for_each`.
+//! The terminal `for_each` operator.
 use std::sync::Arc;
 
 use crate::{

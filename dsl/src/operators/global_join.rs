@@ -1,8 +1,7 @@
-//! Each record of a stream with a row of a global table, by any key: `join_global` and `left_join_global`.
+//! Joins of a stream with a global table by any key: `join_global` and `left_join_global`.
 //!
-//! Only the stream triggers results, and the row is the newest one at that moment, whatever its timestamp. A record
-//! without a value is dropped and counted; so is one without a look-up key, except that a left join gives it a result
-//! without a row.
+//! Only the stream triggers results, and it sees the current row regardless of timestamps. A record with a null value
+//! is dropped and counted. So is one without a lookup key, except that a left join emits it without a row.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
@@ -17,7 +16,7 @@ use super::row_join::{Found, Joiner, Lookup, RowJoin, inner_joiner};
 
 type Selector<K, V, KT> = Arc<dyn Fn(&K, &V) -> Result<Option<KT>, BoxError> + Send + Sync>;
 
-/// Rows by a key that is chosen from the record.
+/// Looks up rows by a key that is derived from the record.
 struct SelectedKey<K, V, KT, VT> {
     node: Arc<str>,
     selector: Selector<K, V, KT>,
@@ -35,7 +34,7 @@ impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
     }
 }
 
-/// Joins with a table that every instance holds whole.
+/// Joins with global tables.
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins each record with a row of a global table. `key` returns a key of the table, or an `Option` of one. A
     /// record without a matching row has no result.

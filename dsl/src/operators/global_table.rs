@@ -1,7 +1,7 @@
-//! A topic that every instance holds whole as a table: `StreamsBuilder::global_table`.
+//! Global tables, which every instance replicates in full: `StreamsBuilder::global_table`.
 //!
-//! Its records belong to no task: they move no stream time and trigger nothing. A record without a key is dropped and
-//! counted. The topic itself is what the store is restored from.
+//! Their records belong to no task, so they neither advance stream time nor trigger results. A record with a null key
+//! is dropped and counted. The store is restored from the source topic.
 use std::sync::Arc;
 
 use crate::{
@@ -53,7 +53,7 @@ impl StreamsBuilder {
         consumed: impl Into<Consumed<K, V>>,
         materialized: impl Into<Materialized<K, V>>,
     ) -> GlobalKTable<K, V> {
-        // Nobody listens to the rows one by one, so there is nothing that a cache could hold back.
+        // No operator consumes the updates, so a cache would have nothing to merge.
         let materialized = materialized.into().caching(false).logging(false);
         let consumed = consumed.into().with_times_of_records();
         let mut builder = self.inner.borrow_mut();

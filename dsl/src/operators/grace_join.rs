@@ -1,7 +1,8 @@
-//! Which records of a stream wait before they are joined with a table? Those of a join with grace: rows that come late
-//! are still found, because the table keeps its history.
+//! Stream-table joins with a grace period. Stream records are buffered, so that late rows of the versioned table still
+//! match.
 //!
-//! A record waits in a buffer until the stream is further by the grace. One that is late by more is joined at once.
+//! A record is buffered until stream time has advanced by the grace period. A record that is later than that is joined
+//! immediately.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -26,7 +27,7 @@ use crate::{
 
 use super::row_join::{RowJoin, SameKey};
 
-/// Grace and buffer of a join while a topology is made.
+/// The build-time definition of a join's grace period and buffer.
 pub(super) struct Grace {
     store: Arc<str>,
     grace_ms: i64,
@@ -61,7 +62,7 @@ impl Grace {
     }
 }
 
-/// The buffer with what it takes to write a record down.
+/// The buffer and the serdes for its records.
 pub(super) struct Waiting<K, V> {
     store: Arc<str>,
     grace_ms: i64,
@@ -90,7 +91,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             has_inclusive_end: false,
         }
     }
-    /// Adds the buffer, and checks that the rows a record waits for are kept as long. `tables`: stores that are read.
+    /// Adds the buffer, and checks that the history retention of the `tables` stores covers the grace period.
     pub(super) fn write(&self, join: &Arc<str>, tables: &[Arc<str>], writer: &mut TopologyWriter) {
         let spec = StoreSpec {
             name: self.store.clone(),
@@ -134,7 +135,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
     }
 }
 
-/// A join whose records wait.
+/// A join that buffers its stream records.
 pub(super) struct GraceJoin<K, V, VT, VR> {
     join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
     waiting: Waiting<K, V>,
@@ -160,7 +161,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             return Ok(());
         }
         if null_key {
-            // As in Kafka Streams, whose buffer refuses such a record.
+            // The buffer of Kafka Streams also rejects such a record.
             let message = "a record without a key cannot wait for a table";
             let error = ProcessError::new(ProcessErrorKind::NullKey, &self.join.node, message);
             return Err(error);

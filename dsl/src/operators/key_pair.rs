@@ -1,8 +1,8 @@
-//! Do the old and the new value of a row lead to the same key? The bytes that tell are passed on: a sink need not write them
-//! again.
+//! Compares the keys derived from a row's old and new value, and keeps their bytes so that a sink need not serialize
+//! them again.
 use crate::serde::{Serde, SerdeError, write_key};
 
-/// Bytes of the keys that a row had and has now.
+/// The serialized old and new key of a row.
 #[derive(Default)]
 pub(super) struct KeyPair {
     old: Vec<u8>,
@@ -11,12 +11,12 @@ pub(super) struct KeyPair {
 }
 
 impl KeyPair {
-    /// Nothing is known of the keys of the next update.
+    /// Resets the pair for the next update.
     pub(super) fn clear(&mut self) {
         self.written = false;
     }
 
-    /// Whether the keys have the same bytes, which is what decides where they go.
+    /// Returns whether the keys serialize to the same bytes, which determine their partition.
     pub(super) fn same<K>(&mut self, serde: &dyn Serde<K>, old: &K, new: &K) -> Result<bool, SerdeError> {
         self.clear();
         write_key(serde, new, &mut self.new)?;

@@ -1,4 +1,4 @@
-//! New key and new value: `map`. The stream must be repartitioned before the next grouping or join.
+//! The `map` operator. It changes keys, so the next grouping or join repartitions the stream.
 use std::sync::Arc;
 
 use crate::{

@@ -1,4 +1,4 @@
-//! A new value, the same key: `map_values`.
+//! The `map_values` operator.
 use std::sync::Arc;
 
 use crate::{

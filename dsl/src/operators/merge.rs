@@ -1,4 +1,4 @@
-//! Two streams as one: `merge`.
+//! The `merge` operator.
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     topology::{GraphNode, TopologyWriter},
 };
 
-/// Passes every record on: joins several inputs, or stands for a branch.
+/// Forwards every record unchanged. Used for merges and branches.
 pub(crate) struct PassThrough<K, V> {
     pub(crate) children: Children<K, V>,
 }

@@ -1,4 +1,4 @@
-//! Look at records on their way: `peek`.
+//! The `peek` operator.
 use std::sync::Arc;
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Show records: `print`.
+//! The `print` operator.
 use std::{
     fmt::Debug,
     fs::File,

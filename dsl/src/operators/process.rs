@@ -365,8 +365,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
         };
         let mut node = GraphNode::new(name.clone(), write);
-        // A repartition topic behind it can move in front of it as in Kafka Streams, but not where keys may change in
-        // it, which would put records into the wrong partition, nor where the topic's records have another type.
+        // As in Kafka Streams, a downstream repartition topic may move upstream of the processor. It must not if the
+        // processor can change keys, which would misplace records, or if it changes the record type.
         node.value_changing = derived.key_changing || TypeId::of::<V>() != TypeId::of::<V2>();
         let node = builder.add(&[self.node], node);
         KStream {

@@ -1,4 +1,4 @@
-//! Through a topic, so that records of one key meet in one task: `repartition`.
+//! `repartition`: routes records through a topic, so that equal keys reach the same task.
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Drops records without a key: they have no partition to belong to. Not counted, as in Kafka Streams.
+/// Drops records with a null key, which have no partition. As in Kafka Streams, they are not counted as dropped.
 struct KeyFilter<K, V> {
     key: SharedSerde<K>,
     drop_null_keys: bool,
@@ -29,7 +29,7 @@ impl<K, V> Receiver<K, V> for KeyFilter<K, V> {
     }
 }
 
-/// What a repartition topic is made of.
+/// The definition of a repartition topic.
 pub(crate) struct RepartitionParts<K, V> {
     /// Name of the topic, without the application id and `-repartition`.
     pub(crate) name: Arc<str>,
@@ -41,7 +41,7 @@ pub(crate) struct RepartitionParts<K, V> {
     pub(crate) partitions: Option<i32>,
     /// Chooses partitions.
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
-    /// Whether an operator needs the topic, and can share it with others: not what `repartition` was called for.
+    /// Whether the topic was created implicitly for an operator and can be shared. False for an explicit `repartition`.
     pub(crate) shareable: bool,
 }
 
@@ -53,7 +53,7 @@ struct Names {
     source: Arc<str>,
 }
 impl Names {
-    /// Burns three indices, as Kafka Streams does: sink, filter, source.
+    /// Consumes three indices, as Kafka Streams does: sink, filter and source.
     fn new(builder: &mut Builder, name: &str) -> Self {
         let topic = repartition_topic(name);
         let (sink, filter, source) = (
@@ -78,7 +78,7 @@ impl Names {
     }
 }
 
-/// The name of a topic, after an operator or as it was given.
+/// Returns the repartition topic name for an operator or a given name.
 pub(crate) fn repartition_topic(name: &str) -> Arc<str> {
     if name.ends_with("-repartition") {
         name.into()
@@ -87,13 +87,13 @@ pub(crate) fn repartition_topic(name: &str) -> Arc<str> {
     }
 }
 
-/// Uses up the names of a topic that is shared and not made; gives that of its source.
+/// Consumes the names of a topic that is shared instead of created, and returns its source name.
 #[track_caller]
 pub(crate) fn burn_names(builder: &mut Builder, name: &str) -> Arc<str> {
     Names::new(builder, name).source
 }
 
-/// A repartition topic that can become one with others.
+/// A repartition topic that can be merged with others.
 struct Shared<K, V> {
     topic: Arc<str>,
     shareable: bool,
@@ -127,7 +127,7 @@ impl<K: 'static, V: 'static> MergeRepartition for Shared<K, V> {
             key,
             value,
             reuse_key_bytes: false,
-            // Operators behind it may each have another serde for the same key.
+            // Downstream operators may each use a different serde for the same key.
             lend_key_bytes: same_keys,
             partitioner: None,
         };
@@ -192,7 +192,7 @@ fn write_topic<K: 'static, V: 'static>(
     }
 }
 
-/// Adds sink, topic and source behind a stream.
+/// Adds a sink, a topic and a source downstream of a stream.
 #[track_caller]
 pub(crate) fn repartition<K: 'static, V: 'static>(
     stream: &KStream<K, V>,

@@ -1,4 +1,4 @@
-//! A join of a stream with rows, whatever they are looked up by.
+//! The join logic that stream-table and stream-global-table joins share.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 
 pub(super) type Joiner<K, V, VT, VR> = Arc<dyn Fn(&K, &V, Option<&VT>) -> Result<VR, BoxError> + Send + Sync>;
 
-/// What a record's key finds in the table.
+/// The result of a table lookup.
 pub(super) enum Found<VT> {
     /// The record has no key to look up.
     NoKey,
@@ -17,7 +17,7 @@ pub(super) enum Found<VT> {
     Row(Option<VT>),
 }
 
-/// Where the row for a record comes from.
+/// Looks up the table row for a record.
 pub(super) trait Lookup<K, V, VT> {
     fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>>;
     /// See [`Receiver::expect`].
@@ -26,7 +26,7 @@ pub(super) trait Lookup<K, V, VT> {
     }
 }
 
-/// Rows by the record's own key.
+/// Looks up rows by the record's own key.
 pub(super) struct SameKey<K, VT> {
     pub(super) key: Option<SharedSerde<K>>,
     pub(super) table: Rc<dyn ValueGetter<K, VT>>,
@@ -70,7 +70,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
         cx.try_call(&self.node, || (self.joiner)(record.key, record.value, row.as_ref()))
             .map(Some)
     }
-    /// Joins a record that has a value, and hands the result on.
+    /// Joins a record with a non-null value, and forwards the result.
     pub(super) fn answer(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         match self.join(cx, record)? {
             Some(result) => self.children.forward(cx, record.with_value(&result)),

@@ -1,4 +1,4 @@
-//! A new key, the same value: `select_key`.
+//! The `select_key` operator.
 use std::sync::Arc;
 
 use crate::{

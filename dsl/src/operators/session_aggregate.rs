@@ -1,8 +1,8 @@
 //! One result per key and session: `count`, `reduce` and `aggregate` in session windows.
 //!
-//! A record joins all sessions that are no further away than the gap; each of them is deleted, and their union is put.
-//! A record without key is dropped and counted, and so is one whose session has closed. A result has the timestamp of
-//! the session's end and no headers.
+//! A record merges all sessions within the inactivity gap: each is deleted, and their union is stored. A record is
+//! dropped and counted if its key is null or its session has closed. A result has the session's end as its timestamp,
+//! and no headers.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, SessionStore, WindowList};
@@ -44,7 +44,7 @@ struct SessionAggregate<K, V, A> {
     buffers: RefCell<Buffers>,
 }
 
-/// Lent to one record at a time.
+/// Scratch buffers, reused for each record.
 #[derive(Default)]
 struct Buffers {
     key: Vec<u8>,
@@ -167,7 +167,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             result = cx.try_call(&self.node, || (self.merge)(record.key, result, value))?;
         }
         let context = cx.update_context(record.timestamp, record.headers);
-        // Whatever can fail comes first: the sessions that the new one replaces must survive a skipped record.
+        // Do all fallible work first, so that the merged sessions survive if the record is skipped.
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result))?;
         let extended = found.rows().next().filter(|_| found.rows().nth(1).is_none());
         let deferred = extended
@@ -224,7 +224,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
     }
 
-    /// Forwards an update at once, unless it waits in the cache or for the end of the session.
+    /// Forwards an update immediately, unless it is cached or deferred until the session closes.
     fn forward(&self, cx: &TaskContext, key: &[u8], window: Window, new: Option<&A>, old: Option<&A>) -> ProcessResult {
         if self.emission.strategy == EmitStrategy::OnWindowClose {
             return Ok(());

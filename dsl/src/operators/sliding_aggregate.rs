@@ -1,10 +1,12 @@
 //! One result per key and sliding window: `count`, `reduce` and `aggregate` in windows around records.
 //!
-//! Each record has a window that ends with it (the left one), and one that starts a millisecond after it (the right one)
-//! if there are records in it. Both ends are inclusive. A record changes every window of its key that holds it, newest
-//! first, and makes the windows that exist because of it: the right one of the record before it, its own left one, its
-//! own right one. Windows never start before the epoch: records that are younger than the difference share the window
-//! `[0, difference]` as their left one. A record without key or value is dropped and counted.
+//! Each record has a left window that ends at its timestamp and, if any record falls into it, a right window that
+//! starts one millisecond later. Both bounds are inclusive.
+//!
+//! A record updates every window of its key that contains it, newest first. It then creates the previous record's right
+//! window, its own left window and its own right window. Windows never start before the epoch, so records with a
+//! timestamp below the time difference share `[0, difference]` as their left window. A record with a null key or value
+//! is dropped and counted.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::{ListedRow, WindowList};
@@ -28,10 +30,10 @@ use super::{
 
 struct SlidingAggregate<K, V, A> {
     windows: SlidingWindows,
-    /// What knows which values are null.
+    /// Identifies null values.
     value: Option<SharedSerde<V>>,
     results: WindowResults<K, V, A>,
-    /// The windows around a record, as they were before it.
+    /// The windows around a record, before it is applied.
     windows_around: RefCell<WindowList>,
 }
 
@@ -54,23 +56,23 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
     }))
 }
 
-/// One record on its way through the windows of its key.
+/// The record that is being applied to the windows of its key.
 struct Step<'a, K, V> {
     record: &'a Record<'a, K, V>,
     key: &'a [u8],
     closed: i64,
 }
 
-/// What the windows around a record tell about those that are to be made.
+/// The neighbouring windows from which a record's new windows are derived.
 #[derive(Default)]
 struct Around<'a> {
-    /// A window that holds the record and later ones: what is in it is in the record's right window too.
+    /// A window that contains the record and later ones. Its contents determine the record's right window.
     right: Option<ListedRow<'a>>,
     right_exists: bool,
     /// The newest window that ends before the record.
     left: Option<ListedRow<'a>>,
     left_exists: bool,
-    /// Time of the record before this one, if its right window may have to be made.
+    /// The timestamp of the previous record, if its right window may have to be created.
     previous: Option<i64>,
 }
 
@@ -113,7 +115,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             return Ok(());
         }
         if self.windows.difference_ms == 0 {
-            // So it is in Kafka Streams, which finds out here.
+            // Kafka Streams also detects this only here.
             let what = "sliding windows need a time difference of at least a millisecond: a window without length has no record";
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
@@ -139,7 +141,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn find_around(&self, step: &Step<'_, K, V>, found: &mut WindowList) -> ProcessResult {
         let timestamp = step.record.timestamp;
         let from = timestamp.saturating_sub(self.windows.difference_ms.saturating_mul(2));
-        // One more than the time, so that the record's right window is seen on the way.
+        // Read one millisecond further to include the record's right window.
         let to = timestamp.saturating_add(1);
         let ends_before = &mut |start| self.window(start).end < timestamp;
         self.results
@@ -148,8 +150,8 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             .map_err(|e| faults::store(&self.results.node, e))
     }
 
-    /// Updates the windows that hold the record, newest first. None: there was a record at this time already, so all
-    /// windows exist.
+    /// Updates the windows that contain the record, newest first. Returns `None` if an earlier record had the same
+    /// timestamp, so that all windows already exist.
     fn update_around<'a>(
         &self,
         cx: &TaskContext,
@@ -182,7 +184,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         Ok(Some(around))
     }
 
-    /// Makes the windows that are there because of the record.
+    /// Creates the new windows that the record defines.
     fn make(
         &self,
         cx: &TaskContext,
@@ -224,7 +226,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         }
     }
 
-    /// A record that is younger than the difference: its left window is `[0, difference]`.
+    /// Adds a record whose timestamp is below the time difference. Its left window is `[0, difference]`.
     fn add_early(
         &self,
         cx: &TaskContext,
@@ -252,7 +254,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 around.right_exists = true;
             }
         }
-        // No window holds the record and later ones, but there are later ones: all that are known are later.
+        // If no other window contains the record, the shared left window supplies any later records.
         if around.right.is_none() {
             around.right = combined.filter(|known| known.timestamp > timestamp);
         }

@@ -1,4 +1,4 @@
-//! Each record to the first branch that wants it: `split`.
+//! `split`: routes each record to the first matching branch.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
@@ -269,7 +269,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     }
     #[track_caller]
     fn make(&self, name: Arc<str>) -> KStream<K, V> {
-        // Kafka Streams burns an index for each branch.
+        // Kafka Streams consumes an index for each branch.
         self.stream.builder.borrow_mut().new_processor_name(&name);
         let splitter = KStream {
             node: self.node,

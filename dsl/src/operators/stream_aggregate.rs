@@ -21,7 +21,7 @@ use super::{
 struct StreamAggregate<K, V, A> {
     node: Arc<str>,
     fold: Fold<K, V, A>,
-    /// Knows which values are null; None where the type has no serde and hence no null.
+    /// Identifies null values. `None` if the type has no serde, and hence no null.
     value: Option<SharedSerde<V>>,
     rows: Rows<K, A>,
     output: Rc<Forwarder<K, A>>,
@@ -88,7 +88,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
             None => stored.map(|_| self.rows.decode(value_buffer)).transpose()?,
             kept => kept,
         };
-        // The function takes the old result by value, so whoever wants to see it gets one read a second time.
+        // The function consumes the old result, so it is deserialized again if it must be forwarded.
         let shown = if !self.output.send_old || self.rows.store.is_cached() {
             None
         } else if stored.is_some() {

@@ -1,8 +1,8 @@
-//! Records of two streams with the same key that are close in time: `join_stream`, `left_join_stream`, `outer_join_stream`.
+//! Windowed stream-stream joins: `join_stream`, `left_join_stream` and `outer_join_stream`.
 //!
-//! A record without a value is dropped and counted; so is one without a key, except where its side has a result
-//! without a partner. A result has the higher timestamp of its two records. A record without a partner has its result
-//! when its window, with the grace, has closed.
+//! A record with a null value is dropped and counted. So is one with a null key, unless its side emits unmatched
+//! records. A result has the higher timestamp of its two records. An unmatched record is emitted when its window and
+//! grace period have passed.
 use std::{collections::BTreeSet, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
@@ -28,7 +28,7 @@ use super::{
     stream_self_join::{SelfJoinPlan, self_join_factory},
 };
 
-/// Which records have a result without a partner.
+/// The sides that emit unmatched records.
 #[derive(Clone, Copy)]
 struct Kind {
     left_outer: bool,
@@ -329,7 +329,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let (Some(key), Some(value), Some(other_value)) = (key, value, other_value) else {
             return stream;
         };
-        // Bytes of a record's key are those of its own stream's serde.
+        // A record's key bytes come from its own stream's serde.
         let reuse = |own: &Option<SharedSerde<K>>| joined.key.is_none() && own.is_some() && key.has_unique_encoding();
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
         let time = |windows| (names.this_store.clone(), windows);
@@ -498,7 +498,7 @@ fn processor(
     move |name, parents, writer| writer.add_processor(name, parents, factory.clone())
 }
 
-/// The stores of a join. They are never cached: a join looks at every record.
+/// The stores of a join. They are never cached, because a join needs every record.
 struct Stores {
     this: StoreBuilder,
     other: StoreBuilder,
@@ -524,7 +524,7 @@ impl Stores {
             let mut store = StoreBuilder::new(StoreSpec {
                 name,
                 kind,
-                // The writer puts in the application's default.
+                // The writer substitutes the application's default.
                 backend: joined.backend.unwrap_or(StoreBackend::Persistent),
                 caching: false,
                 logging: joined.logging,

@@ -1,4 +1,4 @@
-//! Records of a left or outer join that have not met a partner: kept until their window closes.
+//! Stores the unmatched records of a left or outer join until their window closes.
 //!
 //! Rows are `time(8) ++ side(1: 1 = left, 0 = right) ++ key` to a list of `side(1) ++ value`, as Kafka Streams has them:
 //! `0x01 ++ count(4) ++ { length(4) ++ element }`.
@@ -12,7 +12,7 @@ use crate::{
     table::faults,
 };
 
-/// Which stream of a join a record is of.
+/// The side of the join that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JoinSide {
     Left,
@@ -30,20 +30,20 @@ impl JoinSide {
     }
 }
 
-/// Time that both sides of a join see.
+/// The time state that both sides of a join share.
 pub(crate) struct JoinTime {
     pub(crate) clock: Clock,
     /// No waiting record is due until the clock has passed this time.
     pub(crate) open_until: Cell<i64>,
     /// Like `rows_from`, for the side with the shorter window.
     pub(crate) short_rows_from: Cell<u64>,
-    /// Not later than the earliest waiting record; `i64::MAX`: none is known.
+    /// A lower bound for the earliest waiting record, or `i64::MAX` if none is known.
     pub(crate) earliest: Cell<i64>,
     /// Whether the store was seen to be empty. Unknown at the start: rows may have survived a restart.
     pub(crate) empty: Cell<bool>,
     pub(crate) next_emission: Cell<i64>,
-    /// Where waiting rows begin, as their keys are ordered: no row has an earlier time. What has been emitted lies before it,
-    /// and the database may still have to skip it.
+    /// A lower bound, in key order, for the times of waiting rows. Scans start here to avoid the tombstones of emitted
+    /// rows.
     pub(crate) rows_from: Cell<u64>,
 }
 impl Default for JoinTime {
@@ -61,7 +61,7 @@ impl Default for JoinTime {
 }
 
 impl JoinTime {
-    /// A record begins to wait.
+    /// Registers a new unmatched record.
     fn waits(&self, timestamp: i64) {
         self.earliest.set(self.earliest.get().min(timestamp));
         self.empty.set(false);
@@ -71,7 +71,7 @@ impl JoinTime {
     }
 }
 
-/// Times before the epoch come behind the others.
+/// Maps a time to key order, in which times before the epoch sort last.
 pub(crate) fn in_key_order(time: i64) -> u64 {
     u64::from_be_bytes(time.to_be_bytes())
 }
@@ -82,7 +82,7 @@ pub(crate) struct Waiting {
     pub(crate) store: Rc<KeyValueStore>,
 }
 
-/// A waiting row, taken apart.
+/// A decoded row of unmatched records.
 pub(crate) struct WaitingRow<'a> {
     pub(crate) time: i64,
     pub(crate) side: JoinSide,
@@ -129,7 +129,7 @@ pub(crate) fn values(list: &[u8]) -> Result<impl Iterator<Item = Result<&[u8], S
         Ok(value)
     }))
 }
-/// The first value of a list, and what comes behind it.
+/// Splits a list into its first value and the rest.
 fn split_value(list: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = list.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -179,7 +179,7 @@ impl Waiting {
             .put(row, Some(list), context.timestamp(), context)
             .map_err(fault)
     }
-    /// Forgets the records of a key and time, which have met a partner.
+    /// Deletes the records of a key and time after they have been matched.
     pub(crate) fn met(
         &self,
         place: (i64, JoinSide, &[u8]),
@@ -195,13 +195,13 @@ impl Waiting {
         }
         Ok(())
     }
-    /// At most so many rows from a row key on, by time; none only at the end.
+    /// Reads up to `max_rows` rows in time order, starting at `from`. The list is empty only at the end of the store.
     pub(crate) fn list(&self, from: &[u8], max_rows: usize, list: &mut RowList) -> Result<(), Box<ProcessError>> {
         self.store
             .list(from, max_rows, list)
             .map_err(|e| faults::store(&self.node, e))
     }
-    /// Forgets a row.
+    /// Deletes a row.
     pub(crate) fn remove(&self, row: &[u8], context: &dyn UpdateContext) -> Result<(), Box<ProcessError>> {
         self.store
             .put(row, None, context.timestamp(), context)

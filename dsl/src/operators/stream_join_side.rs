@@ -1,4 +1,4 @@
-//! One side of a stream-stream join: a record meets the records of the other stream in its window.
+//! One side of a stream-stream join, which matches each record with the other stream's records in its window.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -21,13 +21,13 @@ use crate::{
 
 use super::stream_join_outer::{JoinSide, JoinTime, Waiting, WaitingRow, count, in_key_order, split_row, values};
 
-/// Key, this side's value, the other's value. At least one value is there.
+/// Joins a key, this side's value and the other side's value. At least one value is present.
 pub(crate) type Joiner<K, V, VO, VR> = Arc<dyn Fn(&K, Option<&V>, Option<&VO>) -> Result<VR, BoxError> + Send + Sync>;
 
-/// Everything a side is made of; the same for all tasks.
+/// The definition of a join side, shared by all tasks.
 pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) side: JoinSide,
-    /// Whether a record of this side without a partner has a result.
+    /// Whether this side emits unmatched records.
     pub(crate) outer: bool,
     pub(crate) other_is_outer: bool,
     /// As seen from this side.
@@ -38,7 +38,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) other_value: SharedSerde<VO>,
     pub(crate) other_store: Arc<str>,
     pub(crate) waiting_store: Option<Arc<str>>,
-    /// The store of the left side. Both sides find their common time under its name.
+    /// The left side's store name, under which both sides look up their shared time.
     pub(crate) join: Arc<str>,
     pub(crate) joiner: Joiner<K, V, VO, VR>,
 }
@@ -85,7 +85,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     }))
 }
 
-/// How many waiting rows are read at first, and at most at once.
+/// The initial and the maximum number of waiting rows per read.
 const ROWS: (usize, usize) = (16, 1_024);
 
 struct Buffers<K, V, VO> {
@@ -93,7 +93,7 @@ struct Buffers<K, V, VO> {
     met: (Vec<u8>, Vec<u8>),
     partners: WindowList,
     waiting: RowList,
-    /// What was read last, so that the next value finds memory.
+    /// The last deserialized values, kept to reuse their allocations.
     read: Read<K, V, VO>,
 }
 
@@ -194,7 +194,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         // Kafka Streams leaves the grace period out here.
         let waits_until = if cx.time.exact.get() { open_until } else { to };
         match &waiting {
-            // A partner can still come.
+            // A matching record can still arrive.
             Some((waiting, context)) if waits_until >= self.time.clock.now() => {
                 self.time.open_until.set(self.time.open_until.get().min(open_until));
                 let value = (record.value, &*plan.value);
@@ -216,13 +216,15 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             .forward(cx, record.with_value(&result).with_timestamp(timestamp))
     }
 
-    /// Whether a record of this time can still meet a partner that is so much later. The sum wraps as in Kafka Streams: with no
-    /// record known (`i64::MAX`) it looks into the store all the same, and that look counts for the throttle.
+    /// Returns whether a record at `time` can still match one that is `ahead` later.
+    ///
+    /// The sum wraps as in Kafka Streams: if no record is known (`i64::MAX`), the store is still scanned, and that scan
+    /// counts towards the throttle.
     fn is_open(&self, time: i64, ahead: i64) -> bool {
         time.wrapping_add(ahead).wrapping_add(self.plan.windows.grace_ms) >= self.time.clock.now()
     }
 
-    /// Results of records whose window has closed without a partner, earliest first.
+    /// Emits the unmatched records whose window has closed, earliest first.
     fn emit_unmatched(
         &self,
         cx: &TaskContext,
@@ -256,7 +258,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_rows(cx, record, waiting, buffers)
     }
 
-    /// Goes through the waiting rows up to the first ones, of both sides, that can still meet a partner.
+    /// Scans the waiting rows until it has reached one on each side that can still be matched.
     fn emit_rows(
         &self,
         cx: &TaskContext,
@@ -300,7 +302,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 if self.is_open(place.time, ahead) {
                     *is_open = true;
                     rows_from.get_or_insert(place.time);
-                    // Kafka Streams meets each value of a row, and ends at the first one behind both.
+                    // Kafka Streams visits each value of a row, and stops at the first value after both sides are open.
                     let fault = |e| faults::row::<V>(&self.node, waiting.store.name(), e);
                     if left_open && right_open && count(row).map_err(fault)? > 1 {
                         break 'all;
@@ -308,7 +310,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     continue;
                 }
                 cx.deferred(place.key, || self.emit_row(cx, record.headers, (&place, row), read))?;
-                // Only when all its values are out: a failure before repeats them instead of losing them.
+                // Delete only after all values are emitted, so that a failure repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
                 if !has_time() {
                     return Ok(());
@@ -317,7 +319,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             let Some(last) = last else { break };
             from.clear();
             from.extend_from_slice(last);
-            // The next key there can be.
+            // The smallest following key.
             from.push(0);
             rows = (rows * 4).min(most);
         }
@@ -384,7 +386,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         Ok(())
     }
 
-    /// The results of a row without a partner. The handlers get the error of each result.
+    /// Emits the results of an unmatched row. Each result's error goes to the handlers.
     fn emit_row(
         &self,
         cx: &TaskContext,
@@ -449,7 +451,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
     }
 }
 
-/// Keeps the records of one stream for the other: a record first looks for its partners, then waits for others.
+/// Stores one stream's records for the other side, after they have looked up their own matches.
 struct Remember<K, V> {
     node: Arc<str>,
     key: SharedSerde<K>,

@@ -1,6 +1,6 @@
 //! A stream joined with itself, with one store instead of two: the same results in the same order.
 //!
-//! Each record meets what came before it, once as the left and once as the right record, and itself.
+//! Each record is joined with itself, and with each earlier record as both the left and the right side.
 use std::{any::Any, cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_state::{WindowList, WindowStore};
@@ -18,7 +18,7 @@ use crate::{
 
 use super::stream_join_side::Joiner;
 
-/// Everything a self-join is made of. `V` and `VO` are one type, which the two sides of a join do not know.
+/// The definition of a self-join. `V` and `VO` are the same type, which the generic join code cannot express.
 pub(crate) struct SelfJoinPlan<K, V, VO, VR> {
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
@@ -47,9 +47,9 @@ pub(crate) fn self_join_factory<K: 'static, V: 'static, VO: 'static, VR: 'static
 
 struct Buffers<V, VO> {
     key: Vec<u8>,
-    /// The records around.
+    /// The other records in the window.
     others: WindowList,
-    /// What was read last, so that the next value finds memory.
+    /// The last deserialized value, kept to reuse its allocation.
     left: Option<V>,
     right: Option<VO>,
 }
@@ -106,7 +106,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let plan = &*self.plan;
         let now = self.stream_time.get().max(record.timestamp);
         self.stream_time.set(now);
-        // Computed before the others, as in Kafka Streams: a joiner that fails does so before any result is out.
+        // Computed first, as in Kafka Streams, so that a failing joiner fails before any result is emitted.
         let own: &dyn Any = record.value;
         let Some(as_other) = own.downcast_ref::<VO>() else {
             let message = "the two sides of the self-join have different types";
@@ -151,7 +151,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         Ok(())
     }
 
-    /// The records of a key from so long before a time until so long after it.
+    /// Fetches the records of a key from `time - before` to `time + after`.
     fn fetch(&self, key: &[u8], time: i64, (before, after): (i64, i64), list: &mut WindowList) -> ProcessResult {
         let (from, to) = (time.saturating_sub(before).max(0), time.saturating_add(after).max(0));
         let fetched = self.store.fetch_into(key, from, to, list);

@@ -1,7 +1,7 @@
-//! Each record of a stream with the row of its key: `join` and `left_join` of a stream with a table.
+//! Stream-table joins by key: `join` and `left_join`.
 //!
-//! Only the stream triggers results, with the record's timestamp. A record without a value is dropped and counted; so
-//! is one without a key, except that a left join gives it a result without a row.
+//! Only the stream triggers results, which have the record's timestamp. A record with a null value is dropped and
+//! counted. So is one with a null key, except that a left join emits it without a row.
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -19,8 +19,7 @@ use super::{
     row_join::{Joiner, RowJoin, SameKey, inner_joiner},
 };
 
-/// The other side of a join of a stream: a table. Streams are joined within a window, see
-/// [`KStream::join_stream`](KStream::join_stream).
+/// Joins with tables. To join two streams within a window, see [`KStream::join_stream`](KStream::join_stream).
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins each record with the table row for its key. A record without a matching row has no result.
     ///
@@ -228,7 +227,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .or_else(|| table.key_serde.clone());
         let value = joined.value.clone().or_else(|| stream.value_serde.clone());
         let value = value.or_else(|| builder.default_serde::<V>());
-        // A record that waits is written down.
+        // A buffered record has to be serialized.
         let waiting = grace.and_then(|grace| {
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
@@ -296,14 +295,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         if !self.repartition_required {
             return self.clone();
         }
-        // Joins without a name share the topic that was made last for a join of this stream.
+        // Unnamed joins share the most recent repartition topic for a join of this stream.
         if name.is_none() {
             let topic = repartition_topic(&self.name);
             self.builder.borrow_mut().generated_names.push(topic);
             let shared = self.builder.borrow().join_topic::<K, V>(self.node);
             if let Some(shared) = shared {
-                // The names that another topic would have got are used up all the same. Kafka Streams goes on with that
-                // source; unless it has the name of the one that is there, it asks for no equal partition counts with it.
+                // The names of the unused topic are still consumed. Kafka Streams continues with that source name, and
+                // requires co-partitioning with it only if it equals the name of the existing source.
                 let mut builder = self.builder.borrow_mut();
                 let source = burn_names(&mut builder, &self.name);
                 if source != shared.source {

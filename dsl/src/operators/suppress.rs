@@ -1,7 +1,8 @@
-//! Updates of a table that wait for more: `suppress`.
+//! `suppress`: buffers the updates of a table and forwards only the latest per key.
 //!
-//! An update waits in a buffer until its time has come, by the time of the records this operator has seen; more updates of
-//! its key take its place without a new wait. What leaves has the time, the headers and the origin of its last update.
+//! An update is buffered until it is due by the time of the records that this operator has seen. Later updates of the
+//! key replace it without restarting the wait. The emitted record has the timestamp, headers and origin of the last
+//! update.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -127,7 +128,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         Ok(some.then_some(buffer.as_slice()))
     }
 
-    /// Forwards what is due, and what is too much.
+    /// Forwards the updates that are due or exceed the buffer's bounds.
     fn release(&self, cx: &TaskContext) -> ProcessResult {
         if !self.clock.is_scheduled() {
             self.emit_due(cx, &mut cx.inline_budget())?;
@@ -175,7 +176,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
     }
     fn emit(&self, cx: &TaskContext, row: &Evicted<'_>) -> ProcessResult {
         if row.new.is_none() && matches!(self.rule.until, Until::WindowCloses(_)) {
-            // Nobody has heard of this window: it need not be deleted.
+            // This window was never emitted, so it needs no tombstone.
             return Ok(());
         }
         let read = |error| faults::row::<V>(&self.node, self.buffer.name(), error);
@@ -228,7 +229,7 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
     }
 }
 
-/// While updates of a key wait, the table still has the value from before them.
+/// Reads the table as seen downstream: a key with buffered updates still has its earlier value.
 struct SuppressGetter<K, V> {
     node: Arc<str>,
     serdes: Serdes<K, V>,
@@ -245,7 +246,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
         match prior.map_err(|e| faults::store(&self.node, e))? {
             None => self.parent.get(cx, key, key_bytes),
             Some(false) => Ok(None),
-            // Its time is not known: the update that brought it is gone.
+            // The timestamp is unknown, because the buffer does not keep that of the old value.
             Some(true) => match self.serdes.value.deserialize(old) {
                 Ok(value) => Ok(Some((value, -1))),
                 Err(error) => Err(faults::row::<V>(&self.node, self.buffer.name(), error)),
@@ -356,7 +357,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             key,
             value,
         });
-        // The value before the updates that wait is the old value of the first of them.
+        // The value before the buffered updates is the old value of the first one.
         self.view.enable_old_values(true);
         let rule = Rule {
             until: suppressed.until,
@@ -379,7 +380,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             writer.add_store(built, std::slice::from_ref(name));
         };
         let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
-        // Kafka Streams takes the table for its source, and so asks for no equal partition counts in joins behind it.
+        // Kafka Streams treats the table as its own source, and so does not require co-partitioning for downstream
+        // joins.
         if !self.sources.contains(&self.name) {
             let real = self.sources.iter().cloned().collect();
             builder.stand_ins.insert(self.name.clone(), real);
@@ -444,7 +446,7 @@ fn suppress_factory<K: 'static, V: 'static>(
     }))
 }
 
-/// Names of operator and store. A given name burns no index, as in Kafka Streams.
+/// Returns the operator and store names. As in Kafka Streams, a given name consumes no index.
 #[track_caller]
 fn names(builder: &mut Builder, given: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
     match given {

@@ -1,6 +1,6 @@
 //! One result per group of a table: `count`, `reduce` and `aggregate` with an adder and a subtractor.
 //!
-//! The old value is taken out first, then the new one put in. The result's timestamp is the highest of the updates in it.
+//! The old value is subtracted first, then the new one is added. The result has the highest timestamp of its updates.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
@@ -12,10 +12,10 @@ use crate::{
 
 use super::updated::{Updated, forward};
 
-/// Key, value and result so far (None: there is none) to the new result; None deletes the row.
+/// Computes the new result from a key, a value and the current result, if any. Returning `None` deletes the row.
 pub(crate) type Step<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A>, BoxError> + Send + Sync>;
 
-/// How values get into a result and out of it.
+/// The adder and subtractor of a table aggregation.
 pub(crate) struct TableFold<K, V, A> {
     pub(crate) add: Step<K, V, A>,
     pub(crate) subtract: Step<K, V, A>,

@@ -1,7 +1,7 @@
-//! Which rows a table shows: `filter` and `filter_not`.
+//! The `filter` and `filter_not` operators of tables.
 //!
-//! A row that no longer passes becomes a delete. With a stored parent the old values are known, and a delete of a row
-//! that was never shown is not sent.
+//! A row that no longer passes becomes a tombstone. If the parent is materialized, old values are known, and tombstones
+//! for rows that never passed are omitted.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
@@ -92,7 +92,7 @@ impl<K, V> ValueGetter<K, V> for FilterGetter<K, V> {
     }
 }
 
-/// Rows that pass, read through the table in front.
+/// Returns a view of the upstream table's rows that pass the predicate.
 fn passing<K: 'static, V: 'static>(predicate: Predicate<K, V>) -> Derive<K, V, V> {
     Box::new(move |View { factory, stores }| {
         let predicate = predicate.clone();
@@ -238,11 +238,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let name = builder.name_burning(materialized.operator.name(), PREFIX);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), self.value_serde.as_ref());
         let view = Rc::new(DerivedView::new(self, planned.as_ref(), passing(predicate.clone())));
-        // With a stored parent this costs nothing and saves deletes of rows that were never shown.
+        // With a materialized parent this is free, and avoids tombstones for rows that never passed.
         view.send_old_if_known();
         let key_serde = materialized.key.clone().or_else(|| self.key_serde.clone());
         let value_serde = materialized.value.clone().or_else(|| self.value_serde.clone());
-        // History is told even where there is nothing: what comes behind may keep it.
+        // A versioned table forwards all tombstones, because a downstream store may keep them as history.
         let old = if self.view.is_versioned() {
             OldValue::Stored
         } else {

@@ -1,7 +1,7 @@
-//! Rows of a table under other keys, on their way to an aggregation: `group_by` of a table.
+//! `group_by` of a table: re-keys rows for an aggregation.
 //!
-//! An update becomes "take this out of its old group" and "put that into its new group": one record when the group is
-//! the same, two otherwise, the old one first. A null key or value of the selector makes no record.
+//! An update becomes a subtraction from the old group and an addition to the new one. That is one record if the group
+//! is unchanged, and otherwise two, the subtraction first. A null key or value from the selector produces no record.
 use std::{cell::RefCell, sync::Arc};
 
 use crate::{
@@ -61,7 +61,7 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         let null = self.key.is_null(&selected.0) || self.value.is_null(&selected.1);
         Ok((!null).then_some(selected))
     }
-    /// Up to two records: what leaves a group or stays in it, and what comes into another one.
+    /// Returns up to two records: the change to the old group, and the addition to a different new group.
     fn records(
         &self,
         cx: &TaskContext,
@@ -91,7 +91,8 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
 impl<K, V, K2, V2> TableReceiver<K, V> for TableGroupBy<K, V, K2, V2> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.versioned && !change.is_latest {
-            // History: the groups know the newest row already. Not counted, as in Kafka Streams.
+            // An out-of-order update: the groups already have the latest version. As in Kafka Streams, it is not
+            // counted as dropped.
             return Ok(());
         }
         let mut keys = self.keys.take();

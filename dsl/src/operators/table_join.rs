@@ -1,7 +1,7 @@
-//! Rows of two tables with the same key: `join`, `left_join` and `outer_join` of tables.
+//! Table-table joins by key: `join`, `left_join` and `outer_join`.
 //!
-//! An update of either side triggers a result, whose timestamp is the higher one of the two rows. Where a result may
-//! disappear because a side does, the old values of that side are asked for.
+//! An update of either side triggers a result with the higher timestamp of the two rows. Old values are enabled for
+//! each side whose deletion can delete a result.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
@@ -22,10 +22,10 @@ use crate::{
     topology::{GraphNode, TopologyWriter},
 };
 
-/// Joins the row of the side it belongs to with the row of the other side; at least one is there.
+/// Joins this side's row with the other side's. At least one is present.
 type Joiner<V, VO, VR> = Arc<dyn Fn(Option<&V>, Option<&VO>) -> Result<Option<VR>, BoxError> + Send + Sync>;
 
-/// What a side of a join does when the other has no row, or when it has none itself.
+/// The rows that one side of a join requires for a result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     /// A result needs both rows.
@@ -66,7 +66,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
         }
         cx.try_call(&self.node, || (self.joiner)(own, other))
     }
-    /// The new and the old result with their timestamp; None: nothing to tell.
+    /// Returns the new and the old result with their timestamp, or `None` if there is nothing to forward.
     #[expect(clippy::type_complexity, reason = "new, old, timestamp")]
     fn results(
         &self,
@@ -97,7 +97,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
 impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.versioned && !change.is_latest {
-            // History: the newest row has been told already.
+            // An out-of-order update: the latest version has already been forwarded.
             cx.count_dropped_as(DropReason::Superseded);
             return Ok(());
         }
@@ -112,7 +112,7 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
     }
 }
 
-/// Both sides come together here, and the result may be stored.
+/// Merges the results of both sides, and optionally materializes them.
 struct JoinMerge<K, VR> {
     output: Output<K, VR>,
 }
@@ -179,7 +179,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
             return Some(store_view(store, key, value));
         }
         let (left, right) = (self.left.view.view()?, self.right.view.view()?);
-        // In this order: where two names share a bucket of a Java set, `describe` shows it.
+        // The order shows in `describe` if two names share a bucket of a Java set.
         let mut stores = left.stores.clone();
         stores.extend(right.stores.iter().filter(|s| !left.stores.contains(s)).cloned());
         let (side, joiner) = (self.side, self.joiner.clone());
@@ -495,7 +495,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let wished = materialized.as_ref().filter(|m| m.stored);
         let store = wished.map(|m| match &m.name {
             Some(_) => m.store_name(&mut builder, PREFIX),
-            // Kafka Streams lets this name pass also where names must be explicit.
+            // Kafka Streams accepts this generated name even if explicit names are required.
             None => builder.new_store_name(PREFIX),
         });
         let given = materialized.as_ref().and_then(|m| m.operator.name().cloned());

@@ -1,4 +1,4 @@
-//! Another value for each row: `map_values` of a table.
+//! The `map_values` operator of tables.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -19,7 +19,7 @@ use crate::{
 
 type Mapper<K, V, V2> = Arc<dyn Fn(&K, &V) -> Result<Option<V2>, BoxError> + Send + Sync>;
 
-/// Makes another value of each row of a table.
+/// Maps each row of a table to a new value.
 pub(super) trait MapRow<K, V, V2> {
     /// `origin`: time and headers of the row or its update.
     fn map(
@@ -29,7 +29,7 @@ pub(super) trait MapRow<K, V, V2> {
         value: Option<&V>,
         origin: (i64, &Headers),
     ) -> Result<Option<V2>, Box<ProcessError>>;
-    /// The same for somebody who reads the table; a row that is not there has no time.
+    /// Maps a row for a table lookup. A missing row has no timestamp.
     fn read(
         &self,
         cx: &TaskContext,
@@ -40,11 +40,11 @@ pub(super) trait MapRow<K, V, V2> {
         self.map(cx, key, value, (timestamp, cx.no_headers()))
     }
 }
-/// One for each operator that maps, and for each that reads a table without a store.
+/// Creates a mapper for the operator, and one for each reader of the table if it is not materialized.
 pub(super) type MakeMapRow<K, V, V2> =
     Arc<dyn Fn(&mut NodeScope<'_>) -> Result<Rc<dyn MapRow<K, V, V2>>, Box<ProcessError>> + Send + Sync>;
 
-/// By a function of the user, which never sees a deletion.
+/// Maps rows with a user function, which is never called for a tombstone.
 struct ByFunction<K, V, V2> {
     node: Arc<str>,
     f: Mapper<K, V, V2>,
@@ -107,7 +107,7 @@ impl<K, V, V2> MapGetter<K, V, V2> {
         Ok(mapped.map(|mapped| (mapped, timestamp)))
     }
 }
-/// Of a row that is not there.
+/// The timestamp of a missing row.
 const NO_TIME: i64 = -1;
 
 impl<K, V, V2> ValueGetter<K, V2> for MapGetter<K, V, V2> {
@@ -127,7 +127,7 @@ impl<K, V, V2> ValueGetter<K, V2> for MapGetter<K, V, V2> {
     }
 }
 
-/// Mapped rows, read through the table in front. `used`: stores that the mapping itself reads.
+/// Returns a mapped view of the upstream table. `used` lists the stores that the mapping itself reads.
 fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used: Vec<Arc<str>>) -> Derive<K, V, V2> {
     Box::new(move |View { factory, stores }| {
         let make = make.clone();

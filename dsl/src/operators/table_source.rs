@@ -1,7 +1,7 @@
 //! A table from a topic or a stream: `StreamsBuilder::table` and `to_table`.
 //!
-//! A record without a key is dropped and counted; one without a value deletes the row. Updates that are older than the
-//! row are applied all the same, as in Kafka Streams, and logged.
+//! A record with a null key is dropped and counted, and a tombstone deletes the row. As in Kafka Streams, out-of-order
+//! updates are applied and logged.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter},
 };
 
-/// Looks into a key or value that may be null.
+/// Unwraps a nullable key or value.
 type Present<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
 
 /// How the records of a stream become rows.
@@ -45,7 +45,7 @@ struct TableSource<KI, VI, K, V> {
     stored: Option<OpenRows<K, V>>,
     children: TableChildren<K, V>,
     scratch: ScratchCell,
-    /// The last old value, so that the next one finds memory.
+    /// The last old value, kept to reuse its allocation.
     old: Cell<Option<V>>,
 }
 
@@ -121,14 +121,14 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
     }
 }
 
-/// A row that was written, and the old value if somebody wants it.
+/// A written row, with its old value if a downstream operator needs it.
 struct Written<'a, V> {
     key_bytes: &'a [u8],
     old: Option<&'a V>,
     placed: Placed,
 }
 
-/// Writes the row; gives the key's bytes and the old value if somebody wants it.
+/// Writes the row. Returns the key bytes, and the old value if a downstream operator needs it.
 fn put<'a, K: 'static, V: 'static>(
     cx: &TaskContext,
     rows: &Rows<K, V>,
@@ -173,7 +173,7 @@ fn put<'a, K: 'static, V: 'static>(
     })
 }
 
-/// The operator that makes rows of a topic's records.
+/// Returns the operator that converts a topic's records to rows.
 pub(super) fn topic_rows<K: 'static, V: 'static>(plan: Option<RowsPlan<K, V>>, send_old: bool) -> Arc<dyn NodeFactory> {
     let input: Input<Option<K>, Option<V>, K, V> = Input {
         key: Arc::new(|key| key.as_ref()),
@@ -182,7 +182,7 @@ pub(super) fn topic_rows<K: 'static, V: 'static>(plan: Option<RowsPlan<K, V>>, s
     table_source(input, plan, send_old)
 }
 
-/// The operator that makes rows of results, which may be none.
+/// Returns the operator that converts optional results to rows.
 pub(super) fn result_rows<K: 'static, V: 'static>(
     plan: Option<RowsPlan<K, V>>,
     send_old: bool,
@@ -194,7 +194,7 @@ pub(super) fn result_rows<K: 'static, V: 'static>(
     table_source(input, plan, send_old)
 }
 
-/// A table of a topic in the making, global or not: names in the order of Kafka Streams, serdes, store and source.
+/// The build-time parts of a source table or global table: names (in Kafka Streams order), serdes, store and source.
 pub(super) struct TopicTable<K, V> {
     pub(super) store: Arc<str>,
     pub(super) source: Arc<str>,
@@ -351,7 +351,8 @@ impl StreamsBuilder {
     }
 }
 
-/// The extractor of a table sees rows, and nulls only where the type has null: else the record's own time counts.
+/// Adapts a table's timestamp extractor. It sees nulls only if the type can represent them; otherwise the record's own
+/// timestamp is used.
 fn nullable_extractor<K: 'static, V: 'static>(
     extractor: TimestampExtractor<K, V>,
     key: &SharedSerde<K>,

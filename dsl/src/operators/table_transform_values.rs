@@ -1,4 +1,4 @@
-//! Another value for each row, by something with state and time: `transform_values` of a table.
+//! `transform_values` of a table: maps rows with access to state and time.
 use std::{cell::RefCell, marker::PhantomData, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
     ) -> Result<Option<V2>, Box<ProcessError>> {
         self.call(cx, origin, |t, ctx| t.transform(ctx, key, value))
     }
-    /// Whoever reads is not at the record that made the row: where that came from is not known.
+    /// A lookup does not know the topic, partition or offset of the record that wrote the row.
     fn read(
         &self,
         cx: &TaskContext,

@@ -1,4 +1,4 @@
-//! The end of a stream in a topic: `to`.
+//! The terminal `to` operator, which writes a stream to a topic.
 use std::sync::Arc;
 
 use crate::{

@@ -1,4 +1,4 @@
-//! What becomes of an updated result per key: it is forwarded, unless the record cache forwards it or it was refused.
+//! Forwards an updated aggregate, unless the record cache will forward it or the store rejected it.
 use crate::{
     engine::{Change, ProcessError, ProcessResult, Record, TaskContext},
     table::{

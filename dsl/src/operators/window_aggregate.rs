@@ -1,7 +1,7 @@
 //! One result per key and window: `count`, `reduce` and `aggregate` in tumbling, hopping and unlimited windows.
 //!
-//! A record without key is dropped and counted; one without value is a record like others. A window that has closed
-//! takes no record any more: each such window counts one dropped record.
+//! A record with a null key is dropped and counted; null values are aggregated. A closed window accepts no more
+//! records, and each closed window that a record misses counts as one dropped record.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
     ) -> ProcessResult {
         let results = &self.results;
         let closed = results.closed.clock.now().saturating_sub(self.windows.grace_ms());
-        // The windows may be the user's.
+        // The window definition may be user code.
         let updated = cx.call(&results.node, || {
             self.windows.each(record.timestamp, |window| {
                 if results.closed.is_due() {

@@ -1,4 +1,4 @@
-//! What aggregations in windows of time have in common: one result per key and window, and how results leave.
+//! Stores and emits the results of time-windowed aggregations, one per key and window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, WindowStore};
@@ -17,10 +17,10 @@ use crate::{
     window::{Emission, EmitStrategy, Window, Windowed},
 };
 
-/// What a record is added to.
+/// The aggregate that a record is added to.
 #[derive(Clone, Copy)]
 pub(crate) enum Base<'a> {
-    /// Nothing yet.
+    /// The window has no result yet.
     Initial,
     /// A result with its timestamp.
     Result(&'a [u8], i64),
@@ -84,7 +84,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self
     }
 
-    /// Lends the key's bytes and a buffer to `f`; a failure in here goes to the handler.
+    /// Calls `f` with the key bytes and a scratch buffer, and passes its errors to the handler.
     pub(crate) fn process(
         &self,
         cx: &TaskContext,
@@ -118,7 +118,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
     }
 
-    /// A window that has closed takes no record any more.
+    /// Handles a record for a window that has closed.
     pub(crate) fn drop_late(&self, cx: &TaskContext, timestamp: i64, window: Window, closed: i64) {
         if self.late.is_some() {
             return self.missed.set(self.missed.get().saturating_add(1));
@@ -140,12 +140,12 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             .deserialize(bytes)
             .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
     }
-    /// Whether results leave with the record that makes them.
+    /// Returns whether results are forwarded with the record that updates them.
     fn at_update(&self) -> bool {
         self.emission.strategy == EmitStrategy::OnWindowUpdate && !self.store.is_cached()
     }
 
-    /// Adds a record to a window, whose result so far is `base`. `buffer` is not what `base` lies in.
+    /// Adds a record to a window whose current result is `base`. `base` must not be stored in `buffer`.
     pub(crate) fn update(
         &self,
         cx: &TaskContext,
@@ -165,7 +165,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
                 time.max(record.timestamp),
             ),
         };
-        // The function takes the old result by value, so whoever wants to see it gets one read a second time.
+        // The function consumes the old result, so it is deserialized again if it must be forwarded.
         let shown = match base {
             _ if !self.emission.send_old || !self.at_update() => None,
             Base::Neighbour(..) if cx.time.exact.get() => None,
@@ -228,7 +228,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
         Ok(())
     }
-    /// The result that was put is forwarded later: when its window closes, or when the record cache is emptied.
+    /// Defers forwarding a stored result until its window closes or the record cache is flushed.
     fn wait(&self, cx: &TaskContext) -> ProcessResult {
         match self.emission.strategy {
             EmitStrategy::OnWindowClose => Ok(()),
@@ -254,7 +254,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.last_is_current.set(true);
         result
     }
-    /// A record that changes several windows is told to all of them with one key, whose buffer serves the next record.
+    /// Returns the windowed key, reusing one key for all windows of a record and its buffer for the next record.
     fn last_windowed(&self, bytes: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
         let Some(mut last) = self.last.take() else {
             return self.windowed(bytes, window);
@@ -292,7 +292,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.output.children.forward(cx, change)
     }
 
-    /// The newest record lies in the newest window of the store.
+    /// Returns bounds for the time of the newest record, which is in the store's newest window.
     pub(crate) fn stored_time(&self, last_offset_ms: i64) -> (i64, i64) {
         let start = self.store.observed_time();
         (start, start.saturating_add(last_offset_ms))

@@ -1,4 +1,4 @@
-//! Errors of operators with state, in one form.
+//! Constructs the errors of stateful operators.
 use std::sync::Arc;
 
 use millstream_state::StateError;
@@ -9,11 +9,11 @@ use crate::{
     store::StoreFailure,
 };
 
-/// What can end a walk over rows of a store that are handed on one by one.
+/// An error that ends an iteration over a store's rows.
 pub(crate) enum Failed {
-    /// The store.
+    /// The store failed.
     Store(StateError),
-    /// What a row was handed to.
+    /// The callback that received a row failed.
     Taker(Box<ProcessError>),
 }
 impl From<StateError> for Failed {
@@ -42,12 +42,12 @@ pub(crate) fn row<T>(node: &Arc<str>, store: &str, error: SerdeError) -> Box<Pro
     let failure = StoreFailure::Deserialize { store, error };
     ProcessError::caused(failure.kind(), node, failure)
 }
-/// A part of the input record could not be read.
+/// A part of the input record could not be deserialized.
 #[cold]
 pub(crate) fn read(node: &Arc<str>, error: SerdeError) -> Box<ProcessError> {
     ProcessError::caused(ProcessErrorKind::Deserialization, node, error)
 }
-/// A key or value could not be written.
+/// A key or value could not be serialized.
 #[cold]
 pub(crate) fn write(what: &str, node: &Arc<str>, error: SerdeError) -> Box<ProcessError> {
     let mut error = ProcessError::caused(ProcessErrorKind::Serialization, node, error);

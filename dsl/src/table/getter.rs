@@ -1,4 +1,4 @@
-//! How an operator looks a row of a table up, also when the table has no store of its own.
+//! Value getters, which look up the rows of a table whether or not it is materialized.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, SuppressBuffer, TaskState, WindowStore};
@@ -44,7 +44,7 @@ pub(crate) trait ValueGetter<K, V> {
 pub(crate) type GetterFactory<K, V> =
     Arc<dyn Fn(&mut NodeScope<'_>) -> Result<Rc<dyn ValueGetter<K, V>>, Box<ProcessError>> + Send + Sync>;
 
-/// What it takes to read a table: a getter, and the stores the reading operator must be connected to.
+/// A table's getter, and the stores that a reading operator must be connected to.
 pub(crate) struct View<K, V> {
     pub(crate) factory: GetterFactory<K, V>,
     pub(crate) stores: Vec<Arc<str>>,
@@ -58,7 +58,7 @@ impl<K, V> Clone for View<K, V> {
     }
 }
 
-/// A store of the task as a table reads it.
+/// Returns a key-value store of the task.
 pub(crate) fn key_value(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<KeyValueStore>, Box<ProcessError>> {
     of_task(scope, store, TaskState::key_value)
 }
@@ -105,7 +105,7 @@ struct Buffers {
     value: Vec<u8>,
 }
 
-/// Reads a store; `K` is what its serde makes key bytes of.
+/// Reads a store whose keys are serialized from `K`.
 struct Getter<S, K, V> {
     node: Arc<str>,
     store: S,
@@ -205,7 +205,7 @@ pub(crate) fn store_view<K: 'static, V: 'static>(
     view_of(table_store, store, (key, value))
 }
 
-/// Rows with windows: the timestamp of the one that was read into the buffer, if there is one.
+/// Reads a windowed row into a buffer, and returns its timestamp if it exists.
 trait WindowedRows {
     fn read(&self, key: &[u8], window: Window, buffer: &mut Vec<u8>) -> Result<Option<i64>, StateError>;
 }
@@ -228,7 +228,7 @@ impl<S: WindowedRows, K, V> ValueGetter<Windowed<K>, V> for Getter<Rc<S>, K, V> 
         key: &Windowed<K>,
         _key_bytes: Option<&[u8]>,
     ) -> Result<RowOf<V>, Box<ProcessError>> {
-        // Key bytes of the caller are those of the key with its window.
+        // The caller's key bytes include the window, so they cannot be reused.
         self.read(&key.key, None, |bytes, buffer| {
             self.store.read(bytes, key.window, buffer)
         })
@@ -242,7 +242,7 @@ pub(crate) fn window_view<K: 'static, V: 'static>(
 ) -> View<Windowed<K>, V> {
     view_of(window, store, serdes)
 }
-/// The same of a session store.
+/// Like [`window_view`], for a session store.
 pub(crate) fn session_view<K: 'static, V: 'static>(
     store: Arc<str>,
     serdes: (SharedSerde<K>, SharedSerde<V>),

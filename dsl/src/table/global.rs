@@ -1,4 +1,4 @@
-//! A table that every instance holds whole, while a topology is made.
+//! The DSL handle of a global table.
 use std::{fmt, sync::Arc};
 
 use crate::{serde::SharedSerde, store::Queryable};
@@ -12,7 +12,7 @@ use super::getter::GetterFactory;
 pub struct GlobalKTable<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key_serde: Option<SharedSerde<K>>,
-    /// None: serdes are missing, which has been noted.
+    /// `None` if a serde is missing, which the builder has recorded.
     pub(crate) getter: Option<GetterFactory<K, V>>,
     pub(crate) queryable: Option<Arc<str>>,
 }

@@ -118,7 +118,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             Queryable::of(self.name.clone())
         })
     }
-    /// The table that an operator makes of this one, with the same keys.
+    /// Returns a table derived from this one, with the same keys.
     pub(crate) fn derived<V2>(
         &self,
         (node, name): (GraphId, Arc<str>),
@@ -137,7 +137,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             view,
         }
     }
-    /// The name given, or one with `prefix`; the counter moves in both cases, as in Kafka Streams.
+    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, both consume an index.
     #[track_caller]
     pub(crate) fn next_name(&self, named: &Named, prefix: &str) -> Arc<str> {
         self.builder.borrow_mut().name_burning(named.name(), prefix)

@@ -1,4 +1,4 @@
-//! Where the updates of a table go: into its store if it has one, and on to whoever listens, now or at the commit.
+//! Writes a table's updates to its store, if any, and forwards them immediately or when the cache is flushed.
 use std::{
     cell::{Cell, OnceCell},
     rc::Rc,
@@ -27,7 +27,7 @@ use super::{
 /// A key as it comes out of a cache, with the bytes that a sink may reuse.
 type DecodeKey<K> = Box<dyn for<'a> Fn(&'a [u8]) -> Result<(K, Option<&'a [u8]>), SerdeError>>;
 
-/// The operators behind a table, and how cached rows become updates.
+/// Forwards a table's updates downstream, including those flushed from its cache.
 pub(crate) struct Forwarder<K, V> {
     pub(crate) node: Arc<str>,
     store: Arc<str>,
@@ -35,7 +35,7 @@ pub(crate) struct Forwarder<K, V> {
     pub(crate) send_old: bool,
     value: SharedSerde<V>,
     decode_key: DecodeKey<K>,
-    /// Rows with headers of a session have none, and so have updates that leave their cache.
+    /// Header-aware session rows carry no headers, and neither do the updates flushed from their cache.
     without_headers: bool,
     /// Sessions: the time of an update is the end of its window.
     time_of: Option<fn(&K) -> i64>,
@@ -65,8 +65,7 @@ macro_rules! cached {
 cached!(TableStore, KeyValueStore, WindowStore, SessionStore);
 
 impl<K, V: 'static> Forwarder<K, V> {
-    /// After an update that waits in the record cache: if that is full, everything in it is forwarded, also in the middle of a
-    /// record that goes on to update other keys.
+    /// Flushes the whole record cache if an update has filled it, even if the current record has more keys to update.
     #[inline]
     pub(crate) fn make_room(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
         if !store.cache_is_full() {
@@ -91,7 +90,7 @@ impl<K, V: 'static> Forwarder<K, V> {
             .transpose()
     }
 
-    /// One update that leaves the cache of the store, in the context it was made in.
+    /// Forwards one update from the cache, in the context of the record that made it.
     fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>, decoded: Option<V>) -> ProcessResult {
         if !update.kept {
             cx.drop_record(&self.node, DropReason::Late);
@@ -167,7 +166,7 @@ impl<K, V: 'static> Forwarder<K, V> {
         )
     }
 
-    /// Empties a cache. The store's error type cannot carry ours, hence the slot beside it.
+    /// Flushes a cache. The store's error type cannot carry a `ProcessError`, so that is kept in a separate slot.
     fn flush(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
         let (failed, value, encoded_for) = (Cell::new(None), Cell::new(None), Cell::new(None));
         let fail = |error: Box<ProcessError>| {
@@ -208,7 +207,7 @@ pub(crate) struct Rows<K, V> {
     pub(crate) store: TableStore,
     pub(crate) key: SharedSerde<K>,
     pub(crate) value: SharedSerde<V>,
-    /// Whether `key_bytes` of records are bytes of `key`.
+    /// Whether the `key_bytes` of records were serialized by `key`.
     pub(crate) reuse_key_bytes: bool,
     /// Whether operators downstream may reuse the bytes of stored keys.
     pub(crate) lend_key_bytes: bool,
@@ -218,7 +217,7 @@ pub(crate) struct Rows<K, V> {
 /// Store and forwarder of a table.
 pub(crate) type OpenRows<K, V> = (Rows<K, V>, Rc<Forwarder<K, V>>);
 
-/// What a table operator needs to know of its store when it is made.
+/// The build-time definition of a table operator's store.
 pub(crate) struct RowsPlan<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key: SharedSerde<K>,
@@ -282,7 +281,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
 }
 
 impl<K, V> Rows<K, V> {
-    /// The bytes of a key: those of the record if they fit, else written into `buffer`.
+    /// Returns the record's key bytes if they are reusable, and otherwise serializes the key into `buffer`.
     #[inline]
     pub(crate) fn key_bytes<'a>(
         &self,
@@ -298,7 +297,7 @@ impl<K, V> Rows<K, V> {
             }
         }
     }
-    /// Reads a row's bytes into `buffer`; its timestamp.
+    /// Reads a row into `buffer` and returns its timestamp.
     #[inline]
     pub(crate) fn get(&self, key: &[u8], buffer: &mut Vec<u8>) -> Result<Option<i64>, Box<ProcessError>> {
         self.store.get(key, buffer).map_err(|e| faults::store(&self.node, e))
@@ -309,12 +308,13 @@ impl<K, V> Rows<K, V> {
             .deserialize(bytes)
             .map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
     }
-    /// [`decode`](Self::decode), in the place of a value that is not needed any more.
+    /// Like [`decode`](Self::decode), but reuses the allocation of an old value.
     #[inline]
     pub(crate) fn decode_into(&self, bytes: &[u8], value: &mut Option<V>) -> Result<(), Box<ProcessError>> {
         read_into(&*self.value, Some(bytes), value).map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
     }
-    /// Writes a row, or deletes it. One that is too old for its history is counted as dropped: it must not be forwarded.
+    /// Writes or deletes a row. One that is older than the history retention is counted as dropped and must not be
+    /// forwarded.
     #[inline]
     pub(crate) fn put(
         &self,
@@ -363,14 +363,14 @@ impl<K, V> Rows<K, V> {
     }
 }
 
-/// Buffers that are lent to one record at a time; whatever runs inside the record finds empty ones.
+/// Scratch buffers for one record at a time. A nested call gets empty ones.
 #[derive(Default)]
 pub(crate) struct Scratch {
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
 }
 
-/// Where the buffers are between records. Lending them moves a pointer.
+/// Holds the buffers between records. They are boxed, so that taking them moves only a pointer.
 #[derive(Default)]
 pub(crate) struct ScratchCell(Cell<Option<Box<Scratch>>>);
 impl ScratchCell {
@@ -382,7 +382,7 @@ impl ScratchCell {
     }
 }
 
-/// The updates of a table that has a store only if somebody wants to look into it.
+/// The output of a table that is materialized only if it is queried or looked up.
 pub(crate) struct Output<K, V> {
     rows: Option<Rows<K, V>>,
     forwarder: Option<Rc<Forwarder<K, V>>>,
@@ -394,11 +394,11 @@ pub(crate) struct Output<K, V> {
 /// Where the old value of an update comes from when the table has a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldValue {
-    /// From the store, and an update from nothing to nothing is not worth telling (`filter`).
+    /// From the store, skipping updates with neither an old nor a new value (`filter`).
     StoredSkippingNothing,
     /// From the store.
     Stored,
-    /// As the update says.
+    /// From the update itself.
     Given,
 }
 
@@ -424,7 +424,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
         })
     }
 
-    /// Stores and forwards one update. Errors have not been handled yet, except those of operators behind.
+    /// Stores and forwards one update. Only errors of downstream operators have already been handled.
     pub(crate) fn emit(&self, cx: &TaskContext, change: Change<'_, K, V>, old: OldValue) -> ProcessResult {
         let (Some(rows), Some(forwarder)) = (&self.rows, &self.forwarder) else {
             let old_value = if self.send_old { change.old } else { None };
@@ -474,7 +474,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
     }
 }
 
-/// What a windowed aggregation needs to know of its store when it is made.
+/// The build-time definition of a windowed aggregation's store.
 pub(crate) struct WindowPlan<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key: SharedSerde<K>,
@@ -587,7 +587,7 @@ impl<K, V> WindowPlan<K, V> {
         })
     }
 
-    /// `key ++ start(8) ++ seq(4)` as window stores have it.
+    /// Decodes a window store key: `key ++ start(8) ++ seq(4)`.
     fn windowed_key(&self, bytes: &[u8]) -> Result<Windowed<K>, SerdeError> {
         let parts = bytes
             .split_last_chunk::<4>()

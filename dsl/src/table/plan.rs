@@ -1,7 +1,7 @@
-//! What an operator with a store needs of it, and what the topology does.
+//! Pairs a store's definition in the topology with its operator's plan.
 use crate::topology::StoreBuilder;
 
-/// A store as the topology gets it, with what its operator needs.
+/// A store definition, and the plan from which its operator opens it.
 pub(crate) struct Planned<P> {
     pub(crate) plan: P,
     pub(crate) store: StoreBuilder,

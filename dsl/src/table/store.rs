@@ -4,14 +4,14 @@ use std::rc::Rc;
 use crate::engine::Upcoming;
 use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex, UpdateContext, VersionedStore};
 
-/// What became of an update that was written to a store.
+/// The outcome of writing an update to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placed {
     /// It is the newest row of its key.
     Newest,
-    /// It is history: there is a row from a later time.
+    /// It is an older version: the key has a row with a later timestamp.
     Older,
-    /// It is older than the history that is kept.
+    /// It is older than the history retention.
     Refused,
 }
 
@@ -24,7 +24,7 @@ pub(crate) enum TableStore {
     Versioned(Rc<VersionedStore>),
 }
 
-/// What `put` gives for the newest version, and for one that is too old: the return codes of Kafka Streams.
+/// The Kafka Streams return codes of `put`, for the latest version and for one that is too old.
 const IS_NEWEST: i64 = -1;
 const NOT_PUT: i64 = i64::MIN;
 
@@ -52,14 +52,14 @@ impl TableStore {
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Self::Plain(store) if !store.keeps_headers())
     }
-    /// The next records have these keys.
+    /// Announces the keys of upcoming records.
     pub(crate) fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         match self {
             Self::Plain(store) => store.expect(next.iter().map(|record| record.key)),
             Self::Versioned(_) => false,
         }
     }
-    /// The same if they will be read.
+    /// Like [`expect`](Self::expect), for keys that will be read.
     pub(crate) fn expect_reads(&self, next: &[Upcoming<'_>]) -> bool {
         match self {
             Self::Plain(store) => store.expect_reads(next.iter().map(|record| record.key)),

@@ -1,7 +1,7 @@
-//! What a table is while a topology is made: whether it has a store, whether it sends old values, how it is read.
+//! The build-time state of a table: whether it is materialized, whether it sends old values, and how it is read.
 //!
-//! Operators further down may still change the first two: a join needs rows to look up, a grouping needs old values.
-//! So they are cells, shared with the write function of the node, which reads them when the topology is written.
+//! Downstream operators may still change the first two, because a join needs lookups and a grouping needs old values.
+//! They are therefore cells, shared with the node's write function, which reads them at build time.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use crate::{serde::SharedSerde, store::Queryable};
@@ -12,23 +12,24 @@ use super::{
     output::RowsPlan,
 };
 
-/// The table behind a handle.
+/// The build-time state that a table's handles share.
 pub(crate) trait TableView<K, V> {
-    /// Asks for old values in updates. Without `force` a table that would have to be stored for that refuses.
+    /// Enables old values in updates. Without `force`, returns false if that would require materializing the table.
     fn enable_old_values(&self, force: bool) -> bool;
-    /// Whether updates may come out of order and say so: the rows have a history, here or further up.
+    /// Returns whether this or an upstream table is versioned, so that updates may be marked as out of order.
     fn is_versioned(&self) -> bool {
         false
     }
-    /// How to read the table. A source is stored from now on. None: serdes are missing, which has been noted.
+    /// Returns the view for lookups, which materializes a source table. Returns `None` if a serde is missing, which the
+    /// builder has recorded.
     fn view(&self) -> Option<View<K, V>>;
-    /// The store of the table for queries, which a source has from now on. None: it has none of its own.
+    /// Returns the store for queries, which materializes a source table. Returns `None` if the table has no store.
     fn queryable(&self) -> Option<Queryable<K, V>> {
         None
     }
 }
 
-/// A source table, stored only if somebody needs it.
+/// A source table, materialized only on demand.
 pub(crate) struct SourceView<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
@@ -83,10 +84,10 @@ impl<K: 'static, V: 'static> TableView<K, V> for StoredView<K, V> {
     }
 }
 
-/// How the rows of a table are read through those of the table in front.
+/// Derives a table's view from that of the upstream table.
 pub(crate) type Derive<K, V, V2> = Box<dyn Fn(View<K, V>) -> View<K, V2>>;
 
-/// A table made of the rows of another one, with a store of its own or without.
+/// A table derived from another one, which may or may not be materialized.
 pub(crate) struct DerivedView<K, V, V2> {
     parent: KTable<K, V>,
     derive: Derive<K, V, V2>,
@@ -106,11 +107,11 @@ impl<K, V, V2> DerivedView<K, V, V2> {
             send_old: Cell::new(false),
         }
     }
-    /// Whether its updates tell old values.
+    /// Returns whether its updates include old values.
     pub(crate) fn sends_old(&self) -> bool {
         self.send_old.get()
     }
-    /// Tells old values if that costs nothing.
+    /// Enables old values if that needs no additional store.
     pub(crate) fn send_old_if_known(&self)
     where
         K: 'static,

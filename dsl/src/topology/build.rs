@@ -1,4 +1,4 @@
-//! From the logical graph to the topology: a node is written when all its parents are, earliest made first.
+//! Converts the logical graph to a topology. Nodes are written in creation order, each after its parents.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
@@ -32,7 +32,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     }
 }
 
-/// Two streams of the same topics become one source, the first; the children of the other move there.
+/// Merges streams of the same topics into the first one's source, which takes over their children.
 fn merge_sources(builder: &mut Builder) {
     let sources = std::mem::take(&mut builder.stream_sources);
     for (index, source) in sources.iter().enumerate() {

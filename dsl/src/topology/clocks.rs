@@ -119,8 +119,10 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     (0..nodes.len()).filter_map(clock).collect()
 }
 
-/// Keeps rows for as long as their operator can need them. A store goes by the newest timestamp that it was given, which is
-/// ahead of a lagging operator, and hides a session or a join candidate one millisecond early, as in Kafka Streams.
+/// Extends retention to cover the rows that an operator can still need.
+///
+/// A store expires rows by its newest timestamp, which is ahead of a lagging operator. As in Kafka Streams, it also
+/// hides a session or a join candidate one millisecond early.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {

@@ -1,4 +1,4 @@
-//! Settings that change what a topology looks like, and must therefore be known while it is made.
+//! Settings that affect the structure of a topology, and are therefore needed at build time.
 use millstream_state::StoreBackend;
 
 /// The optimizations that `build` applies to the logical graph. Kafka Streams: `topology.optimization`.
@@ -31,8 +31,7 @@ impl Optimizations {
         merge_repartition_topics: true,
         single_store_self_join: true,
     };
-    /// Parses the Kafka Streams setting: `none`, `all`, or a comma-separated list of names. Kafka Streams: `none`,
-    /// `all`, or names joined by commas.
+    /// Parses the Kafka Streams setting: `none`, `all`, or a comma-separated list of names.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

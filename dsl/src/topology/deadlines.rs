@@ -192,7 +192,8 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
 }
 
 impl Site<'_> {
-    /// Tells the store its caches and async operators, and returns its operator for the time hook. None: the task has no such store.
+    /// Connects the store to its caches and async operators, and returns its operator for the time hook. Returns `None`
+    /// if the task has no such store.
     pub(super) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
         let own = cx
             .deadlines

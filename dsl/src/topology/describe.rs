@@ -1,4 +1,4 @@
-//! The text of Java's `Topology.describe()`, character by character.
+//! Reproduces the output of Java's `Topology.describe()` exactly.
 use std::{cmp::Ordering, fmt::Write as _};
 
 use super::{
@@ -27,7 +27,7 @@ pub(super) fn describe(nodes: &[Node], groups: &[Vec<usize>]) -> String {
         for index in order.sorted(members) {
             order.describe(index, &mut out);
         }
-        // Java sets a blank line behind a sub-topology, but none behind a global store.
+        // Java prints a blank line after a sub-topology, but not after a global store.
         if !global {
             out.push('\n');
         }
@@ -44,14 +44,14 @@ struct Links {
 
 struct Order<'a> {
     nodes: &'a [Node],
-    /// Nodes below, each counted once per path, plus one: what Java calls the size of a node.
+    /// Java's node size: one plus the number of descendants, each counted once per path.
     sizes: Vec<u64>,
     links: Vec<Links>,
 }
 
 impl Order<'_> {
-    /// Links the nodes of a group as Java does: in the order of a `HashMap`, into sets sorted by sizes that still grow.
-    /// Neighbours therefore stand where they belonged when they were linked, which is part of the text.
+    /// Links the nodes of a group as Java does: in `HashMap` order, into sets sorted by sizes that are still growing.
+    /// Neighbours therefore keep the position they had when they were linked, which affects the output.
     fn link(&mut self, members: &[usize]) {
         let mut order: Vec<usize> = members.to_vec();
         let capacity = java_capacity(order.len());

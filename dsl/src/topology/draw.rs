@@ -1,4 +1,4 @@
-//! The topology for tools: as JSON, and as a Mermaid flowchart.
+//! Renders a topology as JSON or as a Mermaid flowchart.
 use std::{fmt::Write as _, sync::Arc};
 
 use serde_json::{Value as Json, json};
@@ -144,7 +144,7 @@ fn place_of(all: &mut Vec<Arc<str>>, name: &Arc<str>) -> usize {
     })
 }
 
-/// Patterns and texts of users may hold what Mermaid reads as its own.
+/// Escapes Mermaid syntax in patterns and user-supplied names.
 fn escape(text: &str) -> String {
     text.replace('#', "#35;").replace('"', "#quot;")
 }

@@ -1,4 +1,4 @@
-//! Why a topology cannot be built: every violated rule at once.
+//! The build error, which lists every rule that a topology violates.
 use std::sync::Arc;
 
 /// The category of a violation.

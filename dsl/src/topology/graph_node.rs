@@ -1,4 +1,5 @@
-//! The logical graph that the DSL makes: written to the topology only at build, so that later calls can still change it.
+//! The logical graph that the DSL creates. It is written to the topology only at build time, so later calls can still
+//! change it.
 use std::{rc::Rc, sync::Arc};
 
 use super::{Builder, CallSite, TopologyWriter};
@@ -18,9 +19,9 @@ impl<F: Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static> WriteNode for
     }
 }
 
-/// What the optimiser must know of a node beside its edges.
+/// The role of a node in optimization.
 pub(crate) enum Role {
-    /// Nothing.
+    /// No special role.
     Plain,
     /// Sink, repartition topic and source.
     Repartition(RepartitionRole),
@@ -34,11 +35,11 @@ pub(crate) struct GraphNode {
     pub(crate) name: Arc<str>,
     /// Whether it may change the key.
     pub(crate) key_changing: bool,
-    /// Whether the values behind it are others than those in front.
+    /// Whether it may change the value.
     pub(crate) value_changing: bool,
     /// Whether it merges streams.
     pub(crate) merge: bool,
-    /// Whether it is a join that has results for records without a key: repartition topics above must not drop them.
+    /// Whether it is a join that emits results for null keys, which upstream repartition topics must then keep.
     pub(crate) joins_null_keys: bool,
     /// Windowed aggregations: how long after its end a window still changes, in milliseconds.
     pub(crate) grace_ms: Option<i64>,
@@ -78,10 +79,10 @@ impl GraphNode {
 /// A repartition topic as the optimiser sees it.
 pub(crate) type RepartitionRole = Rc<dyn MergeRepartition>;
 
-/// What it takes to put several repartition topics into one.
+/// Merges several repartition topics into one.
 pub(crate) trait MergeRepartition: std::any::Any {
-    /// Whether it was made for an operator, and not by `repartition`.
+    /// Returns whether the topic was created implicitly for an operator, rather than by `repartition`.
     fn can_be_merged(&self) -> bool;
-    /// One topic instead of `all` of these, with the name of this one. None: their types differ.
+    /// Returns one topic, named after this one, that replaces `all`. Returns `None` if their types differ.
     fn merged(&self, all: &[RepartitionRole], builder: &mut Builder) -> Option<GraphNode>;
 }

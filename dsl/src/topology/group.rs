@@ -149,8 +149,8 @@ fn copartition_groups(
     }))
 }
 
-/// The topics of each rule of which Kafka Streams asks equal partition counts, as it meets them. Which topics a pattern
-/// stands for is not known yet.
+/// Returns the topics of each co-partitioning requirement of Kafka Streams, in the order it finds them. The topics of a
+/// pattern are not known yet.
 fn asked_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
     let rules = writer.copartitioned.iter();
     let topics_of = |rule: &Copartition| {
@@ -160,8 +160,10 @@ fn asked_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
     rules.map(topics_of).collect()
 }
 
-/// What Kafka Streams makes of its rules: a rule joins the group of the first of its topics that is in one. A topic of
-/// two groups goes over to that group, the rest of the other stays where it is. Groups of one topic are among them.
+/// Groups the requirements as Kafka Streams does: each joins the group of its first topic that already has one.
+///
+/// A topic in two groups moves to that group, and the rest of its old group stays. The result includes groups of a
+/// single topic.
 pub(super) fn asked_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec<Vec<TopicRef>> {
     let mut all: Vec<TopicRef> = Vec::new();
     let mut group_of: Vec<usize> = Vec::new();
@@ -189,7 +191,7 @@ pub(super) fn asked_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec
             }
         }
     }
-    // A group that all its topics have left is gone.
+    // Drop the groups that have become empty.
     let mut kept: Vec<Vec<usize>> = (0..)
         .zip(groups)
         .filter(|(group, _)| group_of.contains(group))
@@ -222,7 +224,7 @@ fn topics<'a>(
         .flatten()
 }
 
-/// Overlapping groups become one, as every member of both must have the same number of partitions.
+/// Merges overlapping groups, because all their members must have the same partition count.
 fn merged(all: impl Iterator<Item = Vec<usize>>) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
     for mut group in all {

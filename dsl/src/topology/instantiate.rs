@@ -1,4 +1,4 @@
-//! From the topology to the operators of a task, children before parents.
+//! Creates the operators of a task from the topology, children before parents.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -164,7 +164,7 @@ fn entry(topic: &TopicRef, ports: &[(TopicRef, Rc<dyn SourcePort>, bool)], appli
     })
 }
 
-/// Hooks in topology order: operators were made from the end.
+/// Returns the hooks in topology order, which is the reverse of the order of creation.
 fn in_order(per_node: Vec<Hooks>) -> Hooks {
     let mut all = Hooks::default();
     for hooks in per_node {
@@ -178,8 +178,7 @@ fn in_order(per_node: Vec<Hooks>) -> Hooks {
     all
 }
 
-/// Place of a fixed topic among the sinks of the task.
-/// What a node that is connected to `stores` may use: these, and all global ones.
+/// Returns the stores that a node connected to `stores` may use: those and all global stores.
 fn reachable<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<ReachableStore<'a>> {
     let connected = data.stores.iter().filter(|s| stores.contains(&s.spec.name));
     let all = connected.chain(&data.global_stores_built);

@@ -1,4 +1,4 @@
-//! What the handles of the DSL share while a topology is made.
+//! The builder state that the DSL's handles share.
 use std::{any::Any, cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 
 use crate::{
@@ -52,9 +52,9 @@ pub(crate) struct Builder {
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.
     join_topics: HashMap<GraphId, Box<dyn Any>>,
-    /// Generated names of stores, also of those that may never be made.
+    /// The generated store names, including those of stores that may never be created.
     pub(crate) generated_names: Vec<Arc<str>>,
-    /// Names that Kafka Streams takes for sources, and the sources they stand for.
+    /// Maps names that Kafka Streams treats as sources to the actual sources.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
@@ -86,7 +86,7 @@ impl Builder {
     /// The parent of all sources.
     pub(crate) const ROOT: GraphId = GraphId(0);
 
-    /// Adds a node behind `parents`.
+    /// Adds a node as a child of `parents`.
     #[track_caller]
     pub(crate) fn add(&mut self, parents: &[GraphId], mut node: GraphNode) -> GraphId {
         let id = GraphId(self.nodes.len());
@@ -107,7 +107,7 @@ impl Builder {
         }
         id
     }
-    /// The grace of the windowed aggregations in front of a node, the longest where there are several.
+    /// Returns the longest grace period of the windowed aggregations upstream of a node.
     pub(crate) fn window_grace_ms(&self, node: GraphId) -> Option<i64> {
         let node = self.nodes.get(node.0)?;
         node.grace_ms.or_else(|| {
@@ -115,14 +115,14 @@ impl Builder {
             parents.filter_map(|parent| self.window_grace_ms(*parent)).max()
         })
     }
-    /// The topic that was made last for a join of this stream.
+    /// Returns the most recent repartition topic for a join of this stream.
     pub(crate) fn join_topic<K: 'static, V: 'static>(&self, stream: GraphId) -> Option<JoinTopic<K, V>> {
         self.join_topics.get(&stream)?.downcast_ref().cloned()
     }
     pub(crate) fn keep_join_topic<K: 'static, V: 'static>(&mut self, stream: GraphId, topic: JoinTopic<K, V>) {
         self.join_topics.insert(stream, Box::new(topic));
     }
-    /// An edge, once.
+    /// Adds an edge unless it exists.
     pub(crate) fn link(&mut self, parent: GraphId, child: GraphId) {
         if let Some(node) = self.nodes.get_mut(parent.0)
             && !node.children.contains(&child)
@@ -135,7 +135,7 @@ impl Builder {
             node.parents.push(parent);
         }
     }
-    /// Takes an edge away.
+    /// Removes an edge.
     pub(crate) fn unlink(&mut self, parent: GraphId, child: GraphId) {
         if let Some(node) = self.nodes.get_mut(parent.0) {
             node.children.retain(|c| *c != child);
@@ -144,17 +144,17 @@ impl Builder {
             node.parents.retain(|p| *p != parent);
         }
     }
-    /// Notes a broken rule; `build` reports all of them.
+    /// Records a violated rule for `build` to report.
     #[track_caller]
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.violates(ViolationKind::Topology, name, message.into());
     }
-    /// Notes an option with a value it cannot have; `build` reports all of them.
+    /// Records an invalid option value for `build` to report.
     #[track_caller]
     pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.violates(ViolationKind::Argument, name, message.into());
     }
-    /// Notes an option that the thing it was given to does not have; `build` reports all of them.
+    /// Records an option that does not apply to its target, for `build` to report.
     #[track_caller]
     pub(crate) fn illegal_state(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.violates(ViolationKind::State, name, message.into());
@@ -168,7 +168,8 @@ impl Builder {
         };
         self.violations.push((violation, CallSite::caller()));
     }
-    /// Returns the violations so far and the missing serdes. One that a closure has noted gets the line of its operator.
+    /// Returns the violations so far, including missing serdes. A violation recorded in a closure gets the source line
+    /// of its operator.
     pub(crate) fn all_violations(&self, writer: &TopologyWriter) -> Vec<Violation> {
         let all = self.violations.iter().cloned().chain(self.serdes.missing());
         let located = all.map(|(Violation { kind, name, message }, site)| {
@@ -186,16 +187,16 @@ impl Builder {
     pub(crate) fn set_default_serde<T: 'static>(&mut self, serde: SharedSerde<T>) {
         self.serdes.choose(serde);
     }
-    /// The type is used with its own serde wherever none is given or inherited.
+    /// Registers the type's `DefaultSerde`, for use where no serde is given or inherited.
     pub(crate) fn learn<T: DefaultSerde>(&mut self) {
         self.serdes.learn::<T>();
     }
-    /// The serde of a type that is neither given nor inherited.
+    /// Returns the serde to use where none is given or inherited.
     pub(crate) fn default_serde<T: 'static>(&self) -> Option<SharedSerde<T>> {
         self.serdes.get()
     }
-    /// The serde to use: given, inherited, or the default of the type, which a later call may still name. `build` reports one
-    /// that is missing, with operator and type.
+    /// Returns the given, inherited or default serde. A later call may still register the default; if none does,
+    /// `build` reports the operator and type.
     #[track_caller]
     pub(crate) fn resolve_serde<T: 'static>(
         &mut self,

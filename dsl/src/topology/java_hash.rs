@@ -1,6 +1,6 @@
-//! In which order does a Java hash map iterate? It shows in texts and in what is found first.
+//! Reproduces the iteration order of Java hash maps, which affects descriptions and search order.
 
-/// Java prints sets of names in the order of a `HashSet<String>`, and people keep such texts in tests.
+/// Orders names as a `HashSet<String>` does. Java prints them in that order, and users compare the text in tests.
 pub(super) fn java_set_order<S: AsRef<str>>(names: &[S]) -> Vec<&str> {
     let capacity = java_capacity(names.len());
     let mut sorted: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
@@ -8,7 +8,7 @@ pub(super) fn java_set_order<S: AsRef<str>>(names: &[S]) -> Vec<&str> {
     sorted
 }
 
-/// The same for a `HashSet<Set<String>>`, down to the names.
+/// Orders sets, and the names in them, as a `HashSet<Set<String>>` does.
 pub(super) fn java_order_of_sets(sets: &[Vec<String>]) -> Vec<Vec<String>> {
     let capacity = java_capacity(sets.len());
     let hash = |set: &[String]| set.iter().fold(0_u32, |sum, name| sum.wrapping_add(java_hash(name)));
@@ -18,7 +18,8 @@ pub(super) fn java_order_of_sets(sets: &[Vec<String>]) -> Vec<Vec<String>> {
     sorted.into_iter().map(names).collect()
 }
 
-/// Positions of these topics in a Java `HashMap` by their partition 0, which was filled from one by their names.
+/// Returns the order of these topics in a Java `HashMap` keyed by their partition 0, when it is filled from a map keyed
+/// by name.
 pub(crate) fn java_partition_order(topics: &[String]) -> Vec<usize> {
     let capacity = java_capacity(topics.len());
     let mut order: Vec<usize> = (0..topics.len()).collect();

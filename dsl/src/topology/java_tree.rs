@@ -1,8 +1,7 @@
 //! A set that iterates as `java.util.TreeSet` does even when its order has changed between insertions.
 //!
-//! `Topology.describe()` keeps neighbours sorted by sizes that still grow. What then comes out is no sorted order; it
-//! depends on the shape of the red-black tree at each insertion. People keep such texts in tests, so the tree is
-//! followed step by step.
+//! `Topology.describe()` sorts neighbours by sizes that are still growing, so the result depends on the shape of the
+//! red-black tree at each insertion. Users compare that text in tests, so the tree is reproduced exactly.
 use std::cmp::Ordering;
 
 /// Items in the order of Java. Links are positions in `nodes`.
@@ -22,7 +21,7 @@ struct TreeNode {
 }
 
 impl JavaTree {
-    /// Adds an item unless the way down meets an equal one.
+    /// Inserts an item unless the search path contains an equal one.
     pub(super) fn insert(&mut self, item: usize, compare: impl Fn(usize, usize) -> Ordering) {
         let (mut parent, mut right, mut at) = (None, false, self.root);
         while let Some(node) = self.node(at).copied() {

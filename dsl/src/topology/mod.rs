@@ -62,7 +62,7 @@ pub(crate) use store::StoreBuilder;
 pub use store::StoreDefinition;
 #[doc(hidden)]
 pub use time_dependence::InterleavingPlan;
-// A name that was here first; its home is above this module.
+// Re-exported for compatibility.
 pub use crate::stream::TopologyBuilder;
 pub(crate) use writer::TopologyWriter;
 
@@ -171,9 +171,10 @@ impl Topology {
         groups.retain(|group| group.len() > 1);
         groups
     }
-    /// The same by full names and with groups of one topic: those whose topics are all in `sources`, in the order in which Kafka
-    /// Streams tells them to the brokers, which is that of its hash sets. `turned`: as if the sets had been filled the other way
-    /// round, which shows where names share a bucket.
+    /// Returns the co-partition groups whose topics are all in `sources`, as Kafka Streams sends them to the brokers:
+    /// by full name, in hash set order, and including groups of one topic.
+    ///
+    /// `turned` reverses the insertion order, which matters where names share a hash bucket.
     #[doc(hidden)]
     pub fn told_copartition_groups(&self, application_id: &str, sources: &[&str], turned: bool) -> Vec<Vec<String>> {
         let groups = group::asked_groups(&self.inner.asked_copartitions, application_id);

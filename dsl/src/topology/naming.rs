@@ -1,4 +1,4 @@
-//! Generated names: the one counter of a builder, exactly as Kafka Streams counts.
+//! Generates names from one counter per builder, exactly as Kafka Streams does.
 use std::sync::Arc;
 
 use super::Builder;
@@ -9,15 +9,15 @@ impl Builder {
         self.counter += 1;
         index
     }
-    /// `<prefix><index>`: burns an index.
+    /// Returns `<prefix><index>`, consuming an index.
     pub(crate) fn new_processor_name(&mut self, prefix: &str) -> Arc<str> {
         format!("{prefix}{:010}", self.next_index()).into()
     }
-    /// `<prefix>STATE-STORE-<index>`: burns an index.
+    /// Returns `<prefix>STATE-STORE-<index>`, consuming an index.
     pub(crate) fn new_store_name(&mut self, prefix: &str) -> Arc<str> {
         format!("{prefix}STATE-STORE-{:010}", self.next_index()).into()
     }
-    /// The given name, or a generated one. As in Java the index is burned only when the name is generated.
+    /// Returns the given name or generates one. As in Java, only a generated name consumes an index.
     #[track_caller]
     pub(crate) fn name_or(&mut self, given: Option<&Arc<str>>, prefix: &str) -> Arc<str> {
         match given {
@@ -28,7 +28,7 @@ impl Builder {
             None => self.new_processor_name(prefix),
         }
     }
-    /// The given name; an index is burned in any case.
+    /// Returns the given name or generates one, consuming an index either way.
     #[track_caller]
     pub(crate) fn name_burning(&mut self, given: Option<&Arc<str>>, prefix: &str) -> Arc<str> {
         let generated = self.new_processor_name(prefix);
@@ -40,13 +40,13 @@ impl Builder {
             None => generated,
         }
     }
-    /// A name with a suffix, or a generated one; an index is burned in any case.
+    /// Returns the given name with a suffix or generates one, consuming an index either way.
     #[track_caller]
     pub(crate) fn suffixed(&mut self, given: Option<&Arc<str>>, suffix: &str, prefix: &str) -> Arc<str> {
         let given = given.map(|name| -> Arc<str> { format!("{name}{suffix}").into() });
         self.name_burning(given.as_ref(), prefix)
     }
-    /// Names become parts of topic names, so the rules of topic names hold.
+    /// Validates a name by the rules for topic names, because it becomes part of one.
     #[track_caller]
     pub(crate) fn check_name(&mut self, name: &Arc<str>) {
         if let Some(message) = name_problem(name) {

@@ -16,7 +16,7 @@ pub(super) fn optimize(builder: &mut Builder, writer: &mut TopologyWriter) {
     find_kept_null_keys(builder, writer);
 }
 
-/// A node that changes keys, or merges streams whose keys were changed, and the repartition topics behind it.
+/// A node that changes keys or merges re-keyed streams, and the repartition topics downstream of it.
 struct Sharing {
     changer: GraphId,
     repartitions: Vec<GraphId>,
@@ -50,9 +50,10 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
     }
 }
 
-/// Hangs the way from `changer` to the repartition node `old` behind `new`, and takes `old` out of it.
+/// Moves the path from `changer` to the repartition node `old` downstream of `new`, and removes `old` from it.
 fn replace(builder: &mut Builder, changer: GraphId, old: GraphId, new: GraphId) {
-    // Without one the way already starts at the new node: another repartition topic shares its beginning.
+    // If there is none, the path already starts at the new node, because it shares a prefix with that of another
+    // repartition topic.
     if let Some(child) = find(builder, old, &|id| parents(builder, id).contains(&changer)) {
         builder.link(new, child);
         builder.unlink(changer, child);
@@ -133,7 +134,8 @@ fn changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
     find(builder, repartition, &|id| is(id, false)).filter(|changer| *changer == nearest)
 }
 
-/// Seeks up from `start` as Kafka Streams does: the nearest parent first, else whatever the last parent leads to.
+/// Searches upstream from `start` as Kafka Streams does: a matching parent wins, otherwise the result from the last
+/// parent.
 fn find(builder: &Builder, start: GraphId, wanted: &dyn Fn(GraphId) -> bool) -> Option<GraphId> {
     if wanted(start) {
         return Some(start);
@@ -156,7 +158,7 @@ fn parents(builder: &Builder, id: GraphId) -> &[GraphId] {
         .unwrap_or_default()
 }
 
-/// A join whose sides are one stream keeps the records once.
+/// Finds joins of a stream with itself, which need only one store.
 fn find_self_joins(builder: &mut Builder, writer: &mut TopologyWriter) {
     for index in 0..builder.nodes.len() {
         let Some(node) = builder.nodes.get(index) else { continue };
@@ -172,7 +174,7 @@ fn find_self_joins(builder: &mut Builder, writer: &mut TopologyWriter) {
     }
 }
 
-/// Repartition topics drop records without a key, except where a left or outer join behind them wants those too.
+/// Finds the repartition topics that must keep null keys for a downstream left or outer join.
 fn find_kept_null_keys(builder: &Builder, writer: &mut TopologyWriter) {
     let mut open: Vec<GraphId> = (0..builder.nodes.len())
         .map(GraphId)

@@ -1,4 +1,4 @@
-//! Where do the rows of a store come from? That tells which task has a key, and so which instance.
+//! Traces a store to its input topics, which determine the task and instance that own a key.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{TopicRef, Topology, TopologyData, node::NodeKind};
@@ -63,7 +63,7 @@ impl Topology {
     }
 }
 
-/// The topics in front of these nodes.
+/// Returns the topics upstream of these nodes.
 fn inputs(data: &TopologyData, mut waiting: Vec<usize>) -> Vec<TopicRef> {
     let (mut seen, mut topics) = (BTreeSet::new(), Vec::new());
     while let Some(index) = waiting.pop() {

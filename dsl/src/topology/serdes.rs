@@ -10,13 +10,12 @@ use crate::serde::{
     DefaultSerde, OptionSerde, Serde, SerdeContext, SerdeError, SharedSerde, default_serde_of, scalar_serde_of,
 };
 
-/// Serdes by type, and those that are still looked for.
+/// The known serdes by type, and those still unresolved.
 #[derive(Default)]
 pub(super) struct Serdes {
     /// Chosen for this topology.
     chosen: HashMap<TypeId, Box<dyn Any>>,
-    /// Of types that were seen together with their `DefaultSerde`: a function that is generic in the type alone cannot ask
-    /// whether it has one.
+    /// The `DefaultSerde` of each type that was seen with that bound. A function without the bound cannot test for it.
     own: HashMap<TypeId, Box<dyn Any>>,
     /// `Option` of the chosen types.
     nullable: HashMap<TypeId, Box<dyn Any>>,
@@ -29,7 +28,7 @@ struct Missing {
     name: Arc<str>,
     type_name: &'static str,
     site: CallSite,
-    /// Looks once more; false: still unknown.
+    /// Retries the lookup, and returns whether it succeeded.
     find: Box<dyn Fn(&Serdes) -> bool>,
 }
 
@@ -60,7 +59,8 @@ impl Serdes {
             .or_else(scalar_serde_of::<T>)
     }
 
-    /// The serde, or one that will be it: a later call may name the type, at the latest before the topology is built.
+    /// Returns the serde, or a placeholder that is resolved at build time, because a later call may still register the
+    /// type.
     #[track_caller]
     pub(super) fn get_or_late<T: 'static>(&mut self, name: &Arc<str>) -> SharedSerde<T> {
         if let Some(known) = self.get::<T>() {

@@ -24,13 +24,13 @@ pub struct StoreDefinition {
 pub(crate) struct StoreBuilder {
     /// The store specification.
     pub(crate) spec: StoreSpec,
-    /// Configs of the changelog topic that replace or join the usual ones.
+    /// Overrides of and additions to the default changelog topic configs.
     pub(crate) topic_config: Vec<(String, String)>,
     /// The input topic that serves as changelog, without one of its own.
     pub(crate) source_changelog: Option<Arc<str>>,
     /// The source topic that fills it, whether or not that serves as changelog.
     pub(crate) table_source: Option<StoreSource>,
-    /// Whether the rows live where the application keeps them by default, and not where `spec` says.
+    /// Whether the store uses the application's default backend instead of the one in `spec`.
     pub(crate) default_backend: bool,
     /// The user has not chosen `spec.caching`.
     pub(crate) default_caching: bool,
@@ -38,7 +38,7 @@ pub(crate) struct StoreBuilder {
     pub(crate) assembler: Option<Arc<dyn super::Assemble>>,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
-    /// The same, for people who ask for rows.
+    /// Converts rows to text for queries.
     pub(crate) text: Option<Arc<dyn RowText>>,
     /// None: rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
@@ -71,7 +71,7 @@ impl StoreBuilder {
             timer_keys: None,
         }
     }
-    /// Whether both are one definition, added twice, and not two definitions of one name.
+    /// Returns whether both are the same definition added twice, rather than two definitions with one name.
     pub(crate) fn is(&self, other: &Self) -> bool {
         match (&self.serdes, &other.serdes) {
             (Some(a), Some(b)) => Arc::ptr_eq(a, b),
@@ -120,7 +120,7 @@ impl StoreBuilder {
             None => config.push((key.to_owned(), value)),
         };
         match &self.spec.kind {
-            // Those with times are compacted all the same, as in Kafka Streams, which asks only its plain store.
+            // As in Kafka Streams, which checks only its plain store, the timestamped variants are still compacted.
             StoreKind::Window {
                 retention_ms,
                 retain_duplicates: true,

@@ -1,4 +1,4 @@
-//! Takes nodes, stores and topics while a topology is written, and checks the rules that need all of them.
+//! Collects the nodes, stores and topics of a topology, and validates the rules that span them.
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
@@ -15,14 +15,14 @@ use super::{
     node::{Node, NodeKind},
 };
 
-/// Sources (by node name) that must have equal partition counts, and those of which Kafka Streams asks it.
+/// The sources (by node name) that must be co-partitioned, and those for which Kafka Streams requires it.
 #[derive(Clone)]
 pub(crate) struct Copartition {
     pub(crate) sources: Vec<Arc<str>>,
     pub(crate) asked: Vec<Arc<str>>,
 }
 
-/// Takes nodes, stores and topics.
+/// Collects nodes, stores and topics.
 #[derive(Clone, Default)]
 pub(crate) struct TopologyWriter {
     pub(crate) nodes: Vec<Node>,
@@ -49,21 +49,21 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
-    /// Generated names of stores, also of those that were not made, and names of topics that nobody has chosen for them.
+    /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
-    /// Names that Kafka Streams takes for sources, and the sources they stand for.
+    /// Maps names that Kafka Streams treats as sources to the actual sources.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
-    /// Sources of repartition topics that have become one, and its source.
+    /// Maps the sources of merged repartition topics to the source that replaces them.
     pub(crate) replaced_sources: HashMap<Arc<str>, Arc<str>>,
 }
 
 impl TopologyWriter {
-    /// Notes a broken rule.
+    /// Records a violated rule.
     #[track_caller]
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.violates(ViolationKind::Topology, name, message.into());
     }
-    /// Notes an option with a value it cannot have.
+    /// Records an invalid option value.
     #[track_caller]
     pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.violates(ViolationKind::Argument, name, message.into());
@@ -89,7 +89,7 @@ impl TopologyWriter {
             .unwrap_or_default()
             .locate(name.to_string())
     }
-    /// A source.
+    /// Adds a source node.
     #[track_caller]
     pub(crate) fn add_source(
         &mut self,
@@ -123,12 +123,12 @@ impl TopologyWriter {
             self.violation(name, format!("topic {topic} is already read by another source"));
         }
     }
-    /// A processor behind `parents`.
+    /// Adds a processor as a child of `parents`.
     #[track_caller]
     pub(crate) fn add_processor(&mut self, name: &Arc<str>, parents: &[Arc<str>], factory: Arc<dyn NodeFactory>) {
         self.add_node(name, NodeKind::Processor { factory }, parents);
     }
-    /// A sink behind `parents`.
+    /// Adds a sink as a child of `parents`.
     #[track_caller]
     pub(crate) fn add_sink(
         &mut self,
@@ -180,12 +180,12 @@ impl TopologyWriter {
             node.role = role;
         }
     }
-    /// A store, connected to `processors`. The same store may be added again by the same builder value.
+    /// Adds a store and connects it to `processors`. The same builder value may add a store more than once.
     #[track_caller]
     pub(crate) fn add_store(&mut self, mut store: StoreBuilder, processors: &[Arc<str>]) {
         self.settle_backend(&mut store);
         let of_deletions = store.spec.logged_headers == LoggedHeaders::OfDeletions;
-        // Kafka Streams has no stores in memory that know headers.
+        // Kafka Streams has no header-aware in-memory stores.
         let aware = self.config.store_format == StoreFormat::Headers && store.spec.backend == StoreBackend::Persistent;
         if of_deletions && !aware {
             store.spec.logged_headers = LoggedHeaders::Never;
@@ -238,7 +238,7 @@ impl TopologyWriter {
             None => self.violation(processor, format!("there is no operator to connect store {store} to")),
         }
     }
-    /// A table that every instance holds whole: its source, its store and the processor that fills it.
+    /// Adds a global table: its source, its store and the processor that updates it.
     #[track_caller]
     pub(crate) fn add_global(
         &mut self,
@@ -282,8 +282,8 @@ impl TopologyWriter {
     pub(crate) fn copartition(&mut self, sources: &[Arc<str>]) {
         self.copartition_as(sources, sources);
     }
-    /// [`copartition`](Self::copartition) where Kafka Streams asks it of others, which stand in
-    /// `Topology::asked_copartition_groups`.
+    /// Like [`copartition`](Self::copartition), where Kafka Streams requires it of the sources in `asked` instead.
+    /// Those appear in `Topology::asked_copartition_groups`.
     pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], asked: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
             let replaced = |source| self.replaced_sources.get(source).unwrap_or(source).clone();
@@ -300,7 +300,7 @@ impl TopologyWriter {
         };
         self.copartitioned.push(rule);
     }
-    /// The source, or those it stands for.
+    /// Appends the source, or the actual sources that it represents.
     fn add_real(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
         match self.stand_ins.get(source) {
             None => out.push(source.clone()),
@@ -338,7 +338,7 @@ impl TopologyWriter {
             }
         }
     }
-    /// Generated names change when an operator is added in front of them, and with them the topics of the state.
+    /// Rejects generated names, which change when an operator is added before them and so rename the internal topics.
     fn check_explicit_names(&mut self) {
         let message = "its name is generated, but explicit names are required: name it";
         let logged_or_joined = |store: &&StoreBuilder| {
@@ -353,7 +353,7 @@ impl TopologyWriter {
             _ => None,
         });
         let made = stores.map(|s| s.spec.name.clone()).chain(topics);
-        // Those of foreign-key joins pass in Kafka Streams: the name of the join is not asked for, that of its store is.
+        // Kafka Streams exempts foreign-key joins: it requires a name for the store, but not for the join.
         let made = made.filter(|name| has_index(name) && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));
         let mut generated = self.generated_names.clone();
         for name in made {
@@ -409,7 +409,7 @@ impl TopologyWriter {
     }
 }
 
-/// Whether the name holds an index of the builder: ten digits behind a dash.
+/// Returns whether the name contains a generated index: a dash followed by ten digits.
 fn has_index(name: &str) -> bool {
     name.split('-')
         .any(|part| part.len() == 10 && part.bytes().all(|b| b.is_ascii_digit()))

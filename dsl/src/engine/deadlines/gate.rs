@@ -9,7 +9,7 @@ use crate::engine::{
     TaskContext, Upcoming, WrappedRecord, mutants::planted, time::TimedOperator,
 };
 
-/// A record handles at most so many rows. The time hook does the rest, between commits.
+/// The maximum number of rows handled inline for one record. The time hook handles the rest between commits.
 const INLINE_STEPS: u32 = 256;
 
 impl ProcessError {
@@ -96,7 +96,7 @@ impl Gate {
     }
 }
 
-/// In front of an operator that is downstream of held records.
+/// Gates an operator that is downstream of held records.
 impl Around for Gate {
     fn around(
         &self,
@@ -149,7 +149,7 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
 }
 
 impl NodeScope<'_> {
-    /// Returns the children of a source, behind a gate if it advances timers or a TTL.
+    /// Returns the children of a source, wrapped in a gate if it advances timers or a TTL.
     pub(crate) fn source_children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         let children = self.children()?;
         let delayed = Gate::select(self.context, |expiry| expiry.passed_by.contains(self.name));
@@ -166,7 +166,7 @@ impl NodeScope<'_> {
 }
 
 impl AnyPort {
-    /// Puts a gate in front of an operator whose own records advance its timers or TTL.
+    /// Adds a gate before an operator whose own records advance its timers or TTL.
     pub(crate) fn gated(self, cx: &TaskContext, node: &Arc<str>) -> Self {
         match Gate::of(cx, node) {
             Some(gate) => self.wrapped(node, Rc::new(gate)),

@@ -196,7 +196,7 @@ pub(crate) struct Deadlines {
     all: RefCell<Vec<Rc<Expiry>>>,
     /// The event time of the row that is being handled. The clocks may be far ahead of it.
     firing_at: Rc<Cell<Option<i64>>>,
-    /// The owner of the task offers a record again if it is deferred.
+    /// Whether the task's owner offers a deferred record again.
     may_defer: Cell<bool>,
     wall_clock_waits: Cell<bool>,
     /// For each async operator so far, the end of the records that wall-clock timers wait for.
@@ -220,7 +220,7 @@ impl Deadlines {
             .collect()
     }
 
-    /// Switches all of them off.
+    /// Disables all timers and TTLs.
     pub(crate) fn clear(&self) {
         for expiry in self.all.take() {
             expiry.run.handler.take();
@@ -279,7 +279,7 @@ impl TaskContext {
         all.iter().enumerate().filter_map(due).min()
     }
 
-    /// Handles due rows in the order of their times, as long as `has_time`. Returns whether anything was due.
+    /// Handles due rows in time order while `has_time` returns true. Returns whether anything was due.
     fn fire(&self, scope: Scope<'_>, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
         let all = self.deadlines.all.borrow();
         let is_due = self.first_due(&all, scope).is_some();

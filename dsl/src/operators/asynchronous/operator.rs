@@ -308,7 +308,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     fn fall_back(&self, cx: &TaskContext, key: &K, held: &Held, error: CallError) -> Fallible<W> {
         if let Some(fallback) = &self.plan.fallback {
             if let Some(count) = self.fallbacks.borrow_mut().add(cx.wall_clock_ms()) {
-                // The text of the service's error may quote the record.
+                // The service's error message may contain record data.
                 let cause = match error {
                     CallError::Timeout(_) => "timeout",
                     CallError::Failed(_) => "error",

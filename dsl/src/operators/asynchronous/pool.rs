@@ -19,7 +19,7 @@ use crate::engine::{
     mutants::planted,
 };
 
-/// A worker whose calls are ready immediately yields to other futures after so many.
+/// The number of immediately ready calls after which a worker yields to other futures.
 const CALLS_PER_TURN: usize = 32;
 
 type Results<O> = Vec<Result<O, BoxError>>;
@@ -104,7 +104,7 @@ impl<I, O> Drop for Connection<I, O> {
     }
 }
 
-/// Tells the tasks if the executor drops a future, whose records would otherwise be held forever.
+/// Notifies the tasks if the executor drops a future, whose records would otherwise be held forever.
 struct ShutdownGuard<I, O>(Option<Arc<Pool<I, O>>>);
 
 impl<I, O> ShutdownGuard<I, O> {

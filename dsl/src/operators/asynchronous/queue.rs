@@ -37,7 +37,7 @@ pub(super) struct Entry<W> {
 #[derive(Default)]
 struct Chain {
     sequences: VecDeque<u64>,
-    /// So many have an outcome. The next one is being called.
+    /// The number of records with an outcome. The next one is being called.
     finished: usize,
     /// The state after those, if one has succeeded. The store gets it only when the result is forwarded.
     state: Option<StateBytes>,
@@ -165,7 +165,7 @@ impl<W> Queue<W> {
             .filter(|sequence| self.state_bytes < limit || *sequence == self.first)
     }
 
-    /// Notes that the next attempt starts, with so many bytes of state.
+    /// Records the start of the next attempt and the size of its state.
     pub(super) fn call(&mut self, sequence: u64, state_bytes: usize) -> Option<&Entry<W>> {
         let entry = self.entries.get_mut(&sequence)?;
         self.state_bytes = self.state_bytes - std::mem::replace(&mut entry.state_bytes, state_bytes) + state_bytes;

@@ -1,4 +1,4 @@
-//! The side of the foreign table: keeps subscriptions and answers them, at once and whenever a foreign row changes.
+//! The foreign side of the join: stores subscriptions, and responds immediately and whenever a foreign row changes.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, KeyValueStore};
@@ -13,7 +13,7 @@ use crate::{
 use super::recheck::is_recheck;
 use super::wire::{Answer, FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionSerde, put_prefix};
 
-/// Keeps a subscription, or forgets it, and passes it on.
+/// Stores or deletes a subscription, and forwards it.
 pub(super) struct Keep<KO> {
     pub(super) node: Arc<str>,
     pub(super) store: Rc<KeyValueStore>,
@@ -87,7 +87,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
                 cx.drop_record(&self.node, DropReason::Null);
                 Ok(())
             }
-            // A row of a left join that points nowhere: to be answered, never to be found.
+            // A left-join row without a foreign key gets a response, but is never stored.
             None => self.children.forward(cx, record),
             Some(key) => match self.keep(cx, key, record.key_bytes, &record) {
                 Ok(true) => self.children.forward(cx, record),
@@ -104,13 +104,13 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
     }
 }
 
-/// Answers a subscription with the foreign row of this moment.
+/// Responds to a subscription with the current foreign row.
 pub(super) struct AnswerNow<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) foreign: Rc<dyn ValueGetter<KO, VO>>,
     pub(super) value: SharedSerde<VO>,
     pub(super) children: Children<Vec<u8>, Answer>,
-    /// Present if answers name their foreign key.
+    /// Present if responses include their foreign key.
     pub(super) named_key: Option<SharedSerde<KO>>,
     pub(super) answer: RefCell<Answer>,
 }
@@ -130,7 +130,7 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         Ok(Some(with_foreign_key(record.headers, key.map(|_| bytes.as_slice()))))
     }
 
-    /// Time of the answer; None: there is nothing to say.
+    /// Prepares the response and returns its timestamp, or `None` if no response is needed.
     fn prepare(
         &self,
         cx: &TaskContext,
@@ -219,11 +219,11 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<
     }
 }
 
-/// Answers all subscriptions to a foreign row that changed, in the order of their primary keys.
+/// Responds to all subscribers of a changed foreign row, in primary key order.
 pub(super) struct AnswerAll<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
-    /// Whether answers name their foreign key.
+    /// Whether responses include their foreign key.
     pub(super) names_key: bool,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) key: SharedSerde<KO>,
@@ -294,7 +294,7 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
 impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for AnswerAll<KO, VO> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, KO, VO>) -> ProcessResult {
         if self.versioned && !change.is_latest {
-            // History: the newest row has been told already.
+            // An out-of-order update: the latest version has already been sent.
             cx.count_dropped_as(DropReason::Superseded);
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The internal topics of a foreign-key join may hold anything after a reset or a downgrade.
+//! Tests the decoders on arbitrary bytes, which the internal topics may hold after a reset or a downgrade.
 
 use super::wire::{AnswerSerde, SubscriptionSerde};
 use crate::serde::decoders::{decode_everything, survives};

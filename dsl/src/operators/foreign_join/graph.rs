@@ -34,7 +34,7 @@ use super::{
     wire::{Answer, AnswerSerde, PrimaryKeySerde, Subscription, SubscriptionSerde, shared},
 };
 
-/// Names of everything but the result, in the order in which they use up indices.
+/// The names of all parts except the result, in the order in which they consume indices.
 struct Names {
     registration_topic: Arc<str>,
     subscribe: Arc<str>,
@@ -78,12 +78,12 @@ impl Names {
     }
 }
 
-/// Everything the nodes are made of.
+/// The components from which the nodes are built.
 struct Parts<K, V, KO, VO, VR> {
     names: Names,
     left: bool,
     key: SharedSerde<K>,
-    /// Whether the bytes of primary keys are bytes of `key`.
+    /// Whether incoming primary key bytes were serialized by `key`.
     reuse_key_bytes: bool,
     value: SharedSerde<V>,
     foreign_key: SharedSerde<KO>,
@@ -95,7 +95,7 @@ struct Parts<K, V, KO, VO, VR> {
     joined: TableJoined<K, KO>,
     primary_name: Arc<str>,
     foreign_name: Arc<str>,
-    /// Whether the tables have a history: then only their newest rows count.
+    /// Whether the tables are versioned, in which case only their latest rows are joined.
     versioned: bool,
     foreign_versioned: bool,
 }
@@ -249,7 +249,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
     }
 
-    /// Where the row is that asked: as the subscription says, or as the user does.
+    /// Returns the partitioner that routes a response to the subscribing row: by the partition in the subscription, or
+    /// by the user's partitioner.
     fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, Answer>> {
         let Some(choose) = self.joined.partitioner.clone() else {
             // Earlier versions wrote partition -1 outside a record. Such a response is partitioned by its key.
@@ -259,8 +260,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         let serde = self.key.clone();
         Arc::new(move |topic: &str, key: &Vec<u8>, _: &Answer, count: i32| {
-            // A key that cannot be read goes where the default partitioner says; whoever reads it there asks the
-            // deserialization handler.
+            // An undeserializable key falls back to the default partitioner, and its reader calls the deserialization
+            // handler.
             let key = read(&*serde, Some(key)).ok()?;
             choose(topic, &key, count).map(|p| vec![p])
         })
@@ -312,7 +313,7 @@ fn subscription_store(name: &Arc<str>, keys: SubscriptionKeys) -> StoreBuilder {
         name: name.clone(),
         kind: StoreKind::KeyValue { timestamped: true },
         backend: StoreBackend::Persistent,
-        // Never cached: an answer to all must see every subscription, and nobody listens to the rows.
+        // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
         caching: false,
         logging: true,
         logged_headers: LoggedHeaders::Always,
@@ -336,7 +337,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         materialized: Materialized<K, VR>,
         left: bool,
     ) -> KTable<K, VR> {
-        // Old values tell which subscription to take back; and both tables must be there to be looked into.
+        // Old values identify the subscription to cancel, and both tables must be materialized for lookups.
         other.view.enable_old_values(true);
         self.view.enable_old_values(true);
         let mut builder = self.builder.borrow_mut();
@@ -344,7 +345,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let result = names.result.clone();
         let store = materialized.store_name(&mut builder, "KTABLE-FK-JOIN-OUTPUT-");
         let sources: BTreeSet<_> = self.sources.iter().chain([&names.response_source]).cloned().collect();
-        // Without a serde the result can still be passed on; it is missed only if there must be a store.
+        // The result needs a serde only if it is materialized.
         let has_format =
             materialized.name.is_some() || materialized.value.is_some() || builder.default_serde::<VR>().is_some();
         let planned = if has_format || materialized.ttl.is_some() || builder.has_serde::<VR>() {
@@ -391,7 +392,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
     }
 
-    /// None: a serde is missing, which the builder has noted.
+    /// Returns `None` if a serde is missing, which the builder has recorded.
     #[expect(clippy::type_complexity, reason = "what the caller has, unnamed")]
     #[track_caller]
     fn parts<KO: 'static, VO: 'static, VR: 'static>(

@@ -1,4 +1,4 @@
-//! Murmur3 with 128 bits, as Kafka Streams hashes the value of a row: an answer is good only while the row is the same.
+//! The 128-bit Murmur3 hash that Kafka Streams uses to detect responses for outdated rows.
 //!
 //! The x64 variant of Austin Appleby's public-domain algorithm with Kafka Streams' seed. The two words go over the wire
 //! big endian.
@@ -25,7 +25,7 @@ pub(super) fn hash128(bytes: &[u8]) -> Hash {
         for (to, from) in block.iter_mut().zip(rest) {
             *to = *from;
         }
-        // Bytes that are not there are zero, and zero mixes to zero.
+        // Missing bytes are zero, and zero mixes to zero.
         let [k1, k2] = words(&block);
         h1 ^= mix_first(k1);
         h2 ^= mix_second(k2);

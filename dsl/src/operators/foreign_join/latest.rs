@@ -1,4 +1,5 @@
-//! The latest subscriptions of a task, which tell a superseded answer from one whose row only serializes differently.
+//! Tracks a task's latest subscriptions, to distinguish a superseded response from one whose row only serializes
+//! differently.
 use std::cell::RefCell;
 
 use rustc_hash::FxHashMap;

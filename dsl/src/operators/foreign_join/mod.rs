@@ -1,9 +1,9 @@
-//! Rows of a table with rows of another table that they point to: `join_on` and `left_join_on`.
+//! Foreign-key joins of tables: `join_on` and `left_join_on`.
 //!
-//! The foreign row lives with its own key, in general in another task. So a row subscribes to its foreign key through a
-//! topic (`subscribe.rs`); there the subscription is kept and answered, now and whenever the foreign row changes
-//! (`answer.rs`); the answer comes back through a second topic and is joined if the row is still the same
-//! (`resolve.rs`). `graph.rs` puts the nodes together.
+//! The foreign row is partitioned by its own key, so it is usually in another task. A row therefore subscribes to its
+//! foreign key through a topic (`subscribe.rs`). The foreign side stores the subscription, and responds immediately and
+//! whenever the foreign row changes (`answer.rs`). The response returns through a second topic and is joined if the row
+//! is unchanged (`resolve.rs`). `graph.rs` connects the nodes.
 mod answer;
 #[cfg(test)]
 mod decoders;

@@ -1,4 +1,4 @@
-//! Back at the primary table: an answer becomes a result if the row is still the one that asked.
+//! Joins a response with its primary row, unless the row has changed since it subscribed.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
@@ -41,8 +41,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         write_key(&*self.key, record.key, &mut key).is_ok() && self.latest.supersedes(&key, record.value.hash)
     }
 
-    /// Whether a row still has the foreign key that an answer names. The answer is then valid whatever the hash says: that
-    /// also changes with the order of a `HashMap` and with the schema of the row.
+    /// Returns whether a row still has the foreign key in a response. The response is then valid regardless of the
+    /// hash, which also varies with `HashMap` order and the row's schema.
     fn refers_to(&self, cx: &TaskContext, key: &K, row: &V, named: Option<&[u8]>) -> Result<bool, Box<ProcessError>> {
         // A failure of the extractor is reported when the row subscribes.
         let Ok(current) = cx.try_call(&self.node, || (self.extractor)(key, row)) else {
@@ -61,7 +61,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         }
     }
 
-    /// The result; None: the row has changed since, so another answer is on its way.
+    /// Returns the result, or `None` if the row has changed and another response is in flight.
     fn resolve(
         &self,
         cx: &TaskContext,
@@ -85,7 +85,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         } = record.value;
         let is_valid = match (&row, named) {
             _ if *asked == hash => true,
-            // The later subscription gets an answer too, unless an inner join finds no foreign row.
+            // The later subscription also gets a response, unless an inner join finds no foreign row.
             (_, Some(_)) if (self.left || !foreign.is_empty()) && self.is_superseded(record) => false,
             (Some(row), Some(named)) if asked.is_some() => {
                 self.refers_to(cx, record.key, row, named.value.as_deref())?

@@ -1,7 +1,7 @@
-//! The side of the primary table: an update of a row becomes subscriptions to foreign keys.
+//! The primary side of the join: converts row updates into subscriptions to foreign keys.
 //!
-//! A row that changes its foreign key takes the old subscription back first. The subscription carries the hash of the
-//! row's value, so that an answer to an older value is recognised when it comes back.
+//! A row whose foreign key changes first cancels its old subscription. Each subscription carries the hash of the row's
+//! value, so that a response to an older value can be detected.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
@@ -18,7 +18,7 @@ use super::{
     wire::{Instruction, Subscription},
 };
 
-/// The foreign key of a row; None: it has none.
+/// Extracts the foreign key of a row, if it has one.
 pub(super) type Extractor<K, V, KO> = Arc<dyn Fn(&K, &V) -> Result<Option<KO>, BoxError> + Send + Sync>;
 
 pub(super) struct Subscribe<K, V, KO> {
@@ -27,11 +27,11 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) versioned: bool,
     pub(super) extractor: Extractor<K, V, KO>,
     pub(super) key: SharedSerde<K>,
-    /// Whether the bytes of keys are bytes of `key`.
+    /// Whether incoming key bytes were serialized by `key`.
     pub(super) reuse_key_bytes: bool,
     pub(super) value: SharedSerde<V>,
     pub(super) foreign_key: SharedSerde<KO>,
-    /// Present if answers name their foreign key.
+    /// Present if responses include their foreign key.
     pub(super) latest: Option<Rc<Latest>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
@@ -44,7 +44,7 @@ pub(super) struct Scratch {
     foreign_keys: KeyPair,
 }
 
-/// Subscriptions of one update: the one to take back, and the one to make.
+/// The subscriptions that one update cancels and creates.
 struct Plan<KO> {
     first: Option<(Option<KO>, Instruction)>,
     second: Option<(Option<KO>, Instruction)>,
@@ -119,7 +119,7 @@ fn left_plan<K, V, KO>(change: &Change<'_, K, V>, old: Option<KO>, new: Option<K
     }
     Plan {
         first: old.filter(|_| moved).map(|old| (Some(old), Instruction::Forget)),
-        // Also without a foreign key: there is a result all the same, or its end.
+        // A row without a foreign key still needs a result or a tombstone.
         second: Some((new, Instruction::KeepAndAnswer)),
     }
 }
@@ -137,7 +137,7 @@ fn inner_plan<K, V, KO>(
         cx.drop_record(node, DropReason::Null);
     }
     match (old, new) {
-        // The result of the old foreign key may have to go, so there is an answer in any case.
+        // The result for the old foreign key may have to be deleted, so always request a response.
         (Some(old), Some(new)) if moved => Plan {
             first: Some((Some(old), Instruction::Forget)),
             second: Some((Some(new), Instruction::KeepAndAnswer)),
@@ -160,7 +160,7 @@ fn inner_plan<K, V, KO>(
 impl<K: 'static, V: 'static, KO: 'static> TableReceiver<K, V> for Subscribe<K, V, KO> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.versioned && !change.is_latest {
-            // History: the newest row has been told already.
+            // An out-of-order update: the latest version has already been sent.
             cx.count_dropped_as(DropReason::Superseded);
             return Ok(());
         }

@@ -1,33 +1,34 @@
-//! What travels between the two sides of a foreign-key join: subscriptions, answers, and the keys of the subscription store.
+//! The wire formats of a foreign-key join: subscriptions, responses and the keys of the subscription store.
 //!
-//! Formats of Kafka Streams, big endian. Subscription: `version(1, top bit: no hash) ++ instruction(1) ++ hash(16) ++
-//! primary key ++ partition(4, since version 1)`. Answer: `version(1, top bit: no hash) ++ hash(16) ++ foreign value`.
-//! Row of the subscription store: `length(4) ++ foreign key ++ primary key` to the subscription.
+//! The formats are those of Kafka Streams, big-endian. Subscription:
+//! `version(1, top bit: no hash) ++ instruction(1) ++ hash(16) ++ primary key ++ partition(4, since version 1)`.
+//! Response: `version(1, top bit: no hash) ++ hash(16) ++ foreign value`. The subscription store maps
+//! `length(4) ++ foreign key ++ primary key` to the subscription.
 //!
-//! The primary key and the foreign value stay bytes: the side that carries them never looks into them.
+//! The primary key and the foreign value stay serialized, because the side that relays them never reads them.
 use std::sync::Arc;
 
 use crate::serde::{Serde, SerdeError, SharedSerde};
 
 use super::hash::Hash;
 
-/// The header of an answer that names its foreign key, or null. It is added where equal rows can have different hashes.
+/// The response header that holds the foreign key, or null. It is added where equal rows can have different hashes.
 pub(crate) const FOREIGN_KEY_HEADER: &str = "millstream-foreign-key";
 const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const ANSWER_VERSION: u8 = 0;
 
-/// What the side of the foreign keys is to do with a subscription.
+/// How the foreign side handles a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Instruction {
-    /// Forget it, say nothing: the row has another foreign key now, and the answer to that is on its way.
+    /// Delete it without responding. The row has a new foreign key, whose response is in flight.
     #[default]
     Forget,
-    /// Forget it and say that there is no row.
+    /// Delete it and respond that there is no row.
     ForgetAndAnswer,
-    /// Keep it, and answer even if there is no foreign row.
+    /// Store it and respond, even if there is no foreign row.
     KeepAndAnswer,
-    /// Keep it, and answer if there is a foreign row.
+    /// Store it and respond only if there is a foreign row.
     KeepAndAnswerIfFound,
 }
 impl Instruction {
@@ -50,13 +51,13 @@ impl Instruction {
     }
 }
 
-/// A row of the primary table that wants to hear of a foreign key.
+/// A primary row's request for the updates of a foreign key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub(super) hash: Option<Hash>,
     pub(super) instruction: Instruction,
     pub(super) primary_key: Vec<u8>,
-    /// Where the row lives; None: in version 0, before 3.4.
+    /// The partition of the primary row. `None` in version 0, before Kafka 3.4.
     pub(super) partition: Option<i32>,
 }
 
@@ -107,13 +108,13 @@ impl Serde<Subscription> for SubscriptionSerde {
     }
 }
 
-/// The foreign value for a row, if the row is still the one that asked.
+/// The response to a subscription, valid while the subscribing row is unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) hash: Option<Hash>,
-    /// Bytes of the foreign value. Empty: none, as Kafka Streams cannot tell a value without bytes from none.
+    /// The serialized foreign value. Empty means absent, because Kafka Streams cannot distinguish the two.
     pub(super) foreign: Vec<u8>,
-    /// Where to send it; not part of the bytes.
+    /// The destination partition, which is not serialized.
     pub(super) partition: Option<i32>,
 }
 
@@ -167,7 +168,7 @@ fn take_hash(first: u8, rest: &[u8]) -> Option<(Option<Hash>, &[u8])> {
     Some((Some([u64::from_be_bytes(*high), u64::from_be_bytes(*low)]), rest))
 }
 
-/// A primary key that stays bytes. Its serde still knows what decides the partition of a windowed key.
+/// The serde of a primary key that stays serialized. It still partitions windowed keys as the inner serde does.
 pub(super) struct PrimaryKeySerde<K>(pub(super) SharedSerde<K>);
 impl<K> Serde<Vec<u8>> for PrimaryKeySerde<K> {
     fn has_unique_encoding(&self) -> bool {
@@ -185,7 +186,7 @@ impl<K> Serde<Vec<u8>> for PrimaryKeySerde<K> {
     }
 }
 
-/// The beginning of all rows of a foreign key in the subscription store.
+/// Writes the key prefix that a foreign key's rows share in the subscription store.
 pub(super) fn put_prefix(foreign_key: &[u8], out: &mut Vec<u8>) -> Result<(), SerdeError> {
     let length = i32::try_from(foreign_key.len()).map_err(|_| SerdeError::new("a foreign key is longer than 2 GiB"))?;
     out.clear();
@@ -194,7 +195,7 @@ pub(super) fn put_prefix(foreign_key: &[u8], out: &mut Vec<u8>) -> Result<(), Se
     Ok(())
 }
 
-/// Shares a serde of this file.
+/// Wraps a serde in a `SharedSerde`.
 pub(super) fn shared<T>(serde: impl Serde<T> + 'static) -> SharedSerde<T> {
     Arc::new(serde)
 }

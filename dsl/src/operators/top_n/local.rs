@@ -25,9 +25,9 @@ use crate::{
     table::{faults, getter},
 };
 
-/// After N has changed, so many lists are rebuilt between two chances to commit.
+/// The number of lists rebuilt between two commit opportunities after N has changed.
 const RESIZED_PER_STEP: usize = 256;
-/// So many marked groups request a commit.
+/// The number of marked groups that triggers a commit request.
 const MAX_UNCONFIRMED: usize = 100_000;
 
 type Select<K, V, G> = Box<dyn Fn(&K, &V) -> (G, Option<Number>) + Send + Sync>;
