@@ -367,7 +367,7 @@ impl StreamRunner {
             .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "a stream thread has panicked")));
         match stepped {
             Ok(next) => next,
-            // The thread could not be created or failed unexpectedly, so the handler has not seen the error yet.
+            // The thread could not be created or has panicked, so the handler has not seen the error yet.
             Err(error) => {
                 let action = (self.maker.b.on_error)(&error);
                 self.ended(Some((error, action)), now)
