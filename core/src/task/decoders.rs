@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::{CommittedMetadata, Lineage};
 
 #[test]
-fn the_decoder_of_offset_metadata_takes_any_bytes() {
+fn offset_metadata_decoder_never_panics() {
     decode_everything("offset-metadata", |bytes| {
         assert!(Lineage::from_bytes(bytes).is_none_or(|lineage| lineage.to_bytes() == bytes));
         // Use the bytes both as the metadata string and as its base64 payload.

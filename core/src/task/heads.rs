@@ -58,7 +58,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn equal_times_come_out_as_in_kafka_streams() {
+    fn ties_break_as_in_kafka_streams() {
         let mut h = Heads::default();
         for input in 0..4 {
             h.push(5, input);

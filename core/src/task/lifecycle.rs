@@ -29,7 +29,7 @@ mod tests {
     use super::Phase::{self, *};
 
     #[test]
-    fn nothing_runs_unrestored() {
+    fn task_cannot_run_before_restoration() {
         let into_running: Vec<Phase> = [Created, Restoring, Running]
             .into_iter()
             .filter(|p| p.may_become(Running))

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_never_change() {
+    fn encoding_is_stable() {
         let id = TopicId::new((1 << 96) | (2 << 64) | (4 << 32) | 8).map(LogId::of);
         let known = Lineage {
             logs: vec![LogPosition::new("foobar", id, 3)],
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn it_counts_only_for_the_offset_it_was_committed_with() {
+    fn lineage_applies_only_to_its_committed_offset() {
         let text = lineage(1000).added_to("AgAAAAAAAAAF", "topic-999");
         assert!(text.len() < 1300);
         assert_eq!(CommittedMetadata::decode(&text).partition_time, 5);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn it_gives_way_to_the_values_of_processors() {
+    fn lineage_is_dropped_before_processor_values() {
         let name = |n| format!("a-processor-with-a-long-name-{n}");
         let full = CommittedMetadata {
             partition_time: 3,

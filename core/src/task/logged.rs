@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_store_has_written_is_found_in_the_metadata_under_its_name_only() {
+    fn metadata_lists_only_stores_with_records() {
         let inputs = [
             committed(Vec::new()),
             committed(mark(&[store(Some(3))]).into_iter().collect()),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_stores_are_understood_as_they_were_written_first() {
+    fn legacy_store_name_entries_are_decoded() {
         let mut input = committed(Vec::new());
         let text = "AgAAAAAAAAAFAAAAAgAAABhtaWxsc3RyZWFtLWxvZ2dlZC9jb3VudHMAAAAAAAAAAQAAAApwZXItbWludXRlAAAAAAAAAE0=";
         input.committed = Some((7, text.into()));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn any_number_of_stores_fits_into_what_a_broker_keeps() {
+    fn store_list_fits_the_broker_metadata_limit() {
         let many = |count: usize| -> Vec<LoggedStore> {
             let named = |n| LoggedStore {
                 name: format!("{n}-{}", "x".repeat(80)).into(),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changelog_that_goes_back_was_created_again() {
+    fn decreasing_changelog_offset_is_reported_as_recreation() {
         let mut logged = store(None);
         logged.advance(5, 0).unwrap();
         logged.advance(5, 0).unwrap();

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partition_time_alone_has_the_bytes_of_kafka_streams() {
+    fn partition_time_encoding_matches_kafka_streams() {
         let m = CommittedMetadata {
             partition_time: 5,
             processors: vec![],
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn processor_values_survive() {
+    fn processor_values_round_trip() {
         let m = CommittedMetadata {
             partition_time: i64::MAX,
             processors: vec![("a".into(), -1), ("store".into(), 77)],
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_replaces_the_last_one_and_nothing_else() {
+    fn signing_replaces_only_the_previous_signature() {
         let signed = CommittedMetadata::signed("AgAAAAAAAAAF", 7);
         let again = CommittedMetadata::signed(&signed, -8);
         let found = CommittedMetadata::decode(&again);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn many_long_names_of_processors_still_fit() {
+    fn long_processor_names_fit_the_limit() {
         let name = |n: i64| format!("{}-{n}", "a-name-that-somebody-took-a-lot-of-care-to-find".repeat(2));
         let mut processors: Vec<(String, i64)> = (0..60).map(|n| (name(n), n)).collect();
         processors.push((format!("{OURS}commit"), 7));
@@ -205,13 +205,13 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_names_never_change() {
+    fn name_hashes_are_stable() {
         assert_eq!(number_of(""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(number_of("foobar"), 0x8594_4171_f739_67e8);
     }
 
     #[test]
-    fn version_one_is_understood() {
+    fn version_one_is_decoded() {
         assert_eq!(
             CommittedMetadata::decode(&STANDARD.encode([1, 0, 0, 0, 0, 0, 0, 0, 9])).partition_time,
             9
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_means_nothing_known() {
+    fn invalid_metadata_decodes_as_empty() {
         let whole = CommittedMetadata {
             partition_time: 3,
             processors: vec![("k".into(), 1)],

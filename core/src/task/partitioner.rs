@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_the_java_client() {
+    fn hashes_match_the_java_client() {
         // The vectors of Kafka's own murmur2 test.
         for (key, hash) in [
             ("21", -973_932_308),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn null_keys_fill_a_batch_before_they_move_on() {
+    fn null_keys_switch_partition_after_a_full_batch() {
         let mut s = Sticky::starting_at(2);
         let partitions: Vec<i32> = (0..40).map(|_| s.next(1024, 3)).collect();
         assert!(partitions[..16].iter().all(|p| *p == 2));

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn joined_topics_of_different_producers_are_told_once() {
+    fn partitioner_mismatch_is_reported_once() {
         let mut placement = Placement::new(1, 4, &[vec![0, 2], vec![1]]);
         assert_eq!(placement.look(SourceIndex(0), &keys(|partition| partition == 1)), None);
         assert_eq!(
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_rule_is_fine_whichever_it_is() {
+    fn any_common_partitioner_is_accepted() {
         for by_the_rule in [true, false] {
             let mut placement = Placement::new(1, 4, &[vec![0, 1]]);
             for source in [0, 1] {

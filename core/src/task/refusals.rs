@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_record_is_known_until_the_next_commit() {
+    fn rejected_record_is_remembered_until_the_next_commit() {
         let refusals = Refusals::default();
         assert!(refusals.learn(vec![refused(b"large")]));
         let topic = "out".into();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_a_refused_batch_is_sent_alone_and_may_be_fine() {
+    fn record_of_a_rejected_batch_is_retried_alone() {
         let refusals = Refusals::default();
         assert!(refusals.learn(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
         let topic = "out".into();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_are_others_each_time_end_it() {
+    fn retries_stop_if_rejected_records_never_recur() {
         let refusals = Refusals::default();
         let goes_on = |n: u32| refusals.learn(vec![refused(&n.to_be_bytes())]);
         assert!((0..MOST_STRANGERS).all(goes_on));

@@ -37,7 +37,7 @@ mod tests {
     use crate::serde::I64Serde;
 
     #[test]
-    fn bytes_are_those_of_the_keys_that_were_compared() {
+    fn bytes_match_the_compared_keys() {
         let mut keys = KeyPair::default();
         assert_eq!(keys.bytes(), [None, None]);
         assert_eq!(keys.same(&I64Serde, &1, &1).ok(), Some(true));

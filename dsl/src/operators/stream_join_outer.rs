@@ -215,7 +215,7 @@ mod tests {
     use crate::serde::StringSerde;
 
     #[test]
-    fn bytes_are_those_of_kafka_streams() {
+    fn encoding_matches_kafka_streams() {
         let mut row = Vec::new();
         row_key(5, JoinSide::Left, b"k", &mut row);
         assert_eq!(row, b"\0\0\0\0\0\0\0\x05\x01k");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_rows_are_errors() {
+    fn corrupt_rows_are_errors() {
         assert!(split_row(b"\0\0\0").is_err());
         for list in [&b"\x01\0\0\0\x01\0\0\0\x09\x01a"[..], b"\x01\0\0\0\x01\0\0\0\0", b""] {
             assert!(values(list).and_then(Iterator::collect::<Result<Vec<_>, _>>).is_err());

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_kafka_streams() {
+    fn encoding_matches_kafka_streams() {
         let cases = [
             (change(None, Some("o")), b"o\x00".to_vec()),
             (change(Some("n"), None), b"n\x01".to_vec()),

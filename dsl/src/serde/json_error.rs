@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_field_and_what_was_expected_and_nothing_of_the_value() {
+    fn error_names_field_and_expected_type_without_payload() {
         for (text, said) in [
             ("{}", "type: missing field `town`, line 1 column 2"),
             (r#"{"town": 77}"#, "in `town`: integer, expected a string, line"),

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_any_length_is_read_whole_or_refused() {
+    fn text_of_any_length_is_decoded_or_rejected() {
         let mut text = String::from("what was there");
         for length in 0..200 {
             let mut bytes: Vec<u8> = (b'a'..=b'z').cycle().take(length).collect();

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_shown_as_what_they_are() {
+    fn values_render_by_their_type() {
         // Eight bytes that are text, too.
         assert_eq!(shown(&I64Serde, &0x4142_4344_4546_4748), "4702394921427289928");
         assert_eq!(shown(&StringSerde, &"7".to_owned()), "\"7\"");
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_typed_becomes_a_value_or_an_error() {
+    fn user_input_parses_or_fails() {
         assert_eq!(I64Serde.parse_text(" 7 ").unwrap(), 7);
         assert!(I64Serde.parse_text("seven").unwrap_err().to_string().contains("number"));
         assert_eq!(StringSerde.parse_text("7").unwrap(), "7");

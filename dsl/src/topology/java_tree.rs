@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_of_a_steady_order_come_out_sorted_and_once() {
+    fn stable_comparator_yields_sorted_unique_items() {
         let mut tree = JavaTree::default();
         for item in [5, 3, 9, 1, 4, 7, 8, 2, 6, 0, 5] {
             tree.insert(item, |a, b| a.cmp(&b));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ascending_row_is_balanced_as_in_java() {
+    fn ascending_inserts_balance_as_in_java() {
         let mut tree = JavaTree::default();
         for item in 0..8 {
             tree.insert(item, |a, b| a.cmp(&b));

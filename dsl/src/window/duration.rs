@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fractions_of_a_millisecond_are_cut_and_eternity_is_bounded() {
+    fn durations_truncate_and_saturate() {
         assert_eq!(whole_millis(Duration::from_micros(1_999)), 1);
         assert_eq!(whole_millis(Duration::MAX), i64::MAX);
         assert_eq!(whole_millis(days(1)), 24 * 3_600_000);

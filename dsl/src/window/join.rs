@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_may_lie_wholly_on_one_side_but_must_not_be_inverted() {
+    fn one_sided_window_is_valid_and_inverted_window_is_not() {
         assert_eq!(JoinWindows::of(millis(10)).ends_before(millis(5)).problem(), None);
         assert!(JoinWindows::of(millis(10)).ends_before(millis(11)).problem().is_some());
     }

@@ -105,7 +105,7 @@ mod tests {
     use crate::window::millis;
 
     #[test]
-    fn only_tumbling_windows_are_asked_for_ahead_of_their_records() {
+    fn only_tumbling_windows_are_prefetched() {
         let tumbling = SharedWindows::new(TimeWindows::of(millis(10)));
         assert_eq!((tumbling.tumbles(), tumbling.first_start(12)), (true, Some(10)));
         let hopping = TimeWindows::of(millis(10)).advance_by(millis(5));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_ends_the_round_and_is_told() {
+    fn iteration_stops_at_the_first_error() {
         let windows = SharedWindows::new(TimeWindows::of(millis(10)).advance_by(millis(5)));
         let mut seen = Vec::new();
         let result = windows.each(12, |window| {

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_in_one_tumbling_window_whose_end_is_exclusive() {
+    fn timestamp_has_one_tumbling_window_with_exclusive_end() {
         let tumbling = TimeWindows::of(millis(10));
         assert_eq!(windows(tumbling, 0), [(0, 10)]);
         assert_eq!(windows(tumbling, 9), [(0, 10)]);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_moments_of_time_have_a_window() {
+    fn maximum_timestamps_have_a_window() {
         assert_eq!(
             windows(TimeWindows::of(seconds(1)), i64::MAX),
             [(i64::MAX / 1000 * 1000, i64::MAX)]
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_definitions_are_told() {
+    fn invalid_definitions_are_reported() {
         assert!(TimeWindows::of(millis(0)).problem().is_some());
         assert!(TimeWindows::of(millis(5)).advance_by(millis(6)).problem().is_some());
         assert!(TimeWindows::of(millis(5)).advance_by(millis(0)).problem().is_some());

@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn the_decoders_take_any_bytes(bytes in vec(any::<u8>(), 0..32), kind in 0u8..4, text in "[A-Za-z0-9+/]{70,84}") {
+    fn decoders_never_panic(bytes in vec(any::<u8>(), 0..32), kind in 0u8..4, text in "[A-Za-z0-9+/]{70,84}") {
         let (bytes, mut again) = ([&bytes[..], &[kind], b"\xf7O\x01"].concat(), Vec::new());
         if let Some(stamped) = Stamped::read(&bytes) {
             stamped.write(&mut again);

@@ -4,11 +4,11 @@ use super::wire::{AnswerSerde, SubscriptionSerde};
 use crate::serde::decoders::{decode_everything, survives};
 
 #[test]
-fn the_decoder_of_subscriptions_takes_any_bytes() {
+fn subscription_decoder_never_panics() {
     decode_everything("subscription", |bytes| survives(&SubscriptionSerde, bytes));
 }
 
 #[test]
-fn the_decoder_of_answers_takes_any_bytes() {
+fn response_decoder_never_panics() {
     decode_everything("answer", |bytes| survives(&AnswerSerde, bytes));
 }

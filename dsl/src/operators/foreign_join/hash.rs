@@ -72,14 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_those_that_kafka_streams_wrote() {
+    fn hashes_match_kafka_streams() {
         assert_eq!(hex("p,1"), "7040c9987b6955a7c4690358511d33f8");
         assert_eq!(hex("q,3"), "699586c4c50afb690987d8b28b6b7f29");
         assert_eq!(hex("zz,4"), "fd5ace855255999e176eb11e7a7c9618");
     }
 
     #[test]
-    fn every_byte_of_every_length_counts() {
+    fn every_byte_affects_the_hash() {
         let mut seen = std::collections::HashSet::new();
         let bytes = [7; 48];
         for length in 0..=bytes.len() {

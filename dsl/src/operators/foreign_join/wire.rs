@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_has_the_bytes_of_kafka_streams() {
+    fn subscription_encoding_matches_kafka_streams() {
         let subscription = Subscription {
             hash: Some([1, 2]),
             instruction: Instruction::KeepAndAnswerIfFound,
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_comes_back() {
+    fn response_round_trips() {
         for (hash, foreign) in [(Some([7, 8]), &b"P1"[..]), (None, b""), (Some([0, 0]), b"")] {
             let answer = Answer {
                 hash,
