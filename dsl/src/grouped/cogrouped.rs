@@ -1,4 +1,4 @@
-//! Several grouped streams that build one result per key: `cogroup`.
+//! `cogroup`: aggregates several grouped streams into one result per key.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
@@ -28,13 +28,13 @@ const MERGE: &str = "COGROUPKSTREAM-MERGE-";
 type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, A) -> Result<Option<A>, BoxError> + Send + Sync>;
 type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// One of the streams; what its values are, only it knows.
+/// One stream of a cogroup, with its value type erased.
 trait Member<K, A> {
-    /// What tells whether two members are one grouped stream.
+    /// Returns an identity that is equal for members of the same grouped stream.
     fn identity(&self) -> *const ();
     fn late(&self) -> &Cell<Option<GraphId>>;
     fn sources(&self) -> Arc<BTreeSet<Arc<str>>>;
-    /// The stream with all records of a key in one partition.
+    /// Returns the stream partitioned by key.
     #[track_caller]
     fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>);
     fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Arc<dyn NodeFactory>;
@@ -50,7 +50,7 @@ trait Member<K, A> {
 struct Typed<K, V, A> {
     grouped: KGroupedStream<K, V>,
     f: Aggregator<K, V, A>,
-    /// Asked for while the builder is free: operators are made when it is not.
+    /// Resolved early, because the builder is borrowed while operators are created.
     null_check: Option<SharedSerde<V>>,
 }
 impl<K: 'static, V: 'static, A: 'static> Typed<K, V, A> {
@@ -296,7 +296,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         }
     }
 
-    /// The same in windows.
+    /// Aggregates all streams per key and window.
     #[track_caller]
     pub(super) fn aggregate_in(
         &self,
@@ -334,7 +334,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         table.table(&self.builder, (node, name), sources)
     }
 
-    /// Adds an operator behind each stream, and one that brings their updates together.
+    /// Adds an operator downstream of each stream, and one that merges their updates.
     #[track_caller]
     fn add(
         &self,
@@ -378,7 +378,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     }
 }
 
-/// Hands the updates of all streams on.
+/// Forwards the updates of all streams.
 struct Together<K, A> {
     children: TableChildren<K, A>,
 }

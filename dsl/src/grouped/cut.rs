@@ -1,4 +1,4 @@
-//! How a table of windowed results is stored, made and read, whatever the windows are.
+//! Builds the table of a windowed aggregation for any kind of window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use crate::{
@@ -18,14 +18,14 @@ use crate::{
 
 use super::operator_node::MadeOperator;
 
-/// Windows of time.
+/// The kinds of time window.
 #[derive(Clone)]
 pub(crate) enum TimeCut {
     Aligned(SharedWindows),
     Sliding(SlidingWindows),
 }
 
-/// Windows of any kind; results of sessions can be joined.
+/// Time windows, or session windows with their merger.
 pub(crate) enum Cut<K, A> {
     Time(TimeCut),
     Session(SessionWindows, Merge<K, A>),
@@ -49,7 +49,7 @@ impl TimeCut {
                 sessions: false,
                 cached_on_close: true,
             },
-            // The window of a record before this one may be looked at, which starts twice the difference ago.
+            // The previous record's window may be read, and it starts up to twice the time difference earlier.
             Self::Sliding(windows) => Extent {
                 size_ms: windows.difference_ms,
                 grace_ms: windows.grace_ms,
@@ -66,7 +66,7 @@ impl TimeCut {
             Self::Sliding(_) => true,
         }
     }
-    /// The first rule the definition breaks by itself.
+    /// Returns the first rule that the window definition violates.
     fn problem(&self, strategy: EmitStrategy) -> Option<String> {
         let Self::Aligned(windows) = self else { return None };
         let never = strategy == EmitStrategy::OnWindowClose && !windows.closes();
@@ -89,7 +89,7 @@ impl<K: 'static, A: 'static> Cut<K, A> {
             },
         }
     }
-    /// The first rule the definition breaks.
+    /// Returns the first rule that the window definition violates.
     fn problem(&self, strategy: EmitStrategy) -> Option<String> {
         let (own, closes) = match self {
             Self::Time(cut) => (cut.problem(strategy), cut.closes()),
@@ -114,7 +114,7 @@ impl<K: 'static, A: 'static> Cut<K, A> {
             Self::Session(windows, _) => windows.gap_ms.saturating_add(windows.grace_ms),
         }
     }
-    /// The operator of one stream. `value`: what knows which values are null.
+    /// Returns the operator for one stream. `value` identifies null values.
     pub(super) fn operator<V: 'static>(
         &self,
         value: Option<SharedSerde<V>>,
@@ -130,7 +130,7 @@ impl<K: 'static, A: 'static> Cut<K, A> {
     }
 }
 
-/// A table of windowed results in the making.
+/// A windowed table under construction.
 pub(super) struct WindowedTable<K, A> {
     pub(super) store: Arc<str>,
     cut: Cut<K, A>,
@@ -141,7 +141,7 @@ pub(super) struct WindowedTable<K, A> {
 }
 
 impl<K: 'static, A: 'static> WindowedTable<K, A> {
-    /// Names the store; that of an aggregation comes before that of its operators.
+    /// Names the store, which consumes its index before the aggregation's operators do.
     #[track_caller]
     pub(super) fn new(
         builder: &mut Builder,
@@ -170,8 +170,9 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         self.cut.grace_ms()
     }
 
-    /// The store, and the operator of one stream. It is made when the topology is written, as somebody may still ask for
-    /// old values. None: a serde is missing, which has been noted.
+    /// Returns the store and the operator factory for one stream, or `None` after a missing serde was recorded.
+    ///
+    /// The operator is created at build time, because a downstream operator may still enable old values.
     pub(super) fn operator(
         &self,
         make: impl Fn(&Cut<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
@@ -190,7 +191,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         Some((store, Box::new(make)))
     }
 
-    /// The table behind the operators.
+    /// Returns the result table of the operators.
     pub(super) fn table(
         self,
         builder: &BuilderRef,

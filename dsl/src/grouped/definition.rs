@@ -1,4 +1,4 @@
-//! What `windowed_by` takes, and what it gives for each kind of windows.
+//! The argument of `windowed_by`, and its result type for each kind of window.
 use crate::window::{SessionWindows, SharedWindows, SlidingWindows, Windows};
 
 use super::{

@@ -1,4 +1,4 @@
-//! The node of an operator that keeps what it aggregates in a store.
+//! The graph node of an aggregation with a store.
 use std::sync::Arc;
 
 use crate::{
@@ -6,10 +6,10 @@ use crate::{
     topology::{GraphNode, StoreBuilder, TopologyWriter},
 };
 
-/// A store, and how the operator that fills it is made when the topology is written.
+/// A store, and a function that creates its operator's factory at build time.
 pub(super) type MadeOperator = (StoreBuilder, Box<dyn Fn() -> Arc<dyn NodeFactory>>);
 
-/// The node of an operator with its store. None: a serde is missing, which has been noted.
+/// Creates the node of an operator and its store. `made` is `None` after a missing serde was recorded.
 pub(super) fn operator_node(name: Arc<str>, made: Option<MadeOperator>) -> GraphNode {
     let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
         let Some((store, make)) = &made else { return };

@@ -1,4 +1,4 @@
-//! A stream whose records of one key are together: `group_by_key`, `group_by`, and the aggregations behind them.
+//! Streams grouped by key: `group_by_key`, `group_by` and their aggregations.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -539,7 +539,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         table.table(&self.stream.builder, (node, name), parent.sources.clone())
     }
 
-    /// Adds the node of an aggregation, behind a repartition topic where the key may have changed.
+    /// Adds the node of an aggregation, after a repartition topic if the key may have changed.
     #[track_caller]
     fn attach(
         &self,
@@ -562,7 +562,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         self.stream.sources.clone()
     }
 
-    /// The stream with all records of a key in one partition.
+    /// Returns the stream partitioned by key.
     #[track_caller]
     pub(super) fn partitioned(&self, store: &Arc<str>) -> KStream<K, V> {
         if !self.stream.repartition_required {
@@ -570,7 +570,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         }
         if let Some(name) = self.grouped.name.name() {
             if let Some(shared) = &*self.repartitioned.borrow() {
-                // The topic exists; the names it would have got are used up all the same.
+                // The topic already exists, but the names of a new one are still consumed.
                 burn_names(&mut self.stream.builder.borrow_mut(), name);
                 return shared.clone();
             }
@@ -609,7 +609,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub(super) fn value_serde(&self) -> Option<SharedSerde<V>> {
         self.grouped.value.clone().or_else(|| self.stream.value_serde.clone())
     }
-    /// What knows which values are null.
+    /// Returns the serde that identifies null values.
     pub(super) fn null_check(&self) -> Option<SharedSerde<V>> {
         self.value_serde()
             .or_else(|| self.stream.builder.borrow().default_serde::<V>())
@@ -677,7 +677,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
         f: impl Fn(V, &V) -> Result<Option<V>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<K, V> {
-        // Records without a value do not come here.
+        // Records with a null value never reach this function.
         let fold = Fold::reduce_opt(move |old, value: Option<&V>| value.map_or(Ok(None), |value| f(old, value)));
         self.add(fold, materialized.into(), REDUCE, None)
     }

@@ -1,4 +1,4 @@
-//! A table under other keys: `group_by` of a table, and the aggregations behind it.
+//! Tables grouped by a new key: `group_by` and its aggregations.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,

@@ -305,7 +305,7 @@ impl<K: 'static, V: 'static> From<&str> for Materialized<K, V> {
     }
 }
 
-/// How far windows reach, in milliseconds.
+/// The extent of a window definition, in milliseconds.
 #[derive(Clone, Copy)]
 pub(crate) struct Extent {
     /// Length of a window; the gap of sessions.
@@ -314,14 +314,14 @@ pub(crate) struct Extent {
     /// How long rows must be kept for the operator to work.
     pub(crate) least_ms: i64,
     pub(crate) sessions: bool,
-    /// Whether results that leave when their window closes may wait in the record cache before: Kafka Streams switches it
-    /// off for sliding windows and sessions only.
+    /// Whether the record cache applies when results are emitted on window close. Kafka Streams disables it only for
+    /// sliding and session windows.
     pub(crate) cached_on_close: bool,
 }
 
 impl<K: 'static, V: 'static> Materialized<K, V> {
-    /// The name of the store: the given one, or a generated one, which moves the counter and is refused where names must
-    /// be explicit.
+    /// Returns the given store name or generates one, which consumes an index and is rejected if explicit names are
+    /// required.
     #[track_caller]
     pub(crate) fn store_name(&self, builder: &mut Builder, prefix: &str) -> Arc<str> {
         match &self.name {
@@ -337,7 +337,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         }
     }
 
-    /// The store of an operator that has one only if it is asked for by name.
+    /// Plans the store of an operator that is materialized only if named.
     #[track_caller]
     pub(crate) fn planned(
         &self,
@@ -350,7 +350,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.plan(builder, store, inherited_key, inherited_value)
     }
 
-    /// A key-value store with timestamps. None: a serde is missing, which the builder has noted.
+    /// Plans a timestamped key-value store. Returns `None` if a serde is missing, which the builder has recorded.
     #[track_caller]
     pub(crate) fn plan(
         &self,
@@ -378,7 +378,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             (None, None) => StoreKind::KeyValue { timestamped: true },
         };
         check_segments(builder, store, &kind);
-        // An update that is history must be told apart from the newest one, so none waits for another.
+        // A cache would merge out-of-order updates with the latest one, so versioned stores have none.
         let caching = self.caching.unwrap_or(true) && !self.is_versioned();
         Some(Planned {
             store: self.builder(store, kind, key.clone(), value.clone(), caching),
@@ -442,8 +442,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         }
         let segment_interval_ms = (retention_ms / 2).max(60_000);
         let kept_ms = if on_close && !extent.sessions && self.is_persistent(builder) {
-            // Kafka Streams' store for emission on close shows one millisecond more: else a tumbling window without
-            // grace would have left the store when it is to be emitted.
+            // Kafka Streams' store for emission on close retains one more millisecond. Otherwise a tumbling window
+            // without grace would expire before it is emitted.
             retention_ms.saturating_add(1)
         } else {
             retention_ms
@@ -502,7 +502,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         let spec = StoreSpec {
             name: name.clone(),
             kind,
-            // The writer puts in the application's default.
+            // The writer substitutes the application's default.
             backend: self.backend.unwrap_or(StoreBackend::Persistent),
             caching,
             logging: self.logging,

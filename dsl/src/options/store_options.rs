@@ -1,7 +1,9 @@
 //! Options of the stores that an operator makes, for types with the fields `backend`, `logging` and `topic_config`.
 
-/// Methods that say where rows live and what goes to the changelog. For the examples: code that makes an operator of the
-/// streams `left` and `right`, up to where the methods are called, and what is behind.
+/// Generates the methods that configure the store backend and changelog.
+///
+/// The arguments are the doc example's code before and after the method call, for an operator on the streams `left` and
+/// `right`.
 macro_rules! store_options {
     ($options:ident<$($type:ident),+>, $before:literal, $after:literal) => {
         impl<$($type: 'static),+> $options<$($type),+> {

@@ -1,4 +1,4 @@
-//! How long updates of a table are held back, and what happens when too many are.
+//! The time limits and buffer settings of `suppress`.
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use crate::{
@@ -39,7 +39,7 @@ pub struct BufferConfig<F> {
     full: PhantomData<fn() -> F>,
 }
 
-/// The same, whatever its type says.
+/// A buffer configuration without its type-level marker.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) max_records: u64,
@@ -314,9 +314,9 @@ pub struct Suppressed<K> {
 
 /// When an update is due.
 pub(crate) enum Until<K> {
-    /// The end of its window has passed by the grace; the function tells the end.
+    /// When the window end plus the grace period has passed. The function returns the window end.
     WindowCloses(fn(&K) -> i64),
-    /// So many milliseconds after the first update that waits.
+    /// This many milliseconds after the first buffered update.
     TimeLimit(i64),
 }
 impl<K> Clone for Until<K> {

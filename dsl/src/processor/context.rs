@@ -1,4 +1,4 @@
-//! What a processor can do: forward, schedule, ask for a commit, reach its stores, know where a record came from.
+//! The processor context: forwarding, punctuations, commit requests, stores and record metadata.
 use std::{rc::Rc, time::Duration};
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Processors that cannot change the key, by type.
+//! Processors whose type prevents them from changing the key.
 use millstream_state::Headers;
 
 use crate::engine::{BoxError, PunctuationType, Record};
@@ -565,14 +565,14 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     }
 }
 
-/// Runs a processor of values as a processor.
+/// Adapts a fixed-key processor to `Processor`.
 pub(crate) struct FixedKey<P>(pub(crate) P);
 impl<K: 'static, V, VOut: 'static, P: FixedKeyProcessor<K, V, VOut>> Processor<K, V, K, VOut> for FixedKey<P> {
     fn init(&mut self, ctx: &ProcessorContext<'_, K, VOut>) -> Result<(), BoxError> {
         self.0.init(&FixedKeyContext(ctx))
     }
     fn process(&mut self, ctx: &ProcessorContext<'_, K, VOut>, record: Record<'_, K, V>) -> Result<(), BoxError> {
-        // Kafka Streams makes another record here: nobody else holds its headers.
+        // Kafka Streams creates a new record here, so its headers are not shared.
         let headers = record.headers.clone();
         let record = record.with_own_headers(&headers);
         self.0.process(&FixedKeyContext(ctx), FixedKeyRecord(record))

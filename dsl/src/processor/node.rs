@@ -182,12 +182,12 @@ pub trait Processor<K, V, KOut, VOut> {
     }
 }
 
-/// What can be punctuated.
+/// The target of a punctuation.
 pub(crate) trait Punctuate {
     fn punctuate(&self, cx: &TaskContext, punctuation: Punctuation) -> ProcessResult;
 }
 
-/// Surroundings of a processor: children, stores, schedules.
+/// The children, stores and schedules of a processor.
 pub(crate) struct Connected<K, V> {
     pub(crate) name: Arc<str>,
     pub(crate) children: Vec<(Arc<str>, StreamPort<K, V>)>,
@@ -206,14 +206,14 @@ impl Punctuate for Nobody {
 }
 
 impl<K: 'static, V: 'static> Connected<K, V> {
-    /// From the scope of the node.
+    /// Collects the connections from the node's scope.
     pub(crate) fn new(scope: &mut NodeScope<'_>) -> Result<Self, Box<ProcessError>> {
         Ok(Self {
             children: scope.named_children()?,
             ..Self::without_children(scope)
         })
     }
-    /// Of something that forwards nothing itself.
+    /// Like [`new`](Self::new), for a transformer, which does not forward.
     pub(crate) fn without_children(scope: &NodeScope<'_>) -> Self {
         let nobody: Weak<dyn Punctuate> = Weak::<Nobody>::new();
         Self {
@@ -225,17 +225,18 @@ impl<K: 'static, V: 'static> Connected<K, V> {
             this: RefCell::new(nobody),
         }
     }
-    /// Whether some store asks for the headers of the record: to keep them with cached updates, or to log deletions with them.
+    /// Returns whether any store needs the record's headers, to keep them with cached updates or to log them with
+    /// tombstones.
     pub(crate) fn keeps_headers(&self) -> bool {
         self.stores.iter().any(|store| store.keeps_headers || store.is_cached())
     }
-    /// Logs what the record caches of the stores hold.
+    /// Flushes the stores' record caches to their changelogs.
     pub(crate) fn flush(&self, cx: &TaskContext) -> ProcessResult {
         self.stores
             .iter()
             .try_for_each(|store| store.flush().map_err(|e| cx.store_failed(&self.name, e)))
     }
-    /// Runs user code and sorts what comes out of it.
+    /// Runs user code and classifies its errors.
     pub(crate) fn run<P, T>(
         &self,
         processor: &RefCell<P>,
@@ -257,7 +258,7 @@ impl<K: 'static, V: 'static> Connected<K, V> {
 struct Inner<K, V, K2, V2, P> {
     processor: RefCell<P>,
     connected: Connected<K2, V2>,
-    /// Whether some store of the processor asks for the headers of the record.
+    /// Whether any store of the processor needs the record's headers.
     keeps_headers: bool,
     types: PhantomData<fn(K, V)>,
 }

@@ -1,4 +1,4 @@
-//! Values of a table made by something with state and time.
+//! Stateful transformers of table values.
 use millstream_state::Headers;
 
 use crate::engine::{BoxError, PunctuationType};

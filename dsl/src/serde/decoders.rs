@@ -1,4 +1,4 @@
-//! Bytes from topics are anybody's bytes: no decoder panics, and what one understands it writes so that it reads the same again.
+//! Tests that no decoder panics on arbitrary bytes, and that every decoded value round-trips.
 
 #[path = "../../../fuzz/replay.rs"]
 mod replay;
@@ -12,7 +12,7 @@ use super::{
 };
 pub(crate) use replay::decode_everything;
 
-/// Reads, and if that is possible writes and reads again.
+/// Deserializes `bytes` and, on success, checks that the value round-trips.
 pub(crate) fn survives<T: PartialEq + Debug>(serde: &impl Serde<T>, bytes: &[u8]) {
     let _partition = serde.partition_bytes(bytes);
     let Ok(value) = serde.deserialize(bytes) else { return };

@@ -1,4 +1,4 @@
-//! Types whose format is obvious.
+//! Default serdes for types with an obvious format.
 use std::any::{Any, TypeId};
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub trait DefaultSerde: Sized + 'static {
     /// ```
     fn default_serde() -> SharedSerde<Self>;
 
-    /// Tells of the serdes that follow from the type: its own, and that of values that may be null.
+    /// Passes the serdes of the type and of its `Option` to the callback.
     #[doc(hidden)]
     fn tell(tell: &mut dyn FnMut(TypeId, Box<dyn Any>)) {
         tell(TypeId::of::<Self>(), Box::new(Self::default_serde()));

@@ -1,10 +1,10 @@
-//! An update of a table on its way through the repartition topic of a grouped table.
+//! The format of a table update in the repartition topic of a grouped table.
 //!
 //! The flag is the last byte: `old ++ 0`, `new ++ 1`, `varint(len of new) ++ new ++ old ++ 2`. Readers also take the
 //! forms with an `is_latest` byte before the flag: 3, 4 and 5. `varint` is Kafka's signed one (zig-zag).
 use super::{Serde, SerdeError, SharedSerde, read_into};
 
-/// A value taken out of a group, one put into it, or both.
+/// A value subtracted from a group, a value added to it, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupedChange<V> {
     pub(crate) new: Option<V>,
@@ -91,7 +91,7 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
 }
 
 impl<V> GroupedChangeSerde<V> {
-    /// Bytes that are not there are no value, whatever the serde takes null for.
+    /// Absent bytes mean no value, regardless of how the serde decodes null.
     fn read_part(&self, bytes: Option<&[u8]>, into: &mut Option<V>) -> Result<(), SerdeError> {
         if bytes.is_some() {
             return read_into(&*self.0, bytes, into);

@@ -59,7 +59,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
         }
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
-        // Some editors and Windows programs write it; JSON has none.
+        // Some editors and Windows programs write a byte order mark, which JSON does not allow.
         let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         // One check of the whole text is faster than one for each string.
         let value = match std::str::from_utf8(text) {
@@ -68,7 +68,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
         };
         value.map_err(|error| json_error::unread::<T>(text, &error))
     }
-    /// JSON, or text without the quotes that JSON has around it.
+    /// Parses JSON, or a string without its quotes.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
         let as_it_is = self.deserialize(text.as_bytes());
         as_it_is.or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))

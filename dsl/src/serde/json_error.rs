@@ -1,4 +1,4 @@
-//! What is wrong with a JSON value, without a word of it: names of fields and types are the program's, all else is payload.
+//! Describes JSON errors without payload. Only field and type names, which come from the program, are included.
 use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
 use serde_path_to_error::Segment;
@@ -8,8 +8,8 @@ use super::{
     strict::{NOT_FINITE, NOT_ORDERED},
 };
 
-/// How texts of errors begin in which the part behind `, expected ` is written by the type, and the part before it may quote the
-/// value.
+/// Prefixes of error messages in which the text after `, expected ` comes from the type, and the text before it may
+/// quote the value.
 const MISFITS: [(&str, &str); 5] = [
     ("invalid type: ", ""),
     ("invalid value: ", "another value, "),
@@ -17,7 +17,7 @@ const MISFITS: [(&str, &str); 5] = [
     ("unknown variant ", "an unknown variant, "),
     ("unknown field ", "an unknown field, "),
 ];
-/// What a value is called, before it is quoted.
+/// The descriptions of a value's kind that precede the quoted value.
 const KINDS: [&str; 9] = [
     "string",
     "integer",
@@ -29,12 +29,12 @@ const KINDS: [&str; 9] = [
     "character",
     "byte array",
 ];
-/// Texts that name a field of the type.
+/// Prefixes of messages that name a field of the type.
 const NAMED: [&str; 2] = ["missing field ", "duplicate field "];
-/// A key that no value has.
+/// A key that no value contains.
 const OTHER_KEY: &str = "\u{1}";
 
-/// A value that cannot be written.
+/// Converts a serialization error.
 #[cold]
 pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
     let text = error.to_string();
@@ -47,7 +47,7 @@ pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
     })
 }
 
-/// Bytes that are no `T`.
+/// Converts an error from deserializing `text` as `T`.
 #[cold]
 pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> SerdeError {
     if text.is_empty() {
@@ -69,7 +69,7 @@ pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error
     })
 }
 
-/// What the type wants and did not get; None where the error's text is anybody's.
+/// Returns the expected and the actual kind, or `None` if the message may contain payload.
 fn misfit(text: &str) -> Option<String> {
     let text = text.rsplit_once(" at line ").map_or(text, |(text, _)| text);
     if NAMED.iter().any(|named| text.starts_with(named)) {
@@ -85,7 +85,7 @@ fn misfit(text: &str) -> Option<String> {
     Some(format!("{what}expected {expected}"))
 }
 
-/// The field that the error is about, from the outermost on: `lines[2].price`. Keys of maps are payload: `*`.
+/// Returns the path of the failing field, such as `lines[2].price`. Map keys are payload and appear as `*`.
 fn field_of<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
     let mut reader = serde_json::Deserializer::from_slice(text);
     let error = serde_path_to_error::deserialize::<_, T>(&mut reader).err()?;
@@ -104,14 +104,15 @@ fn field_of<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
                     "*"
                 });
             }
-            // What comes behind is not known.
+            // The rest of the path is unknown.
             Segment::Enum { .. } | Segment::Unknown => break,
         }
     }
     Some(name).filter(|name| !name.is_empty())
 }
 
-/// Whether the type knows this key: under another one, a field is missed or ignored, while an entry of a map fails as before.
+/// Returns whether `key` is a field of the type. Renaming a field makes it missing or ignored, whereas a renamed map
+/// entry fails as before.
 fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -> Option<bool> {
     let mut whole: Value = serde_json::from_slice(text).ok()?;
     let mut place = &mut whole;
@@ -124,12 +125,12 @@ fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -
     }
     let object = place.as_object_mut()?;
     let value = object.remove(key)?;
-    // Alone, so that no other entry fails before it.
+    // Remove the other entries, so that none of them fails first.
     object.clear();
     object.insert(OTHER_KEY.to_owned(), value);
     Some(match serde_path_to_error::deserialize::<_, T>(whole) {
         Ok(_) => true,
-        // Anything else may be an entry of a map, or an error that comes before.
+        // Any other error may come from a map entry or an earlier position.
         Err(error) => error.path().iter().count() == parents.len() && error.inner().to_string().starts_with(NAMED[0]),
     })
 }

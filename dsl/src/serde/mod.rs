@@ -44,7 +44,7 @@ pub struct SerdeError {
     fault: Fault,
 }
 
-/// Whose fault an error is, which decides who is asked what becomes of it.
+/// The cause of an error, which determines the handler that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Record,

@@ -1,10 +1,12 @@
-//! The serdes that options values carry.
+//! The serde setters that the option types share.
 
-/// `with`, `key_serde` and `value_serde` for options with fields `key` and `value`, each an `Option<SharedSerde<_>>`.
-/// For the examples: code that makes the options for records of `Key` and `Value`, up to where the methods are called, and
-/// what is behind. There is a `builder`, and a `stream` of such records whose serdes nobody knows.
+/// Generates `with`, `key_serde` and `value_serde` for options with `key` and `value` fields of type
+/// `Option<SharedSerde<_>>`.
+///
+/// The arguments are the doc example's code before and after the method call, for records of `Key` and `Value`. It can
+/// use `builder`, and a `stream` of such records without known serdes.
 macro_rules! serde_options {
-    // What surrounds the options in their examples stands here, so that a message of the compiler shows a single line of them.
+    // The example code is defined here, so that compiler messages quote only one line of the invocation.
     (Consumed) => {
         serde_options!(@ Consumed, r#"builder.stream(Consumed::<Key, Value>::topic("pairs")"#, ").for_each(|_, _| ());");
     };

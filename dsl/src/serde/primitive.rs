@@ -60,7 +60,7 @@ impl Serde<String> for StringSerde {
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut String) -> Result<(), SerdeError> {
         value.clear();
-        // The check takes steps of 64 bytes, and then goes byte by byte. Fewer than 64 bytes by themselves have steps of their own.
+        // The check works in 64-byte blocks and then byte by byte. A separate input below 64 bytes takes a faster path.
         let (steps, rest) = bytes.split_at(bytes.len() & !63);
         if !steps.is_empty()
             && let (Ok(steps), Ok(rest)) = (steps.as_ascii_str(), rest.as_ascii_str())
@@ -77,7 +77,7 @@ impl Serde<String> for StringSerde {
     }
 }
 
-/// Most text is ASCII, and to see that takes a fifth of what it takes to check UTF-8.
+/// Checks for ASCII first: most text is ASCII, and that check takes a fifth of the time of UTF-8 validation.
 #[inline]
 fn text(bytes: &[u8]) -> Result<&str, SerdeError> {
     if let Ok(text) = bytes.as_ascii_str() {

@@ -1,4 +1,4 @@
-//! Keys and values for people: how does what somebody has typed become a key, and how is a row shown?
+//! Parses keys from user input, and renders rows for display.
 use std::fmt::Write as _;
 
 use super::{Serde, SerdeError};
@@ -18,7 +18,7 @@ pub trait RowText: Send + Sync {
     fn partition_bytes<'a>(&self, key: &'a [u8]) -> &'a [u8];
 }
 
-/// A value as JSON: as its serde shows it, else as what its bytes are.
+/// Renders a value as JSON with its serde, falling back to the raw bytes.
 pub(crate) fn json_of<T>(serde: &dyn Serde<T>, bytes: &[u8]) -> String {
     let value = serde.deserialize(bytes).ok();
     value
@@ -26,7 +26,7 @@ pub(crate) fn json_of<T>(serde: &dyn Serde<T>, bytes: &[u8]) -> String {
         .unwrap_or_else(|| json_of_bytes(bytes))
 }
 
-/// JSON stays what it is, text becomes a string, and everything else its bytes in hexadecimal.
+/// Renders JSON unchanged, other text as a string, and anything else as hexadecimal.
 fn json_of_bytes(bytes: &[u8]) -> String {
     let text = std::str::from_utf8(bytes).ok();
     match text {

@@ -1,4 +1,4 @@
-//! How a processor reaches a store: raw state, serdes, and the context that updates are logged with.
+//! A processor's access to a store: raw state, serdes, and the context that updates are logged with.
 use std::{any::Any, cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, RecordContext, StateError, keep_headers};
@@ -115,13 +115,13 @@ pub struct StoreAccess {
     pub(crate) context: Rc<TaskContext>,
 }
 
-/// What iterators of stores give.
+/// The item type of store iterators.
 pub(crate) type Row<T> = Result<T, StoreFailure>;
 
-/// What a handle expects rows to keep.
+/// The row contents that a handle requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keeps {
-    /// A value; times are not looked at.
+    /// Only a value.
     Value,
     /// A value and its timestamp.
     Timestamp,
@@ -209,7 +209,7 @@ impl NodeScope<'_> {
 }
 
 impl StoreAccess {
-    /// Whether the rows keep what a handle expects; an error says what they do not.
+    /// Checks that the rows contain what a handle requires, and describes any mismatch.
     pub(crate) fn check(&self, keeps: Keeps) -> Result<(), String> {
         match keeps {
             Keeps::Headers if !self.keeps_headers => Err("its rows keep no headers".to_owned()),
@@ -224,7 +224,7 @@ impl StoreAccess {
             || state.window(&self.name).is_some_and(|s| s.is_cached())
             || state.session(&self.name).is_some_and(|s| s.is_cached())
     }
-    /// Logs what the record cache of the store holds; nobody listens to the updates of a processor's store.
+    /// Flushes the store's record cache to the changelog. Updates of a processor's store are not forwarded.
     pub(crate) fn flush(&self) -> Result<(), StateError> {
         let state = self.context.state();
         if let Some(store) = state.key_value(&self.name).filter(|s| s.is_cached()) {
@@ -261,7 +261,7 @@ impl StoreAccess {
     }
 }
 
-/// Raw store, serdes and reused buffers: what all handles are made of.
+/// The raw store, serdes and reused buffers of a handle.
 pub(crate) struct Typed<K, V, S> {
     pub(crate) name: Arc<str>,
     pub(crate) raw: Rc<S>,
@@ -277,7 +277,7 @@ impl<K, V, S> Typed<K, V, S> {
     pub(crate) fn time(&self) -> i64 {
         self.context.current_time()
     }
-    /// A write that came too late for the store is a dropped record, as in Kafka Streams.
+    /// Counts a write that is too late for the store as a dropped record, as Kafka Streams does.
     pub(crate) fn count_late(&self, taken: bool) -> bool {
         if !taken {
             self.context.drop_record(&self.name, DropReason::Late);
@@ -323,7 +323,7 @@ impl<K, V, S> Typed<K, V, S> {
     ) -> Result<T, StoreFailure> {
         self.with_row(key, value, None, f)
     }
-    /// Lends key and value as bytes; the value behind the headers, in stores that keep them.
+    /// Serializes a key and value for the callback. In stores that keep headers, they precede the value.
     pub(crate) fn with_row<T>(
         &self,
         key: &K,

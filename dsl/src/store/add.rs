@@ -1,4 +1,4 @@
-//! What to add to the builder: kind, name, types and options of a store.
+//! Store definitions: kind, name, types and options.
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
@@ -73,7 +73,7 @@ pub(crate) fn default_segment_ms(history_retention_ms: i64) -> i64 {
     }
 }
 
-/// Rows are forgotten by segments, so these have a length.
+/// Validates the segment interval, by which rows expire.
 #[track_caller]
 pub(crate) fn check_segments(builder: &mut Builder, store: &Arc<str>, kind: &StoreKind) {
     if let StoreKind::Window {
@@ -679,7 +679,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
                 window_size_ms,
                 ..
             } => {
-                // A cache holds one value of a key and time: Kafka Streams has none there, whatever is asked for.
+                // A cache holds one value per key and time, so Kafka Streams ignores the caching setting here.
                 spec.caching &= !retain_duplicates;
                 if retention_ms < window_size_ms {
                     let problem =

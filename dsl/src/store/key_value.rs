@@ -114,7 +114,7 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 /// ```
 pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K, V, ValueTimestampHeaders<V>>;
 
-/// Reads and writes shared by all of them; `shape` makes of a row what its store gives out.
+/// The reads and writes that all key-value handles share. `shape` converts a row to the handle's result type.
 struct Rows<K, V>(Typed<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {

@@ -1,4 +1,4 @@
-//! What does a query of a running application need to know of a store? Its name, and how its keys and values are written.
+//! The name and serialization format of a store, as needed by interactive queries.
 use std::{any::Any, fmt, sync::Arc};
 
 use crate::{
@@ -160,7 +160,7 @@ impl<K, V> Clone for RowFormat<K, V> {
 trait Keys<K>: Send + Sync {
     fn write(&self, key: &K) -> Result<QueryKey, SerdeError>;
     fn read(&self, bytes: &[u8], window: Option<Window>) -> Result<K, SerdeError>;
-    /// The part of the bytes that decides about the partition.
+    /// Returns the part of the bytes that determines the partition.
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> &'a [u8];
     /// The serde of the key inside a window.
     fn inner(&self) -> Option<&dyn Any> {

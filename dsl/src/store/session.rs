@@ -82,7 +82,7 @@ pub struct SessionStore<K, V>(Sessions<K, V>);
 /// ```
 pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
 
-/// Reads and writes shared by both; `shape` makes of a row what its store gives out.
+/// The reads and writes that both session handles share. `shape` converts a row to the handle's result type.
 struct Sessions<K, V>(Typed<K, V, millstream_state::SessionStore>);
 
 impl<K: 'static, V: 'static> Sessions<K, V> {

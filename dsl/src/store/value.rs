@@ -1,4 +1,4 @@
-//! What stores keep beside a value.
+//! Values with their timestamps and headers.
 use millstream_state::Headers;
 
 /// A row of a timestamped store: [`ValueAndTimestamp`] or [`ValueTimestampHeaders`].

@@ -133,7 +133,7 @@ pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>,
 /// ```
 pub type TimestampedWindowStoreWithHeaders<K, V> = TimestampedWindowStore<K, V, ValueTimestampHeaders<V>>;
 
-/// Reads and writes shared by all of them; `shape` makes of a row what its store gives out.
+/// The reads and writes that all window handles share. `shape` converts a row to the handle's result type.
 struct Windows<K, V>(Typed<K, V, Raw>);
 
 impl<K: 'static, V: 'static> Windows<K, V> {

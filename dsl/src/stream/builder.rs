@@ -1,4 +1,4 @@
-//! Where a topology begins: sources and stores.
+//! [`StreamsBuilder`], which adds the sources and stores of a topology.
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{

@@ -290,7 +290,7 @@ impl TopologyBuilder {
         let options = SinkOptions {
             key,
             value,
-            // What the source read with is not known here.
+            // The serde of the source is not known here.
             reuse_key_bytes: false,
             topic: produced.topic,
             topic_fn,

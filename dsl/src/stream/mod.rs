@@ -32,7 +32,7 @@ pub struct KStream<K, V> {
     pub(crate) node: GraphId,
     /// Name of that node.
     pub(crate) name: Arc<str>,
-    /// The serde the key came with, while the key's type is unchanged. `Record::key_bytes` are bytes of this serde.
+    /// The key's serde, while the key type is unchanged. It produced `Record::key_bytes`.
     pub(crate) key_serde: Option<SharedSerde<K>>,
     /// The serde the value came with, while the value's type is unchanged.
     pub(crate) value_serde: Option<SharedSerde<V>>,
@@ -64,7 +64,7 @@ impl<K, V> std::fmt::Debug for KStream<K, V> {
     }
 }
 
-/// What an operator does to the handle.
+/// The effect of an operator on the stream's serdes and partitioning.
 pub(crate) struct Derived<K, V> {
     pub(crate) key_serde: Option<SharedSerde<K>>,
     pub(crate) value_serde: Option<SharedSerde<V>>,
@@ -85,13 +85,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self.name
     }
 
-    /// The name given, or one with `prefix`; the counter moves in both cases, as in Kafka Streams.
+    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, both consume an index.
     #[track_caller]
     pub(crate) fn next_name(&self, named: &Named, prefix: &str) -> Arc<str> {
         self.builder.borrow_mut().name_burning(named.name(), prefix)
     }
 
-    /// Adds an operator made by `make` behind this stream.
+    /// Adds the operator that `make` creates downstream of this stream.
     #[track_caller]
     pub(crate) fn chain<K2, V2, N>(
         &self,

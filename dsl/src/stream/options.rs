@@ -83,7 +83,7 @@ pub struct Consumed<K, V> {
     pub(super) is_global: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
-    /// Tells the builder of serdes that belong to the types. Only where it is known that they have some.
+    /// Registers the types' default serdes with the builder, if they are known to have them.
     learn: Option<fn(&mut Builder)>,
 }
 type SerdesOf<K, V> = (Option<SharedSerde<K>>, Option<SharedSerde<V>>);
@@ -223,7 +223,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Consumed<K, V> {
-    /// Without the extractor: Kafka Streams asks none for records of global stores.
+    /// Removes the extractor, which Kafka Streams ignores for global stores.
     pub(crate) fn with_times_of_records(mut self) -> Self {
         self.is_global = true;
         self.timestamps(TimestampExtractor::default())

@@ -1,4 +1,4 @@
-//! The sink of a stream: key and value to bytes, in reused buffers.
+//! Sink nodes, which serialize keys and values into reused buffers.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;
@@ -91,7 +91,7 @@ impl<K, V> Outgoing<'_, K, V> {
 
 pub(crate) type TopicFn<K, V> = Arc<dyn Fn(&Outgoing<'_, K, V>) -> Result<String, BoxError> + Send + Sync>;
 
-/// A choice that looks at key and value only, and cannot fail.
+/// Adapts an infallible topic extractor that uses only the key and value.
 pub(crate) fn topic_of_pair<K: 'static, V: 'static>(
     topic: impl Fn(&K, &V) -> String + Send + Sync + 'static,
 ) -> TopicFn<K, V> {
@@ -104,7 +104,7 @@ pub(crate) struct SinkOptions<K, V> {
     pub(crate) key: SharedSerde<K>,
     /// Serde of the value.
     pub(crate) value: SharedSerde<V>,
-    /// Whether `Record::key_bytes` are bytes of this key serde.
+    /// Whether `Record::key_bytes` was serialized by this key serde.
     pub(crate) reuse_key_bytes: bool,
     /// The topic's name, for the partitioner.
     pub(crate) topic: Arc<str>,
@@ -129,7 +129,7 @@ impl<K, V> Clone for SinkOptions<K, V> {
 struct Sink<K, V> {
     name: Arc<str>,
     index: Option<SinkIndex>,
-    /// Name on the cluster of a fixed topic.
+    /// The full name of a fixed topic.
     topic: Arc<str>,
     options: SinkOptions<K, V>,
     key_buffer: RefCell<Vec<u8>>,
@@ -155,7 +155,7 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
 
 impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        // Serdes may add headers, which are nobody else's.
+        // Serdes may add headers, which other operators must not see.
         let headers = record.headers.clone();
         let record = record.with_own_headers(&headers);
         let chosen = match &self.options.topic_fn {
@@ -217,7 +217,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
 }
 
 impl<K, V> Sink<K, V> {
-    /// A serde is the user's code too: a panic in it is an error like any other.
+    /// Serializes a key or value. A serde is user code, so its panic becomes an error.
     fn write<T>(
         &self,
         cx: &TaskContext,
@@ -293,8 +293,7 @@ impl<K, V> Sink<K, V> {
         }
     }
 
-    /// A record that nobody takes is a matter of the production handler; where nothing can be written any more, the task
-    /// stops.
+    /// Passes a rejected record to the production handler. An error that prevents all writes stops the task.
     #[cold]
     fn not_produced(
         &self,

@@ -1,4 +1,4 @@
-//! The source of a stream: bytes to key and value, once.
+//! Source nodes, which deserialize each key and value once.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -23,11 +23,11 @@ struct Source<K, V> {
     value: SharedSerde<V>,
     extractor: TimestampExtractor<K, V>,
     children: Children<K, V>,
-    /// Whether what comes behind may use the key's bytes.
+    /// Whether downstream operators may reuse the key bytes.
     lend_key_bytes: bool,
-    /// Key and value of the last record: their buffers serve the next one.
+    /// The last record's key and value, kept to reuse their allocations.
     last: Cell<Option<Box<Pair<K, V>>>>,
-    /// Empty unless something looks at records before they are processed.
+    /// Empty unless records are decoded before they are processed.
     ready: RefCell<Vec<Ready<K, V>>>,
 }
 
@@ -42,14 +42,14 @@ impl<K, V> Default for Pair<K, V> {
     }
 }
 
-/// A record that a custom extractor has seen and that is to be processed: it is not decoded again.
+/// A record that was decoded for a custom extractor, kept so that processing need not decode it again.
 struct Ready<K, V> {
     topic: String,
     id: RecordId,
     pair: Option<Box<Pair<K, V>>>,
 }
 
-/// Tells a record of a topic from others, also where a topic was made anew: by where its bytes are.
+/// Identifies a record by the address of its bytes, which also works if the topic was recreated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct RecordId {
     offset: i64,
@@ -70,7 +70,7 @@ impl RecordId {
 }
 
 impl<K, V> Source<K, V> {
-    /// The record, decoded into the one before it where that is free.
+    /// Decodes a record, reusing the previous one's allocations if they are free.
     fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Result<Box<Pair<K, V>>, Box<ProcessError>> {
         let headers = Headers::new();
         raw.headers.read_into(&headers);
@@ -87,7 +87,7 @@ impl<K, V> Source<K, V> {
         Ok(pair)
     }
 
-    /// One for each topic: the head of each is looked at before the earliest is processed.
+    /// Keeps one decoded record per topic, because each head is examined before the earliest is processed.
     fn keep_ready(&self, raw: &RawRecord<'_>, pair: Box<Pair<K, V>>) {
         let (topic, id, pair) = (raw.topic.unwrap_or_default(), RecordId::of(raw), Some(pair));
         let mut ready = self.ready.borrow_mut();
@@ -142,7 +142,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     ) -> Result<i64, Box<ProcessError>> {
         match &self.extractor {
             TimestampExtractor::Record if raw.timestamp < 0 => {
-                // Bytes that cannot be read come first, as in Kafka Streams: their handler decides in `process`.
+                // As in Kafka Streams, a deserialization error takes precedence. `process` passes it to the handler.
                 if self.decode(cx, raw).is_err() {
                     return Ok(-1);
                 }

@@ -1,4 +1,4 @@
-//! What only a processor has, lent to a closure: handles of stores and contexts, for examples.
+//! Gives doc examples access to the store handles and contexts that only a processor has.
 use std::{error::Error, sync::Arc};
 
 use super::Runner;

@@ -81,7 +81,7 @@ impl Collector for Capture {
     }
 }
 
-/// Runs a topology with one partition everywhere; repartition topics loop back at once.
+/// Runs a topology with one partition per topic. Repartition topics loop back immediately.
 pub struct Runner {
     graph: TaskGraph,
     capture: Rc<Capture>,
@@ -280,7 +280,7 @@ impl Runner {
             offset,
             headers: RawHeaders::None,
         };
-        // What is said of the next records changes no result, whether they come or not.
+        // Prefetch hints must not change results, whether or not the records arrive.
         let other = Upcoming {
             key: topic.as_bytes(),
             timestamp: 0,

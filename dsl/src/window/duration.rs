@@ -1,4 +1,4 @@
-//! Short names for lengths of time.
+//! Shorthand constructors for durations.
 use std::time::Duration;
 
 /// Creates a duration of `n` milliseconds.
@@ -87,7 +87,7 @@ pub const fn days(n: u64) -> Duration {
     Duration::from_secs(n.saturating_mul(86_400))
 }
 
-/// Whole milliseconds; what is longer than `i64` can say is as long as it can say.
+/// Converts to whole milliseconds, saturating at `i64::MAX`.
 pub(crate) fn whole_millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! When does a windowed aggregation show a result?
+//! Emit strategies of windowed aggregations.
 
 /// Controls when a windowed aggregation emits results. Kafka Streams: `EmitStrategy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub enum EmitStrategy {
     OnWindowClose,
 }
 
-/// How the results of an aggregation leave it.
+/// The emit settings of an aggregation.
 #[derive(Clone, Copy)]
 pub(crate) struct Emission {
     pub(crate) strategy: EmitStrategy,

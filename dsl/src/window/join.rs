@@ -1,4 +1,4 @@
-//! Which records of the other stream does a record meet?
+//! The windows of stream-stream joins.
 use std::time::Duration;
 
 use super::whole_millis;
@@ -22,7 +22,7 @@ pub struct JoinWindows {
     pub(crate) before_ms: i64,
     pub(crate) after_ms: i64,
     pub(crate) grace_ms: i64,
-    /// A record without a partner has its result when it comes, and not when its window closes.
+    /// Whether an unmatched record is emitted on arrival instead of when its window closes.
     pub(crate) at_once: bool,
 }
 

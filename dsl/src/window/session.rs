@@ -1,4 +1,4 @@
-//! Windows of activity.
+//! Session windows.
 use std::time::Duration;
 
 use super::whole_millis;

@@ -1,4 +1,4 @@
-//! Windows whose type does not matter any more.
+//! Type-erased window definitions.
 use std::{
     any::Any,
     ops::ControlFlow,
@@ -20,7 +20,7 @@ trait AnyWindows: Send + Sync {
 }
 impl<W: Windows> AnyWindows for W {
     fn each(&self, timestamp: i64, f: &mut dyn FnMut(Window) -> ControlFlow<()>) {
-        // What ended it is with the caller.
+        // The caller's closure keeps the error.
         let _ = Windows::each(self, timestamp, |window| match f(window) {
             ControlFlow::Continue(()) => Ok(()),
             ControlFlow::Break(()) => Err(()),
@@ -48,7 +48,7 @@ impl<W: Windows> AnyWindows for W {
     }
 }
 
-/// Any windows that are known from the time of a record alone.
+/// Any window definition that depends only on a record's timestamp.
 #[derive(Clone)]
 pub(crate) struct SharedWindows(Arc<dyn AnyWindows>);
 
@@ -80,7 +80,7 @@ impl SharedWindows {
     pub(crate) fn problem(&self) -> Option<String> {
         self.0.problem()
     }
-    /// Whether each time has one window, and to ask for it calls no function of the user.
+    /// Returns whether each timestamp has one window that can be computed without user code.
     pub(crate) fn tumbles(&self) -> bool {
         self.0.tumbles()
     }

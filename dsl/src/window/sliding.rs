@@ -1,4 +1,4 @@
-//! Windows that move with the records.
+//! Sliding windows.
 use std::time::Duration;
 
 use super::whole_millis;
