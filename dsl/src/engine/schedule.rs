@@ -24,7 +24,7 @@ pub(crate) struct Scheduled {
     place: u64,
     /// Indices of the async operators upstream. Its work waits for the records that they hold.
     calls: Vec<usize>,
-    /// The one whose results are its input, unless a repartition topic lies between them.
+    /// The async operator whose results are its input, unless a repartition topic separates them.
     released_by: Option<usize>,
     /// The stamp of its last input. Work that this input has created in the past gets the same stamp.
     pub(super) current: Cell<u128>,

@@ -139,7 +139,7 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
         self
     }
 
-    /// Accepts that other records overtake a slow call on their way to a window, a join, a timer or an ordered repartition,
+    /// Allows other records to overtake a slow call upstream of a window, a join, a timer or an ordered repartition,
     /// where its result may then be late. By default, `build` rejects such a topology.
     pub fn allow_reordering(mut self) -> Self {
         self.settings.allows_reordering = true;
