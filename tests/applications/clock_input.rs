@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use millstream::{
+    dsl::engine::mutants,
     partition_of,
     prelude::*,
     testing::{Faults, Simulator},
@@ -206,6 +207,45 @@ fn a_join_with_a_view_of_the_same_table_has_a_warning_whose_remedy_works() {
     }
     let results = driver.read::<String, Option<i64>>("out").unwrap();
     assert_eq!(results, [("ann".to_owned(), Some(10)), ("ann".to_owned(), None)]);
+}
+
+/// The timers of the last record are in the past. If they resume after a crash, they must still follow the other partition.
+#[test]
+fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
+    let topology = topology(|builder, input| {
+        builder.event_time(ordered());
+        let results = input.process_keyed("timers", |_: &mut i64, event, out| match event {
+            KeyedEvent::Record(0) => (10..60).for_each(|n| out.set_timer(&n.to_string(), At::StreamTime(n))),
+            KeyedEvent::Record(n) => out.emit(*n),
+            KeyedEvent::Timer("59") => out.emit(0_i64),
+            KeyedEvent::Timer(_) => {}
+        });
+        results
+            .repartition_with(Repartitioned::named("all").partitions(1))
+            .to("out");
+    });
+    let config = StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let records = (1..=150).map(|n| (key("earlier", 1), n, 1_000 + n));
+    let simulator = Simulator::new(config.stream_threads(4), topology)
+        .instances(1)
+        .topic("in", 3)
+        .topic("out", 1)
+        .timed_records("in", StringSerde, I64Serde, records.chain([(key("last", 0), 0, 2_000)]))
+        .written_at(Duration::ZERO)
+        .record_cost(millis(100))
+        .lasting(seconds(10))
+        .faults(Faults {
+            kills: true,
+            restarts: true,
+            ..Faults::none()
+        });
+    let is_last = |seed| {
+        let output = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
+        output.iter().position(|(_, n)| *n == 0) == Some(150)
+    };
+    assert!((0..20).all(is_last));
+    mutants::plant(Some("StampNotCommitted"));
+    assert!(!(0..20).all(is_last), "no run crashed between the timers");
 }
 
 mod extended {

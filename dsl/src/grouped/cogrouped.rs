@@ -366,6 +366,8 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             .iter()
             .flat_map(|(_, sources)| sources.iter().cloned())
             .collect();
+        // Kafka Streams takes the cogroup for its own source, and so requires no equal partition counts in joins downstream.
+        builder.stand_ins.insert(name.clone(), sources.clone());
         let mut asked = Vec::new();
         for member in &self.members {
             asked.extend(member.sources().iter().cloned());

@@ -60,7 +60,6 @@ impl Mode {
                 "PromisePassesDueWork",
                 "DueWorkKeepsLastStamp",
                 "DueWorkOvertakesCalls",
-                "StampNotCommitted",
                 "HoldIgnored",
                 "RetentionHidesOpenRows",
                 "CacheBeforeFilter",

@@ -44,7 +44,6 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
             converges(op).then_some(Defined::LastValues)?
         }
-        Promise::Ordered if inputs.len() > 1 && inputs.iter().any(|n| awaits_call(plan, *n)) => return None,
         Promise::Ordered => Defined::Sequence,
         Promise::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
     };
@@ -110,13 +109,6 @@ fn is_documented_exception(plan: &Plan, op: Op) -> bool {
         Op::ForeignKey { .. } => has(&is_suppress),
         _ => false,
     }
-}
-
-/// Returns whether records reach a node through an async call in its task. Those of another input can overtake them.
-fn awaits_call(plan: &Plan, n: usize) -> bool {
-    let node = &plan.nodes[n];
-    matches!(node.op, Op::Async { .. })
-        || (!node.op.repartitions() && node.inputs.iter().any(|n| awaits_call(plan, *n)))
 }
 
 fn is_session(op: Op) -> bool {
