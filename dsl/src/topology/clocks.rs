@@ -122,25 +122,30 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 /// Extends retention to cover the rows that an operator can still need.
 ///
 /// A store expires rows by its newest timestamp, which is ahead of a lagging operator. As in Kafka Streams, it also
-/// hides a session or a join candidate one millisecond early.
+/// hides a session, a join candidate or an ID a millisecond early.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
-        let users = (0..nodes.len()).filter(|n| nodes[*n].stores.contains(&store.spec.name));
         // The first user writes it. The others are readers, or the other side of a join.
-        let lag_ms = users
-            .clone()
-            .next()
-            .and_then(|n| clocks.get(&n))
-            .map_or(0, |clock| clock.lag_ms);
-        let timed = users.filter(|n| timing(&nodes[*n]).is_some());
-        let extra = timed.map(|n| clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(1));
-        let extra = extra
-            .filter(|_| !crate::engine::mutants::planted("RetentionHidesOpenRows"))
-            .max();
+        let users = (0..nodes.len())
+            .filter(|n| nodes[*n].stores.contains(&store.spec.name))
+            .enumerate();
+        let extra = users
+            .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
+            .map(|(_, n)| {
+                let margin = match (nodes[n].role, timing(&nodes[n])) {
+                    _ if crate::engine::mutants::planted("RetentionHidesOpenRows") => 0,
+                    (Role::Processor(_), _) => 0,
+                    // A sliding window is created from one that ends a millisecond before it starts.
+                    (_, Some(timing)) if timing.has_inclusive_end => 2,
+                    _ => 1,
+                };
+                clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(margin)
+            });
+        let extra = extra.max();
         if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut store.spec.kind {
-            *retention_ms = retention_ms.saturating_add(extra.unwrap_or(lag_ms));
+            *retention_ms = retention_ms.saturating_add(extra.unwrap_or(0));
         }
     }
 }

@@ -149,6 +149,14 @@ impl TopologyWriter {
                  their order depends on its latency; repartition both branches with EventTime::ordered()"
             ));
         }
+        let is_merged = |n: &&usize| self.event_time.ordered && nodes[**n].parents.len() > 1 && bypasses(n);
+        if let Some(merge) = below.iter().find(is_merged) {
+            return Some(format!(
+                "{} gets both results of {name} and records that do not wait for the call, so their order depends on its \
+                 latency; repartition both branches",
+                nodes[*merge].name
+            ));
+        }
         let is_at_risk = |n: &usize| !self.event_time.ordered && !below.contains(n) && self.needs_order(*n);
         let target = beyond(nodes, index).into_iter().find(is_at_risk)?;
         Some(format!(

@@ -6,7 +6,7 @@ use millstream::testing::{Run, SeenRecord};
 
 use super::functions::DELETED;
 use super::model::{Record, Results};
-use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Plan, Promise, Shape};
+use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Op, Plan, Promise, Shape};
 
 /// The values and timestamps of each key.
 type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
@@ -51,7 +51,12 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
         } else {
             CLOSING_KEY
         };
-        let [found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
+        let [mut found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
+        // The repeated input need not give the intermediate rows that a crashed run has emitted, nor their tombstones.
+        let varies = plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
+        if plan.promise == Promise::Convergence && varies {
+            found.retain(|key, _| expected.contains_key(key));
+        }
         if let Some(difference) = difference(&found, &expected) {
             return Err(format!("{topic} differs from the model ({defined:?}): {difference}"));
         }

@@ -112,6 +112,8 @@ pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
     evicts_prior: Cell<bool>,
+    /// With `evicts_prior`, the row that is being forwarded. Readers downstream already see its new value.
+    leaving: RefCell<Vec<u8>>,
     /// A lower bound for the row keys. Many rows can share a time, so this avoids rescanning removed ones.
     from: RefCell<Vec<u8>>,
     unlogged: RefCell<Unlogged>,
@@ -129,6 +131,7 @@ impl SuppressBuffer {
             core,
             counted: Cell::new(None),
             evicts_prior: Cell::new(false),
+            leaving: RefCell::default(),
             from: RefCell::default(),
             unlogged: RefCell::default(),
             sources: RefCell::default(),
@@ -260,6 +263,9 @@ impl SuppressBuffer {
             return Ok(None);
         }
         row_key(self.time(&found)?, key, &mut place);
+        if *self.leaving.borrow() == place {
+            return Ok(None);
+        }
         self.core.get(&place, &mut found)?;
         out.clear();
         let value = self.parse(&found)?;
@@ -304,7 +310,10 @@ impl SuppressBuffer {
             }
             let key = first.key.get(ROW_PREFIX_BYTES..).unwrap_or_default();
             let source = self.sources.borrow().get(key).cloned();
-            f(Evicted {
+            if self.evicts_prior.get() {
+                first.key[..].clone_into(&mut self.leaving.borrow_mut());
+            }
+            let forwarded = f(Evicted {
                 key,
                 new: value.values.new,
                 old: if self.evicts_prior.get() {
@@ -316,7 +325,9 @@ impl SuppressBuffer {
                     source,
                     ..value.origin.context()
                 },
-            })?;
+            });
+            self.leaving.borrow_mut().clear();
+            forwarded?;
             self.remove(key, &first.key, value.size(key))?;
             page.pop_front();
         }

@@ -174,10 +174,12 @@ impl Model<'_> {
 
     /// Runs the work in the current partition that was already due when it was created.
     fn run_overdue_work(&mut self, from: usize) {
-        for n in from..self.states.len() {
-            for work in [Work::Emit, Work::Expire] {
-                while !self.states[n].due.is_empty() && self.run_one(n, work, self.time(n, work)) {}
-            }
+        (from..self.states.len()).for_each(|n| self.run_overdue_of(n));
+    }
+
+    fn run_overdue_of(&mut self, n: usize) {
+        for work in [Work::Emit, Work::Expire] {
+            while !self.states[n].due.is_empty() && self.run_one(n, work, self.time(n, work)) {}
         }
     }
 
@@ -302,10 +304,13 @@ impl Model<'_> {
             Op::ForeignKey { left } => self.join_foreign(n, left, side, record),
             Op::SourceTable { .. } | Op::ToTable { .. } => self.update_table(n, record, algebra.row(id, value)),
             Op::TableMap { .. } => self.update_table(n, record, record.new.map(|value| algebra.tag(value, 1))),
-            Op::Versioned => self.states[n].logs[0].push(Record {
-                new: algebra.row(id, value),
-                ..record
-            }),
+            Op::Versioned => self.add_version(
+                n,
+                Record {
+                    new: algebra.row(id, value),
+                    ..record
+                },
+            ),
             Op::Aggregate { .. } => self.aggregate(n, record),
             Op::TableFilter { modulus } => self.filter_table(n, modulus, record),
             Op::Regroup { groups } => self.regroup(n, groups, record),

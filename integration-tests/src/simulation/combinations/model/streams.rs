@@ -1,6 +1,6 @@
 //! Stateful operators from a stream to a stream.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
 use super::super::plan::Calls;
@@ -53,6 +53,14 @@ impl Model<'_> {
             *state = result;
         }
         self.forward(n, result);
+        // A result enters its task like an input record.
+        let mut downstream = BTreeSet::from([n]);
+        for (later, node) in self.plan.nodes.iter().enumerate().skip(n + 1) {
+            if node.inputs.iter().any(|input| downstream.contains(input)) {
+                downstream.insert(later);
+                self.run_overdue_of(later);
+            }
+        }
     }
 
     pub(super) fn roll(&mut self, n: usize, horizon: i64, grace: i64, record: Record) {

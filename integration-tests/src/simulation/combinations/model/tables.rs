@@ -64,6 +64,22 @@ impl Model<'_> {
         }
     }
 
+    /// The second log has the tombstones that replaced a newest version. The manual lists an older update after one as an exception.
+    pub(super) fn add_version(&mut self, n: usize, version: Record) {
+        let [versions, erased] = &mut self.states[n].logs;
+        let newest = versions
+            .iter()
+            .filter(|row| row.key == version.key)
+            .max_by_key(|row| row.time);
+        self.is_undefined |= erased
+            .iter()
+            .any(|row| row.key == version.key && row.time > version.time);
+        if version.new.is_none() && newest.is_some_and(|row| row.time == version.time && row.new.is_some()) {
+            erased.push(version);
+        }
+        versions.push(version);
+    }
+
     /// Adds a record to an aggregate. One input is reduced, and a cogroup starts at zero.
     pub(super) fn fold(&self, n: usize, before: Option<Record>, record: Record) -> Record {
         let node = &self.plan.nodes[n];
