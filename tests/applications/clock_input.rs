@@ -102,6 +102,29 @@ async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition()
     }
 }
 
+#[tokio::test]
+async fn a_first_record_from_next_year_does_not_advance_the_clock() {
+    let (cluster, dir) = (cluster(3), tempdir().unwrap());
+    let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() / MINUTE * MINUTE;
+    let topology = topology(|builder, input| {
+        builder.event_time(ordered());
+        final_counts(&input).to("out");
+    });
+    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    // The window of partition 1 closes only after the horizon is known.
+    let known = [(key("quiet", 1), now - 5 * MINUTE), (key("good", 0), now)];
+    let bad = [(key("bad", 2), now + 365 * 24 * 60 * MINUTE)];
+    let later = [(key("good", 0), now + 1), (key("good", 0), now + MINUTE)];
+    for records in [&known[..], &bad, &later] {
+        write(&cluster, "in", records.iter().cloned());
+        app.until_caught_up(seconds(60)).await.unwrap();
+    }
+    assert_eq!(
+        (values(&cluster, "quiet"), values(&cluster, "good")),
+        (vec![1], vec![2])
+    );
+}
+
 /// Moves each record ten minutes into the past.
 struct Backdate;
 

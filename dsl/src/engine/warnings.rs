@@ -95,7 +95,8 @@ fn remedy(reason: DropReason) -> Option<&'static str> {
     Some(match reason {
         DropReason::Late => {
             "check that timestamps are in milliseconds, and raise the grace period, retention or TTL; after a repartition use \
-             EventTime::ordered(), and raise its max_delay if a producer is slow; against future timestamps use Consumed::max_ahead; windowed aggregations and \
+             EventTime::ordered(), and raise its max_delay if a producer is slow, or Processing::hold if a processor forwards old \
+             timestamps; against future timestamps use Consumed::max_ahead; windowed aggregations and \
              stream joins can keep late records with late(name)"
         }
         DropReason::Null => "filter or replace null keys and values before this operator",

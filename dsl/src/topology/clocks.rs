@@ -81,11 +81,11 @@ fn detached(
             .next()
             .filter(|_| node.role == Role::Processor(None))
         {
+            let [processor, target] = [index, *target].map(|n| writer.located(n));
             writer.warnings.push(format!(
-                "{} may forward records with earlier timestamps, so {} follows only the records of its own partition and its \
+                "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
                  results can differ on a backlog; declare how old they can be with Processing::hold, which is \
-                 .hold(Duration::ZERO) if the processor keeps the timestamps",
-                node.name, nodes[*target].name
+                 .hold(Duration::ZERO) if the processor keeps the timestamps"
             ));
         }
         all.extend(affected);

@@ -3,7 +3,7 @@ use super::Finding;
 use super::files::File;
 
 /// The uses that remain outside the manual. Lower this number when you remove some; never raise it.
-const ALLOWED: usize = 655;
+const ALLOWED: usize = 87;
 
 /// Each term and its replacement.
 const TERMS: [(&str, &str); 8] = [

@@ -31,7 +31,8 @@ impl fmt::Display for Holdup {
         match &self.writer {
             Some(writer) => write!(
                 f,
-                "task {writer}, which writes to {topic}: check that it is assigned, restored and not paused"
+                "task {writer}, which writes to {topic}: check that it is assigned, restored and not paused; \
+                 if its input is idle, it waits for EventTime::max_delay"
             ),
             None => write!(
                 f,

@@ -18,7 +18,8 @@ use crate::{
 
 const LATE: &str = "records were written after newer records of other partitions had been processed, and are processed out of \
     order, possibly after their windows have closed; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay \
-    by delay_ms";
+    by delay_ms, which then is also the wait for an idle partition; if another partition had a timestamp from the future, set \
+    Consumed::max_ahead instead";
 const IMPLAUSIBLE: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
     in milliseconds, or reject them with Consumed::max_ahead";
 const FOREIGN: &str =

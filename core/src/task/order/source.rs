@@ -55,7 +55,13 @@ impl Source {
     /// Returns the time of the stamp for a record with this timestamp.
     #[inline]
     pub(super) fn see(&mut self, timestamp: i64) -> i64 {
-        let is_implausible = match self.time {
+        // A partition without a time of its own is compared with the rest of the input, once that is known.
+        let known = if self.time > 0 {
+            self.time
+        } else {
+            self.complete.reached
+        };
+        let is_implausible = match known {
             ..=0 => timestamp > YEAR_3000_MS,
             time => timestamp.saturating_sub(time.max(self.wall_ms)) > IMPLAUSIBLE_MS,
         };
