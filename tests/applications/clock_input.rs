@@ -295,3 +295,22 @@ mod extended {
         assert_eq!(values(&cluster, ""), [1_000; 1_000]);
     }
 }
+
+#[test]
+fn idle_time_makes_no_record_late_for_an_operator_without_due_work() {
+    let topology = topology(|builder, input| {
+        builder.event_time(EventTime::ordered().close_when_idle(seconds(1)));
+        let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
+        counts
+            .to_stream()
+            .map(|window, n| (window.key.clone(), n.unwrap_or(0)))
+            .to("out");
+    });
+    let driver = TopologyTestDriver::new(&topology).unwrap();
+    let time = driver.wall_clock_ms();
+    driver.pipe_at("in", "ann".to_owned(), 1_i64, time).unwrap();
+    driver.advance_wall_clock(minutes(5)).unwrap();
+    driver.pipe_at("in", "ann".to_owned(), 1_i64, time).unwrap();
+    let counts = driver.read::<String, i64>("out").unwrap();
+    assert_eq!(counts, [("ann".to_owned(), 1), ("ann".to_owned(), 2)]);
+}

@@ -192,6 +192,8 @@ pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
     /// Present if it follows the clock of an ordered topology.
     pub(crate) scheduled: Option<Scheduled>,
+    /// False without due work in an ordered topology, where idle time could overtake the due work upstream.
+    pub(crate) follows_idle_time: bool,
     /// Its index among the nodes of the topology.
     pub(crate) node: usize,
     /// Names its clock in the offset metadata.
@@ -312,7 +314,7 @@ impl TaskGraph {
                 continue;
             }
             let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
-            let reached = reached.filter(|_| node.scheduled.is_none());
+            let reached = reached.filter(|_| node.scheduled.is_none() && node.follows_idle_time);
             let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
             if (time > clock.now() || finishes) && !is_blocked {
                 let caches = self.hooks.caches.iter().take(node.caches);
@@ -367,7 +369,9 @@ impl TaskGraph {
     /// Whether advancing to `time` would move the clock of an operator or of a stream-time punctuation.
     #[doc(hidden)]
     pub fn is_behind(&self, time: i64) -> bool {
-        self.timed.iter().any(|node| node.input_time() < time)
+        self.timed
+            .iter()
+            .any(|node| node.follows_idle_time && node.input_time() < time)
             || self
                 .context
                 .next_stream_time_punctuation()

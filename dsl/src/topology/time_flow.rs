@@ -176,6 +176,8 @@ pub(super) fn timed_nodes(
             .set(own.holds && feeds_time(nodes, &sites, index));
         Some(TimedNode {
             scheduled: schedule(data, cx, hooks, (index, 0)),
+            follows_idle_time: data.event_time.idle_delay().is_none()
+                || data.clocks.get(&index).is_none_or(|clock| clock.lane.is_some()),
             operator,
             node: index,
             id: format!("{}/{}", own.store, earlier_parts.count()),
@@ -193,6 +195,7 @@ pub(super) fn timed_nodes(
             operator: site.connect(cx, hooks)?,
             scheduled: schedule(data, cx, hooks, (site.owner, usize::from(site.store.ttl.is_some())))
                 .filter(|_| by_event_time),
+            follows_idle_time: true,
             node: site.owner,
             id: format!("{}/deadlines", site.store.spec.name),
             span_ms: 0,

@@ -1,7 +1,7 @@
 //! Joins of streams and tables.
 
 use super::super::functions::foreign_key;
-use super::super::plan::{Join, JoinType, Key, Op};
+use super::super::plan::{Join, JoinType, Key, Op, partition};
 use super::{Model, Record, Work};
 
 impl Model<'_> {
@@ -101,13 +101,17 @@ impl Model<'_> {
         let target = |row: &Record| row.new.map(|value| Key::plain(foreign_key(row.key.id, value)));
         let mut affected = self.states[n].logs[0].clone();
         affected.retain(|row| Some(update.key) == if side == 0 { Some(row.key) } else { target(row) });
+        let cause = self.partition;
         for row in affected {
+            // The task of the primary row writes every result of that row.
+            self.partition = partition(row.key.id, self.plan.partitions);
             let other = self.states[n].logs[1]
                 .iter()
                 .find(|other| Some(other.key) == target(&row));
             let new = self.joined(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
             self.update_table(n, row, new);
         }
+        self.partition = cause;
     }
 }
 
