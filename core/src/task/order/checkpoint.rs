@@ -32,11 +32,11 @@ impl Checkpoint {
     /// Returns a processor value whose name holds the bytes, as that of a [`Lineage`](crate::task::Lineage) does.
     pub(super) fn entry(&self) -> (String, i64) {
         let (stamp, writer, offset) = self.released;
-        let mut bytes = stamp.0.to_be_bytes().to_vec();
+        let mut bytes = stamp.to_bytes().to_vec();
         writer.write(&mut bytes);
         bytes.extend(offset.to_be_bytes());
         bytes.extend(self.skip_below.to_be_bytes());
-        bytes.extend(self.floor.0.to_be_bytes());
+        bytes.extend(self.floor.to_bytes());
         bytes.extend(self.held.to_be_bytes());
         (format!("{MERGE}{}", STANDARD_NO_PAD.encode(bytes)), self.read)
     }
@@ -47,12 +47,12 @@ impl Checkpoint {
             let rest = &mut &bytes[..];
             Some(Self {
                 released: (
-                    Stamp(u128::from_be_bytes(take(rest)?)),
+                    Stamp::read(rest)?,
                     WriterId::read(rest)?,
                     i64::from_be_bytes(take(rest)?),
                 ),
                 skip_below: i64::from_be_bytes(take(rest)?),
-                floor: Stamp(u128::from_be_bytes(take(rest)?)),
+                floor: Stamp::read(rest)?,
                 held: u64::from_be_bytes(take(rest)?),
                 read: *read,
             })

@@ -8,6 +8,7 @@ use crate::task::metadata::take;
 const MAGIC: [u8; 3] = [0xf7, b'O', 1];
 const TRAILER: usize = 24;
 const OFFSET_BITS: u32 = 38;
+const ONE_TOPIC: u128 = 1 << (16 + OFFSET_BITS);
 
 /// The position of a source record in the total order of all input: `time(64) topic(10) partition(16) offset(38)` bits.
 ///
@@ -38,6 +39,24 @@ impl Stamp {
     #[inline]
     pub(super) fn time(self) -> i64 {
         i64::try_from(self.0 >> 64).unwrap_or(i64::MAX)
+    }
+
+    /// Stored stamps count source topics from zero, so due work is stored as the last topic of the previous millisecond.
+    #[inline]
+    pub(super) fn to_bytes(self) -> [u8; 16] {
+        match self {
+            Self::MAX => u128::MAX,
+            Self(stamp) => stamp.saturating_sub(ONE_TOPIC),
+        }
+        .to_be_bytes()
+    }
+
+    #[inline]
+    pub(super) fn read(rest: &mut &[u8]) -> Option<Self> {
+        Some(match u128::from_be_bytes(take(rest)?) {
+            0 => Self(0),
+            stored => Self(stored.saturating_add(ONE_TOPIC)),
+        })
     }
 }
 
@@ -94,7 +113,7 @@ impl<'a> Stamped<'a> {
                 2
             }
         };
-        out.extend_from_slice(&self.stamp.0.to_be_bytes());
+        out.extend_from_slice(&self.stamp.to_bytes());
         self.writer.write(out);
         out.push(kind);
         out.extend_from_slice(&MAGIC);
@@ -105,7 +124,7 @@ impl<'a> Stamped<'a> {
         let (value, trailer) = bytes.split_last_chunk::<TRAILER>()?;
         let mut rest = trailer.strip_suffix(&MAGIC)?;
         Some(Self {
-            stamp: Stamp(u128::from_be_bytes(take(&mut rest)?)),
+            stamp: Stamp::read(&mut rest)?,
             writer: WriterId::read(&mut rest)?,
             content: match (rest, value) {
                 ([0], _) => Content::Value(Some(value)),
