@@ -253,8 +253,6 @@ fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
         .instances(1)
         .topic("in", 3)
         .topic("out", 1)
-        .timed_records("in", StringSerde, I64Serde, records.chain([(key("last", 0), 0, 2_000)]))
-        .written_at(Duration::ZERO)
         .record_cost(millis(100))
         .lasting(seconds(10))
         .faults(Faults {
@@ -262,6 +260,12 @@ fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
             restarts: true,
             ..Faults::none()
         });
+    let backlog = records.chain([(key("last", 0), 0, 2_000)]);
+    let simulator = backlog.fold(simulator, |simulator, record| {
+        simulator
+            .timed_records("in", StringSerde, I64Serde, [record])
+            .written_at(Duration::ZERO)
+    });
     let is_last = |seed| {
         let output = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde).unwrap();
         output.iter().position(|(_, n)| *n == 0) == Some(150)
