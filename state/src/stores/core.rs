@@ -639,16 +639,25 @@ impl Core {
                 self.table.borrow_mut().rewrite(&update, &value, timestamp);
             }
             let new = timestamp.map(|timestamp| (value.as_slice(), timestamp));
-            // Earlier rows of this flush may have expired a deleted row, but downstream operators still have it.
-            let old = update.old().filter(|_| new.is_none() || beneath.shows(&row_key));
-            if f.is_some() && new.is_none() && old.is_none() {
+            let old = update.old().filter(|_| beneath.shows(&row_key));
+            let context = &update.context;
+            if let Some(f) = f.as_mut().filter(|_| new.is_none() && old.is_none()) {
+                let key = beneath.logged(&row_key);
                 if self.logged_ahead.get() {
-                    let context = &update.context;
-                    self.log(beneath.logged(&row_key), None, context.timestamp, &context.headers)?;
+                    self.log(key, None, context.timestamp, &context.headers)?;
+                }
+                // Earlier rows of this flush may have expired the deleted row, but downstream operators still have it.
+                if update.old().is_some() {
+                    f(CachedUpdate {
+                        key,
+                        new,
+                        old: update.old(),
+                        context,
+                        kept: true,
+                    })?;
                 }
                 continue;
             }
-            let context = &update.context;
             let kept = beneath.take(&row_key, new.is_some(), context)?;
             if !kept {
                 self.table.borrow_mut().expire(&row_key, self.cache_bytes.get());
