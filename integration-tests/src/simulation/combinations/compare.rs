@@ -6,14 +6,14 @@ use millstream::testing::{Run, SeenRecord};
 
 use super::functions::DELETED;
 use super::model::{Record, Results};
-use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Op, Plan, Promise, Shape};
+use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Op, Plan, Promise, Shape, late_topic};
 
 /// The values and timestamps of each key.
 type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
 
 /// Returns the number of results that were compared.
 pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) -> Result<u64, String> {
-    let (mut compared, mut ids) = (0, [0, 0]);
+    let (mut compared, mut ids, mut is_closed) = (0, [0, 0], false);
     for (node, topic, defined) in plan.outputs() {
         let is_windowed = topic == OUTPUT && plan.nodes[node].shape == Shape::Windowed;
         let seen = |r: &SeenRecord| {
@@ -40,17 +40,18 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
             false => late.map(modelled).collect(),
         };
         let found: Vec<_> = run.records(&topic).iter().map(seen).collect();
+        let closing_key = if is_windowed {
+            Key::plain(CLOSING_KEY).code()
+        } else {
+            CLOSING_KEY
+        };
+        is_closed |= topic == OUTPUT && found.iter().any(|(key, ..)| *key >= closing_key);
         if plan.promise == Promise::NoLoss {
             for (ids, records) in ids.iter_mut().zip([found, expected]) {
                 *ids = records.iter().fold(*ids, |ids, (_, value, _)| ids | (*value).max(0));
             }
             continue;
         }
-        let closing_key = if is_windowed {
-            Key::plain(CLOSING_KEY).code()
-        } else {
-            CLOSING_KEY
-        };
         let [mut found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
         // The repeated input need not give the intermediate rows that a crashed run has emitted, nor their tombstones.
         let varies = plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
@@ -65,6 +66,7 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
     let [found, expected] = ids;
     match expected & !found {
         0 => Ok(compared + u64::from(expected.count_ones())),
+        _ if !is_closed && has_unclosed_results(plan, run) => Ok(0),
         lost => Err(format!(
             "{} of {} input records have no effect on any output, the first with the value {}",
             lost.count_ones(),
@@ -72,6 +74,18 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
             1i64 << lost.trailing_zeros()
         )),
     }
+}
+
+/// Without ordering, one side of a join can run so far ahead that all closing records of the other side are late. Nothing then
+/// advances the time downstream, so an operator there keeps its results.
+fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
+    let is_closing = |record: &&SeenRecord| number(record.key.as_deref()) >= CLOSING_KEY;
+    let starves = |n: usize| {
+        let late = run.records(&late_topic(n));
+        matches!(plan.nodes[n].op, Op::Join(_)) && late.iter().filter(is_closing).count() > 1
+    };
+    let holds = |n: usize| plan.nodes[n..].iter().skip(1).any(|node| node.op.span() > 0);
+    !plan.ordered && (0..plan.nodes.len()).any(|n| starves(n) && holds(n))
 }
 
 fn number(bytes: Option<&[u8]>) -> i64 {
