@@ -216,13 +216,15 @@ pub(super) fn timed_nodes(
         );
         all.extend(timed((index, flow)));
     }
-    for node in &mut all {
-        if let Some(plan) = data.clocks.get(&node.node) {
-            node.lag_ms = if planted("HoldIgnored") { 0 } else { plan.lag_ms };
-            node.operator.clock().configure(node.lag_ms, node.scheduled.is_some());
-        }
-    }
+    all.iter_mut().for_each(|node| apply_clock_plan(data, node));
     all
+}
+
+fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
+    if let Some(plan) = data.clocks.get(&node.node) {
+        node.lag_ms = if planted("HoldIgnored") { 0 } else { plan.lag_ms };
+        node.operator.clock().configure(node.lag_ms, node.scheduled.is_some());
+    }
 }
 
 /// Whether another clock or a repartition topic is downstream in the same task.
