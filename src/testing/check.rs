@@ -153,15 +153,16 @@ impl Checker {
             let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
             let known = self.due.entry(committed.partition.clone()).or_insert(due);
             // Under at-least-once, this may be an earlier commit that arrived late.
-            if due > *known || self.isolation == Isolation::ReadCommitted {
+            let is_latest = due > *known || self.isolation == Isolation::ReadCommitted;
+            if is_latest {
                 *known = due;
             }
             if let Some(drained) = &mut self.drained {
                 let is_due = crate::task::Pending::of_offset(&committed.metadata).is_some_and(|pending| pending.is_due);
                 if held_records(std::slice::from_ref(&committed)) == 0 && !is_due {
                     drained.insert(committed.partition.clone(), committed.offset);
-                } else if self.isolation == Isolation::ReadCommitted {
-                    // Under at-least-once, this may be an earlier commit that arrived late.
+                } else if is_latest {
+                    // Due work can hand records to an async operator while the offset stays the same.
                     drained.remove(&committed.partition);
                 }
             }
