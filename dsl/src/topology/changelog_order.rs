@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millstream_state::StoreKind;
 
-use super::{StoreBuilder, Topology, holding::holding, ordering::reachable};
+use super::{StoreBuilder, Topology, holding::holding, node::users, ordering::reachable};
 use crate::engine::mutants::planted;
 
 impl Topology {
@@ -16,7 +16,7 @@ impl Topology {
     #[doc(hidden)]
     pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
         let (nodes, built) = (&self.inner.nodes, self.store_named(store)?);
-        let mut users = (0..nodes.len()).filter(|n| nodes[*n].stores.contains(store));
+        let mut users = users(nodes, store);
         let writer = users.next()?;
         let has_effects =
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
@@ -38,22 +38,20 @@ impl Topology {
     #[doc(hidden)]
     pub fn stores_affected_by(&self, store: &Arc<str>) -> Option<Vec<Arc<str>>> {
         let nodes = &self.inner.nodes;
-        let users = |store: Arc<str>| (0..nodes.len()).filter(move |n| nodes[*n].stores.contains(&store));
         let written = |n: usize| {
             nodes[n]
                 .stores
                 .iter()
-                .filter(move |store| users((*store).clone()).next() == Some(n))
+                .filter(move |store| users(nodes, store).next() == Some(n))
         };
         let next = |n: usize| {
             written(n)
-                .cloned()
-                .flat_map(users)
+                .flat_map(|store| users(nodes, store))
                 .chain(nodes[n].children.clone())
                 .collect()
         };
         let mut affected = Vec::new();
-        for n in reachable(users(store.clone()).next()?, next) {
+        for n in reachable(users(nodes, store).next()?, next) {
             for other in written(n).filter_map(|name| self.store_named(name)) {
                 if other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress || holding(&nodes[n]).is_some()
                 {

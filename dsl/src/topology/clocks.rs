@@ -7,7 +7,7 @@ use super::{
     Subtopology, TopicRef, TopologyWriter,
     deadlines::sites,
     holding::beyond,
-    node::{Node, NodeKind, Role},
+    node::{Node, Role, users},
     ordering::OrderPlan,
     time_flow::{Flow, Flows, parts, timing},
 };
@@ -49,10 +49,7 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
 
 fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
     let sources = parts(nodes, index).flat_map(|part| &flows[part].sources);
-    let topics = sources.flat_map(|source| match &nodes[*source].kind {
-        NodeKind::Source { topics, .. } => topics.refs(),
-        _ => Vec::new(),
-    });
+    let topics = sources.flat_map(|source| nodes[*source].source_topics());
     topics.filter_map(|topic| order.lane_of(&topic)).collect()
 }
 
@@ -65,10 +62,10 @@ fn detached(
 ) -> BTreeSet<usize> {
     let nodes = &writer.nodes;
     let is_written = |topic: &TopicRef| subtopologies.iter().any(|part| part.sinks.contains(topic));
+    let is_own_output = |topic: &TopicRef| matches!(topic, TopicRef::External(_)) && is_written(topic);
     let mut all = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
-        let reads_own_output = matches!(&node.kind, NodeKind::Source { topics, .. }
-            if topics.refs().iter().any(|topic| matches!(topic, TopicRef::External(_)) && is_written(topic)));
+        let reads_own_output = node.source_topics().iter().any(is_own_output);
         let is_in_cycle = due.contains(&index) && !has_one_lane(index);
         if !(reads_own_output || is_in_cycle || node.role == Role::Processor(None)) {
             continue;
@@ -128,10 +125,8 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
         // The first user writes it. The others are readers, or the other side of a join.
-        let users = (0..nodes.len())
-            .filter(|n| nodes[*n].stores.contains(&store.spec.name))
-            .enumerate();
-        let extra = users
+        let extra = users(nodes, &store.spec.name)
+            .enumerate()
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
             .map(|(_, n)| {
                 let margin = match (nodes[n].role, timing(&nodes[n])) {

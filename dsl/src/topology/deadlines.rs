@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use super::{
     StoreBuilder, Topology, TopologyData, TopologyWriter,
     holding::holding,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, users},
     ordering::reachable,
 };
 use crate::{
@@ -103,21 +103,17 @@ pub(super) struct Site<'a> {
     pub(super) sources: Vec<usize>,
 }
 
-fn users<'a>(nodes: &'a [Node], store: &'a StoreBuilder) -> impl Iterator<Item = usize> + 'a {
-    (0..nodes.len()).filter(move |n| nodes[*n].stores.contains(&store.spec.name))
-}
-
 /// In topology order. An operator's timers come before its TTLs, so that a timer still sees a row that expires with it.
 pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].stores.contains(&store.spec.name));
-        own.flat_map(|store| users(nodes, store))
+        own.flat_map(|store| users(nodes, &store.spec.name))
             .chain(nodes[n].parents.clone())
             .collect()
     };
     let site = |store: &'a StoreBuilder| {
-        let owner = users(nodes, store).next()?;
+        let owner = users(nodes, &store.spec.name).next()?;
         let feeding = reachable(owner, inputs).into_iter();
         Some(Site {
             store,
@@ -155,7 +151,7 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             .rfind(|node| holds_records(node));
         let is_delayed = last_holder.is_some();
         let drivers = if is_delayed {
-            users(nodes, site.store).collect()
+            users(nodes, &site.store.spec.name).collect()
         } else {
             site.sources.clone()
         };

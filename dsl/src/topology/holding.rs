@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, users},
     ordering::{internal_sink, reachable},
     time_flow::timing,
 };
@@ -30,7 +30,7 @@ fn below(nodes: &[Node], index: usize) -> BTreeSet<usize> {
 
 /// Returns the nodes downstream, also through repartition topics.
 pub(super) fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
-    let reads = |node: &Node, topic: &TopicRef| matches!(&node.kind, NodeKind::Source { topics, .. } if topics.refs().contains(topic));
+    let reads = |node: &Node, topic: &TopicRef| node.source_topics().contains(topic);
     reachable(index, |n| match internal_sink(&nodes[n]) {
         Some(topic) => (0..nodes.len()).filter(|other| reads(&nodes[*other], &topic)).collect(),
         None => nodes[n].children.clone(),
@@ -119,7 +119,7 @@ impl TopologyWriter {
     fn latency_warning(&self, index: usize) -> Option<String> {
         let (nodes, name, below) = (&self.nodes, &self.nodes[index].name, below(&self.nodes, index));
         let is_shared = |store: &&Arc<str>| {
-            let writer = nodes.iter().position(|node| node.stores.contains(store));
+            let writer = users(nodes, store).next();
             writer.is_some_and(|writer| !below.contains(&writer))
         };
         if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_shared) {
@@ -138,11 +138,7 @@ impl TopologyWriter {
             };
             reachable(*user, parents).iter().any(|n| nodes[*n].parents.is_empty())
         };
-        let is_raced = |store: &&Arc<str>| {
-            (0..nodes.len())
-                .filter(|n| nodes[*n].stores.contains(store))
-                .any(|n| bypasses(&n))
-        };
+        let is_raced = |store: &&Arc<str>| users(nodes, store).any(|n| bypasses(&n));
         if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
             return Some(format!(
                 "the store {store} is used both by results of {name} and by records that do not wait for the call, so \

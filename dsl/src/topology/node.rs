@@ -71,7 +71,20 @@ pub(crate) struct Node {
     pub(crate) stores: Vec<Arc<str>>,
     pub(crate) role: Role,
 }
+
+/// Returns the nodes that use a store, in topology order. The first one writes it.
+pub(crate) fn users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
+    (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
+}
+
 impl Node {
+    /// Returns the topics that it reads. Only a source has any.
+    pub(crate) fn source_topics(&self) -> Vec<TopicRef> {
+        match &self.kind {
+            NodeKind::Source { topics, .. } => topics.refs(),
+            _ => Vec::new(),
+        }
+    }
     pub(crate) fn is_dynamic_sink(&self) -> bool {
         matches!(
             &self.kind,

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind, Role},
+    node::{Node, NodeKind, Role, users},
     time_flow::timing,
 };
 
@@ -111,7 +111,7 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
 fn disable_caches(writer: &mut TopologyWriter) {
     let nodes = &writer.nodes;
     for store in &mut writer.stores {
-        let Some(owner) = nodes.iter().position(|node| node.stores.contains(&store.spec.name)) else {
+        let Some(owner) = users(nodes, &store.spec.name).next() else {
             continue;
         };
         let below = reachable(owner, |n| nodes[n].children.clone());
