@@ -159,3 +159,41 @@ async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
     shop.run(version(true)).await;
     assert_eq!(shop.output().last(), Some(&("all".to_owned(), 100)));
 }
+
+/// The failed run does not cache the table, so it ranks the first version of a row. In the next run, the cache merges that
+/// version with one that is filtered out, and the table's changelog has neither.
+#[tokio::test]
+async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
+    type Table = KTable<String, i64>;
+    let operators: [fn(&Table) -> Table; 3] = [
+        |sold| sold.filter(|_, n| *n > 5),
+        |sold| sold.filter_with(|_, n| *n > 5, Materialized::named("many").caching(false)),
+        |sold| sold.filter(|_, n| *n > 5).map_values(|n| n + 1),
+    ];
+    for operator in operators {
+        let version = |is_fixed: bool| {
+            topology(|builder| {
+                let input: Stream = builder.stream("in");
+                let valid = input.try_map_values(move |n| if *n > 0 || is_fixed { Ok(*n) } else { Err("negative") });
+                let sold = valid.to_table_with(Materialized::named("sold").caching(is_fixed));
+                // This cache keeps the table's changes from being logged before a commit.
+                sold.to_stream().group_by_key().count_with("updates");
+                let best = operator(&sold).top_n("best", 9, |_, _| "all".to_owned(), |n| *n);
+                let lengths = best
+                    .to_stream()
+                    .map_values(|list| list.as_ref().map_or(0, |list| list.len() as i64));
+                lengths.to("out");
+            })
+        };
+        let (shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR));
+        shop.write("in", [("tea", 9, t)]);
+        let app = shop.app().commit_interval(hours(1));
+        let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+        until("the list is merged", || app.metrics().records_processed >= 2).await;
+        shop.write("in", [("oil", -1, t), ("tea", 1, t), ("jam", 7, t)]);
+        until("the application fails", || app.error().is_some()).await;
+        app.close(CloseOptions::default()).await.ok();
+        shop.run(version(true)).await;
+        assert_eq!(shop.output().last(), Some(&("all".to_owned(), 1)));
+    }
+}

@@ -18,6 +18,14 @@ pub trait Receiver<K, V> {
 pub trait TableReceiver<K, V> {
     /// Processes one update, depth first.
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult;
+    /// Receives a tombstone that an upstream operator has omitted, because it knows of no row to delete.
+    ///
+    /// Under at-least-once, a run that crashed may have forwarded such a row. The repeated input need not forward it again,
+    /// so an operator whose store has kept the row would never delete it.
+    #[doc(hidden)]
+    fn receive_omitted(&self, _cx: &TaskContext, _tombstone: Change<'_, K, V>) -> ProcessResult {
+        Ok(())
+    }
 }
 
 /// A shared edge of a stream.
@@ -135,6 +143,16 @@ impl<K, V> TableChildren<K, V> {
             Self::One(port) => deliver_change(cx, port, change),
             Self::Many(ports) => ports.iter().try_for_each(|port| deliver_change(cx, port, change)),
         }
+    }
+    /// Tells every child that the tombstone for the key of `change` is [omitted](TableReceiver::receive_omitted).
+    pub(crate) fn omit<U>(&self, cx: &TaskContext, change: Change<'_, K, U>) -> ProcessResult {
+        let ports = match self {
+            Self::One(port) if cx.defers_deletions() => std::slice::from_ref(port),
+            Self::Many(ports) if cx.defers_deletions() => ports,
+            _ => return Ok(()),
+        };
+        let tombstone = change.with_values(None, None);
+        ports.iter().try_for_each(|port| port.receive_omitted(cx, tombstone))
     }
 }
 

@@ -150,4 +150,7 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<TablePort<K, V>> {
         };
         self.run(cx, &seen, &mut || self.inner.receive_change(cx, change))
     }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
+        self.inner.receive_omitted(cx, tombstone)
+    }
 }

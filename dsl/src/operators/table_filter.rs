@@ -61,6 +61,9 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for TableFilter<K, V> {
                 .or_else(|error| cx.operator_failed(error, timestamp, headers)),
         }
     }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
+        self.output.omit(cx, tombstone)
+    }
 }
 
 struct FilterGetter<K, V> {

@@ -103,12 +103,18 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
         }
         match self.results(cx, &change) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            Ok(None) => Ok(()),
+            Ok(None) => self.children.omit(cx, change),
             Ok(Some((new, old, timestamp))) => {
                 let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
                 self.children.forward(cx, change)
             }
         }
+    }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
+        if self.side.has_result(false, true) {
+            return Ok(());
+        }
+        self.children.omit(cx, tombstone)
     }
 }
 
@@ -120,6 +126,9 @@ impl<K: 'static, VR: 'static> TableReceiver<K, VR> for JoinMerge<K, VR> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, VR>) -> ProcessResult {
         let emitted = self.output.emit(cx, change, OldValue::Given);
         emitted.or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
+    }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, VR>) -> ProcessResult {
+        self.output.omit(cx, tombstone)
     }
 }
 

@@ -94,6 +94,9 @@ impl<K: 'static, V: 'static, V2: 'static> TableReceiver<K, V> for TableMapValues
                 .or_else(|error| cx.operator_failed(error, timestamp, headers)),
         }
     }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
+        self.output.omit(cx, tombstone)
+    }
 }
 
 struct MapGetter<K, V, V2> {

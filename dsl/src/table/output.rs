@@ -95,7 +95,8 @@ impl<K, V: 'static> Forwarder<K, V> {
         if !update.kept {
             cx.drop_record(&self.node, DropReason::Late);
         }
-        if (update.new.is_none() && update.old.is_none()) || matches!(self.children, TableChildren::None) {
+        let is_omitted = update.new.is_none() && update.old.is_none();
+        if (is_omitted && !cx.defers_deletions()) || matches!(self.children, TableChildren::None) {
             return Ok(());
         }
         let (key, key_bytes) =
@@ -117,23 +118,22 @@ impl<K, V: 'static> Forwarder<K, V> {
         };
         let bytes = update.new.filter(|_| self.value.is_json()).map(|(bytes, _)| bytes);
         let _lent = cx.encoded.lend(new.as_ref().zip(bytes));
-        cx.with_context(update.context, || {
-            self.children.forward(
-                cx,
-                Change {
-                    key: &key,
-                    new: new.as_ref(),
-                    old: old.as_ref(),
-                    is_latest: true,
-                    timestamp,
-                    headers: if self.without_headers {
-                        cx.no_headers()
-                    } else {
-                        &update.context.headers
-                    },
-                    key_bytes,
-                },
-            )
+        let change = Change {
+            key: &key,
+            new: new.as_ref(),
+            old: old.as_ref(),
+            is_latest: true,
+            timestamp,
+            headers: if self.without_headers {
+                cx.no_headers()
+            } else {
+                &update.context.headers
+            },
+            key_bytes,
+        };
+        cx.with_context(update.context, || match is_omitted {
+            true => self.children.omit(cx, change),
+            false => self.children.forward(cx, change),
         })
     }
 
@@ -424,12 +424,20 @@ impl<K: 'static, V: 'static> Output<K, V> {
         })
     }
 
+    /// Passes on that a tombstone is omitted.
+    pub(crate) fn omit<U>(&self, cx: &TaskContext, change: Change<'_, K, U>) -> ProcessResult {
+        let forwarder = self.forwarder.as_ref();
+        forwarder
+            .map_or(&self.children, |forwarder| &forwarder.children)
+            .omit(cx, change)
+    }
+
     /// Stores and forwards one update. Only errors of downstream operators have already been handled.
     pub(crate) fn emit(&self, cx: &TaskContext, change: Change<'_, K, V>, old: OldValue) -> ProcessResult {
         let (Some(rows), Some(forwarder)) = (&self.rows, &self.forwarder) else {
             let old_value = if self.send_old { change.old } else { None };
             if self.send_old && old == OldValue::StoredSkippingNothing && change.new.is_none() && old_value.is_none() {
-                return Ok(());
+                return self.omit(cx, change);
             }
             return self.children.forward(cx, change.with_values(change.new, old_value));
         };
@@ -450,7 +458,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
             stored = Some(rows.decode(value_buffer)?);
         }
         if self.send_old && old == OldValue::StoredSkippingNothing && stored.is_none() && change.new.is_none() {
-            return Ok(());
+            return self.omit(cx, change);
         }
         let origin = (change.timestamp, change.headers);
         let placed = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;

@@ -260,4 +260,7 @@ impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, 
             .or_else(|error| failed(error).map(|()| None))?;
         self.update(cx, &key, new, &cx.update_context(change.timestamp, change.headers))
     }
+    fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
+        self.receive_change(cx, tombstone)
+    }
 }
