@@ -19,30 +19,18 @@ struct Held {
     headers: Option<Box<Headers>>,
 }
 
-/// Copies of records that are sent later, in order.
+/// The size of a chunk's buffers doubles up to this limit.
+const MAX_CHUNK_BYTES: usize = 64 << 10;
+
+/// Buffers that never grow, because growing would copy every record once more.
 #[derive(Default)]
-pub(super) struct HeldRecords {
+struct Chunk {
     bytes: Vec<u8>,
     records: Vec<Held>,
-    pub(super) memory: usize,
 }
 
-impl HeldRecords {
-    pub(super) fn push(&mut self, record: &ProducerRecord<'_>) {
-        self.bytes.extend_from_slice(record.key.unwrap_or_default());
-        self.bytes.extend_from_slice(record.value.unwrap_or_default());
-        self.memory += record.payload_bytes() + size_of::<Held>();
-        self.records.push(Held {
-            topic: record.topic,
-            partition: record.partition,
-            key_bytes: record.key.map(<[u8]>::len),
-            value_bytes: record.value.map(<[u8]>::len),
-            timestamp: record.timestamp,
-            headers: record.headers.cloned().map(Box::new),
-        });
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = ProducerRecord<'_>> {
+impl Chunk {
+    fn iter(&self) -> impl Iterator<Item = ProducerRecord<'_>> {
         let mut rest = self.bytes.as_slice();
         self.records.iter().map(move |held| ProducerRecord {
             topic: held.topic,
@@ -52,6 +40,51 @@ impl HeldRecords {
             timestamp: held.timestamp,
             headers: held.headers.as_deref(),
         })
+    }
+}
+
+/// Copies of records that are sent later, in order.
+#[derive(Default)]
+pub(super) struct HeldRecords {
+    full: Vec<Chunk>,
+    last: Chunk,
+    pub(super) memory: usize,
+}
+
+impl HeldRecords {
+    #[inline]
+    pub(super) fn push(&mut self, record: &ProducerRecord<'_>) {
+        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let Chunk { bytes, records } = &self.last;
+        if records.len() == records.capacity() || bytes.capacity() - bytes.len() < key.len() + value.len() {
+            self.add_chunk(key.len() + value.len());
+        }
+        self.last.bytes.extend_from_slice(key);
+        self.last.bytes.extend_from_slice(value);
+        self.memory += record.payload_bytes() + size_of::<Held>();
+        self.last.records.push(Held {
+            topic: record.topic,
+            partition: record.partition,
+            key_bytes: record.key.map(<[u8]>::len),
+            value_bytes: record.value.map(<[u8]>::len),
+            timestamp: record.timestamp,
+            headers: record.headers.map(|headers| Box::new(headers.clone())),
+        });
+    }
+
+    /// Sizes the next chunk by what the last one has used, so that neither of its buffers stays mostly empty.
+    #[cold]
+    fn add_chunk(&mut self, record_bytes: usize) {
+        let Chunk { bytes, records } = &self.last;
+        let next = Chunk {
+            bytes: Vec::with_capacity((2 * bytes.len()).clamp(256, MAX_CHUNK_BYTES).max(record_bytes)),
+            records: Vec::with_capacity((2 * records.len()).clamp(4, MAX_CHUNK_BYTES / size_of::<Held>())),
+        };
+        self.full.push(std::mem::replace(&mut self.last, next));
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = ProducerRecord<'_>> {
+        self.full.iter().chain([&self.last]).flat_map(Chunk::iter)
     }
 
     /// Removes and returns the records of each key that precede its first tombstone.
@@ -73,8 +106,9 @@ impl HeldRecords {
     }
 
     pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.records.clear();
+        self.full.clear();
+        self.last.bytes.clear();
+        self.last.records.clear();
         self.memory = 0;
     }
 }
@@ -97,15 +131,10 @@ pub(super) fn send_next(
         return Ok(false);
     };
     for part in released.iter().filter(|part| part.rank == rank) {
-        for record in part.held.iter() {
-            send(
-                &part.name,
-                &ProducerRecord {
-                    topic: part.topic,
-                    ..record
-                },
-            )?;
-        }
+        part.held.iter().try_for_each(|mut record| {
+            record.topic = part.topic;
+            send(&part.name, &record)
+        })?;
     }
     released.retain(|part| part.rank != rank);
     Ok(true)
@@ -115,20 +144,48 @@ pub(super) fn send_next(
 mod tests {
     use super::*;
 
+    fn record<'a>(key: &'a [u8], value: Option<&'a [u8]>) -> ProducerRecord<'a> {
+        ProducerRecord {
+            topic: TopicHandle(0),
+            partition: 0,
+            key: Some(key),
+            value,
+            timestamp: None,
+            headers: None,
+        }
+    }
+
+    fn bytes(held: &HeldRecords) -> Vec<u8> {
+        let parts = held.iter().flat_map(|record| [record.key, record.value]);
+        parts.flatten().flatten().copied().collect()
+    }
+
     #[test]
     fn new_timers_are_separated_from_fired_and_renewed_ones() {
         let mut held = HeldRecords::default();
         for (key, value) in [("new", Some("1")), ("old", None), ("old", Some("2")), ("new", None)] {
-            held.push(&ProducerRecord {
-                topic: TopicHandle(0),
-                partition: 0,
-                key: Some(key.as_bytes()),
-                value: value.map(str::as_bytes),
-                timestamp: None,
-                headers: None,
-            });
+            held.push(&record(key.as_bytes(), value.map(str::as_bytes)));
         }
-        assert_eq!(held.take_until_deleted().bytes, b"new1");
-        assert_eq!(held.bytes, b"oldold2new");
+        assert_eq!(bytes(&held.take_until_deleted()), b"new1");
+        assert_eq!(bytes(&held), b"oldold2new");
+    }
+
+    #[test]
+    fn records_of_any_size_keep_their_order_across_chunks() {
+        let size = |n: usize| {
+            if n.is_multiple_of(997) {
+                2 * MAX_CHUNK_BYTES
+            } else {
+                n % 40
+            }
+        };
+        let values: Vec<Vec<u8>> = (0..5_000).map(|n| vec![n as u8; size(n)]).collect();
+        let mut held = HeldRecords::default();
+        for _ in 0..2 {
+            held.clear();
+            values.iter().for_each(|value| held.push(&record(b"key", Some(value))));
+            let expected = values.iter().map(|value| (Some(&b"key"[..]), Some(&value[..])));
+            assert!(held.iter().map(|record| (record.key, record.value)).eq(expected));
+        }
     }
 }

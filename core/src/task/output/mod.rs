@@ -135,12 +135,19 @@ impl Output {
         }
     }
 
+    #[inline]
     pub(super) fn resolve(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
+        let current = (self.generation.get(), self.counts.edition());
+        match cache.get() {
+            Some(resolved) if (resolved.generation, resolved.edition) == current => Ok(resolved),
+            _ => self.resolve_again(cache, name),
+        }
+    }
+
+    #[cold]
+    fn resolve_again(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
         let (generation, edition) = (self.generation.get(), self.counts.edition());
         if let Some(resolved) = cache.get().filter(|r| r.generation == generation) {
-            if resolved.edition == edition {
-                return Ok(resolved);
-            }
             return Ok(self.ask_again(cache, name, Resolved { edition, ..resolved }));
         }
         let found = self.with(|p| {
@@ -307,15 +314,17 @@ impl Output {
         self.error.borrow().clone()
     }
 
+    #[cold]
     fn begin(&self) -> Result<()> {
         self.noting(self.with(|p| p.begin_transaction()))?;
         self.in_transaction.set(true);
         Ok(())
     }
 
+    #[inline]
     pub fn ensure_begun(&self) -> Result<()> {
-        if let Some(error) = self.error() {
-            return Err(error);
+        if let Some(error) = &*self.error.borrow() {
+            return Err(error.clone());
         }
         if self.exactly_once && !self.in_transaction.get() {
             self.begin()?;

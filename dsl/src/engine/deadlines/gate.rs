@@ -41,7 +41,7 @@ impl Gate {
     }
 
     /// Returns whether something is due.
-    #[inline]
+    #[inline(always)]
     fn observe(&self, cx: &TaskContext, timestamp: i64) -> bool {
         let (all, mut is_due) = (cx.deadlines.all.borrow(), false);
         for expiry in self.0.iter().filter_map(|n| all.get(*n)) {
@@ -51,8 +51,15 @@ impl Gate {
         is_due
     }
 
-    /// Advances to `timestamp`, outside of any operator. False: the time hook has to finish before the record may pass.
+    /// Returns whether something is due without a new timestamp.
     #[inline]
+    fn is_due(&self, cx: &TaskContext) -> bool {
+        let all = cx.deadlines.all.borrow();
+        self.0.iter().filter_map(|n| all.get(*n)).any(|expiry| expiry.is_due())
+    }
+
+    /// Advances to `timestamp`, outside of any operator. False: the time hook has to finish before the record may pass.
+    #[inline(always)]
     pub(crate) fn open(&self, cx: &TaskContext, timestamp: i64) -> Result<bool, Box<ProcessError>> {
         if self.observe(cx, timestamp) {
             Self::fire(cx)
@@ -140,7 +147,10 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
             self.delayed.note_source_time(cx, record.timestamp);
         }
         // The record may have set timers in the past.
-        self.gate.open(cx, record.timestamp).map(drop)
+        if self.gate.is_due(cx) || planted("TimersAfterRecord") {
+            self.gate.open(cx, record.timestamp)?;
+        }
+        Ok(())
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
