@@ -5,6 +5,7 @@ mod criterion;
 mod figures;
 mod instructions;
 mod operators;
+mod ordering;
 mod peer;
 mod processes;
 mod tables;
@@ -54,6 +55,8 @@ enum What {
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
     Instructions(instructions::Options),
+    /// Instructions per record with and without ordering, compared with a released commit.
+    Ordering(ordering::Options),
 }
 
 pub(crate) fn run(options: &Options) -> Result {
@@ -81,6 +84,7 @@ pub(crate) fn run(options: &Options) -> Result {
         }
         Some(What::Operators(options)) => operators::run(options),
         Some(What::Instructions(options)) => instructions::run(options),
+        Some(What::Ordering(options)) => ordering::run(options),
         None => micro(&options.arguments),
     }
 }

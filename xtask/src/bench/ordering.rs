@@ -1,0 +1,149 @@
+//! `cargo xtask bench ordering`: instructions per record with and without ordering, compared with a released commit.
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::Args;
+
+use super::figures::median;
+use crate::prerequisites::{self, Need};
+use crate::run::{self, Result, captured, cargo, quietly, runnable};
+use crate::{paths, rocksdb};
+
+const RECORDS: u32 = 100_000;
+const WORKLOADS: [&str; 6] = [
+    "count",
+    "rekeyed-windows",
+    "join",
+    "filtered-windows",
+    "final-windows",
+    "timers",
+];
+
+/// Options of `bench ordering`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// The workloads to run (default: all).
+    #[arg(value_parser = WORKLOADS)]
+    workloads: Vec<String>,
+    /// The commit to compare with. It must be in the Git history.
+    #[arg(long, default_value = "3e764761")]
+    baseline: String,
+    /// The number of runs of which each cell is the median.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
+}
+
+pub(crate) fn run(options: &Options) -> Result {
+    prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Valgrind])?;
+    let home = paths::target().join("bench-ordering");
+    let baseline = build(&home, "baseline", &extract(&home, &options.baseline)?)?;
+    let current = build(&home, "current", &paths::root())?;
+    println!("| Workload | Order | Baseline | This tree | Ratio | Output records |\n|---|---|---|---|---|---|");
+    let is_chosen = |name: &&str| options.workloads.is_empty() || options.workloads.iter().any(|w| w == name);
+    for workload in WORKLOADS.into_iter().filter(is_chosen) {
+        for order in ["unordered", "ordered"] {
+            let (before, output_before) = measure(&home, &baseline, [workload, order], options.runs)?;
+            let (after, output) = measure(&home, &current, [workload, order], options.runs)?;
+            let ratio = after / before;
+            println!("| `{workload}` | {order} | {before:.0} | {after:.0} | {ratio:.3} | {output_before} / {output} |");
+        }
+    }
+    Ok(())
+}
+
+fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// Returns a directory with the files of a commit. They get its time, so extracting them again causes no rebuild.
+fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
+    let mut git = Command::new("git");
+    git.current_dir(paths::root());
+    let id = captured(git.args(["rev-parse", "--verify", "--end-of-options", commit]))?;
+    let (sources, archive) = (home.join(id.trim()), home.join("sources.tar"));
+    fs::create_dir_all(&sources).map_err(failed(&sources))?;
+    let mut git = Command::new("git");
+    git.current_dir(paths::root());
+    quietly(git.args(["archive", id.trim(), "-o"]).arg(&archive))?;
+    quietly(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
+    Ok(sources)
+}
+
+/// Builds `bench/src/bin/ordering.rs` against `library`. The workloads never use the Kafka client, so it is not optimised.
+fn build(home: &Path, name: &str, library: &Path) -> Result<PathBuf> {
+    let (package, main) = (home.join(name), paths::root().join("bench/src/bin/ordering.rs"));
+    let manifest = format!(
+        r#"
+        [workspace]
+        [package]
+        name = "{name}"
+        edition = "2024"
+        [[bin]]
+        name = "{name}"
+        path = {main:?}
+        [dependencies]
+        millstream = {{ path = {library:?}, default-features = false, features = ["rocksdb"] }}
+        tempfile = "3"
+        tokio = "1"
+        [profile.release]
+        codegen-units = 1
+        [profile.release.package]
+        millstream-kafka.opt-level = 0
+        kafka-protocol.opt-level = 0
+        rustls.opt-level = 0
+        graviola.opt-level = 0
+        "#
+    );
+    fs::create_dir_all(&package).map_err(failed(&package))?;
+    fs::write(package.join("Cargo.toml"), manifest).map_err(failed(&package))?;
+    fs::copy(library.join("Cargo.lock"), package.join("Cargo.lock")).map_err(failed(&package))?;
+    let mut cargo = cargo();
+    rocksdb::link(&mut cargo);
+    run::run(cargo.current_dir(&package).args(["build", "--release", "--quiet"]))?;
+    Ok(paths::target().join("release").join(name))
+}
+
+/// Returns the median instructions per record, and the number of output records in the last run.
+fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Result<(f64, String)> {
+    let (mut counts, mut output) = (Vec::new(), String::new());
+    let profiles = home.join("profiles");
+    for _ in 0..runs {
+        if profiles.exists() {
+            fs::remove_dir_all(&profiles).map_err(failed(&profiles))?;
+        }
+        fs::create_dir_all(&profiles).map_err(failed(&profiles))?;
+        let mut valgrind = runnable("valgrind".as_ref());
+        valgrind.args(["--tool=callgrind", "--separate-threads=yes"]);
+        valgrind.arg(format!("--callgrind-out-file={}/thread", profiles.display()));
+        output = captured(valgrind.arg(program).args(arguments).arg(RECORDS.to_string()))?;
+        let files = fs::read_dir(&profiles).map_err(failed(&profiles))?;
+        let mut texts = files.flatten().filter_map(|file| fs::read_to_string(file.path()).ok());
+        let total = texts.find_map(|profile| stream_thread_total(&profile));
+        let total = total.ok_or_else(|| format!("{}: no profile of a stream thread", profiles.display()))?;
+        counts.push(total as f64 / f64::from(RECORDS));
+    }
+    Ok((median(&counts).unwrap_or(f64::NAN), output.trim().to_owned()))
+}
+
+/// Returns the instructions in the profile of one thread, if that thread processes records.
+fn stream_thread_total(profile: &str) -> Option<u64> {
+    let total = profile.lines().find_map(|line| line.strip_prefix("totals:"))?;
+    let processes_records = profile.contains("runtime::stream::work");
+    total.trim().parse().ok().filter(|_| processes_records)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_stream_thread_is_counted() {
+        let profile = |function| format!("events: Ir\nfn=(1) {function}\n1 70\n\ntotals: 70\n");
+        assert_eq!(
+            stream_thread_total(&profile("millstream::runtime::stream::work::f")),
+            Some(70)
+        );
+        assert_eq!(stream_thread_total(&profile("ordering::main")), None);
+    }
+}
