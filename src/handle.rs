@@ -13,7 +13,7 @@ use crate::{
     metrics::{StoreReport, counters::Metrics},
     queries::{Local, Queries},
     runtime::{
-        Standstill, State,
+        Stall, State,
         spawn::{ThreadControls, blocking},
         state_machine::StateMachine,
     },
@@ -95,13 +95,13 @@ impl StreamsHandle {
 
     /// Returns `false` if the instance needs a restart: it has stopped, is stopping after an error, or has been stuck in
     /// a function of the topology for the commit interval plus 30 s. Use it for liveness probes. Waiting for brokers or
-    /// partitions does not count, because a restart would not help; [`standstill`](Self::standstill) reports that.
+    /// partitions does not count, because a restart would not help; [`stall`](Self::stall) reports that.
     pub fn is_live(&self) -> bool {
-        self.what_is_wrong().is_none()
+        self.liveness_failure().is_none()
     }
 
     /// Returns why [`is_live`](Self::is_live) is false.
-    pub fn what_is_wrong(&self) -> Option<String> {
+    pub fn liveness_failure(&self) -> Option<String> {
         let running = self.0.get()?;
         let state = running.state.state();
         match running.state.error() {
@@ -112,6 +112,12 @@ impl StreamsHandle {
                 .stuck_thread(running.clock.now().elapsed, running.commit_interval)
                 .map(|still| still.to_string()),
         }
+    }
+
+    /// The former name of [`liveness_failure`](Self::liveness_failure).
+    #[deprecated(note = "renamed to `liveness_failure`")]
+    pub fn what_is_wrong(&self) -> Option<String> {
+        self.liveness_failure()
     }
 
     /// Returns whether every thread is processing its tasks; `false` during restoration.
@@ -134,14 +140,20 @@ impl StreamsHandle {
         metrics.report().restoring().cloned().collect()
     }
 
-    /// See [`KafkaStreams::standstill`](crate::KafkaStreams::standstill).
-    pub fn standstill(&self) -> Option<Standstill> {
+    /// See [`KafkaStreams::stall`](crate::KafkaStreams::stall).
+    pub fn stall(&self) -> Option<Stall> {
         let running = self.0.get()?;
         let commits = running
             .state
             .stall(running.clock.now().elapsed, running.commit_interval);
-        let still = Standstill::of(commits, running.metrics.unreadable());
-        Standstill::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
+        let still = Stall::of(commits, running.metrics.unreadable());
+        Stall::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
+    }
+
+    /// The former name of [`stall`](Self::stall).
+    #[deprecated(note = "renamed to `stall`")]
+    pub fn standstill(&self) -> Option<Stall> {
+        self.stall()
     }
 
     /// Returns a handle to the instance's metrics.

@@ -58,9 +58,13 @@ pub use millstream_core::{error, membership};
 pub use millstream_dsl as dsl;
 pub use millstream_dsl::json_serde;
 pub use millstream_state as state;
-pub use runtime::{Standstill, State};
+pub use runtime::{Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
 pub use task::partition_of;
+
+/// The former name of [`Stall`].
+#[deprecated(note = "renamed to `Stall`")]
+pub type Standstill = Stall;
 
 /// Common imports: the DSL and the runtime.
 pub mod prelude {

@@ -111,17 +111,24 @@ impl Mutant {
 #[cfg(feature = "mutants")]
 thread_local! {
     /// The bug injected into the simulation on this thread.
-    static PLANTED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+    static INJECTED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Returns whether the bug is injected on this thread, or process-wide through `MILLSTREAM_MUTANT=<name>`.
 #[cfg(feature = "mutants")]
+pub fn is_injected(mutant: Mutant) -> bool {
+    INJECTED.get() == Some(mutant) || process_mutant() == Some(mutant)
+}
+
+/// The former name of [`is_injected`].
+#[cfg(feature = "mutants")]
+#[deprecated(note = "renamed to `is_injected`")]
 pub fn planted(mutant: Mutant) -> bool {
-    PLANTED.get() == Some(mutant) || of_the_process() == Some(mutant)
+    is_injected(mutant)
 }
 
 #[cfg(feature = "mutants")]
-fn of_the_process() -> Option<Mutant> {
+fn process_mutant() -> Option<Mutant> {
     static NAMED: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
     *NAMED.get_or_init(|| {
         let name = std::env::var("MILLSTREAM_MUTANT").ok()?;
@@ -136,12 +143,27 @@ fn of_the_process() -> Option<Mutant> {
 /// Always returns `false`, because the `mutants` feature is disabled.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub const fn planted(_mutant: Mutant) -> bool {
+pub const fn is_injected(_mutant: Mutant) -> bool {
     false
+}
+
+/// The former name of [`is_injected`].
+#[cfg(not(feature = "mutants"))]
+#[inline(always)]
+#[deprecated(note = "renamed to `is_injected`")]
+pub const fn planted(mutant: Mutant) -> bool {
+    is_injected(mutant)
 }
 
 /// Injects a bug on this thread, or removes it if `mutant` is `None`.
 #[cfg(feature = "mutants")]
+pub fn inject(mutant: Option<Mutant>) {
+    INJECTED.set(mutant);
+}
+
+/// The former name of [`inject`].
+#[cfg(feature = "mutants")]
+#[deprecated(note = "renamed to `inject`")]
 pub fn plant(mutant: Option<Mutant>) {
-    PLANTED.set(mutant);
+    inject(mutant);
 }

@@ -21,9 +21,13 @@ pub(crate) mod thread;
 
 pub use crate::cluster::UnreadablePartition;
 pub use crate::dsl::engine::{CallMetrics, DropReason, DroppedRecords};
-pub use crate::task::order::Holdup;
+pub use crate::task::order::BlockedTask;
 pub use counters::{MetricsHandle, MetricsSnapshot};
 pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};
 pub use histogram::Histogram;
 pub use memory::MemoryReport;
 pub use report::{MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport};
+
+/// The former name of [`BlockedTask`].
+#[deprecated(note = "renamed to `BlockedTask`")]
+pub type Holdup = BlockedTask;

@@ -1,5 +1,5 @@
 //! Lookups by a borrowed key. `get` cannot be generic, because `get(&"a".into())` relies on its exact key type.
-use super::{Answer, Local};
+use super::{Local, QueryResult};
 use crate::error::Result;
 
 impl<K, V> Local<K, V> {
@@ -7,7 +7,7 @@ impl<K, V> Local<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub fn lookup(&self, key: &(impl ToOwned<Owned = K> + ?Sized)) -> Result<Answer<Option<V>>> {
+    pub fn lookup(&self, key: &(impl ToOwned<Owned = K> + ?Sized)) -> Result<QueryResult<Option<V>>> {
         self.get(&key.to_owned())
     }
 }
@@ -18,7 +18,7 @@ impl<K, V> super::Remote<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub async fn lookup(&self, key: &(impl ToOwned<Owned = K> + ?Sized)) -> Result<Answer<Option<V>>> {
+    pub async fn lookup(&self, key: &(impl ToOwned<Owned = K> + ?Sized)) -> Result<QueryResult<Option<V>>> {
         self.get(&key.to_owned()).await
     }
 }

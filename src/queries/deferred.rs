@@ -60,7 +60,7 @@ impl<K, V> Deferred<K, V> {
             .settings
             .iter()
             .fold((self.open)()?, |local, setting| match *setting {
-                Setting::Copies => local.with_copies(),
+                Setting::Copies => local.with_standbys(),
                 Setting::MaxStaleness(bound) => local.max_staleness(bound),
                 Setting::DefaultPartitioner => local.assume_default_partitioner(),
                 Setting::Partition(partition) => local.in_partition(partition),

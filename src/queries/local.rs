@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{
     lookup::KeyQuery,
-    result::{Answer, RowDecoder, unreadable},
+    result::{QueryResult, RowDecoder, unreadable},
     scan::{Order, Range, Scan},
     source::Source,
 };
@@ -67,12 +67,19 @@ impl<K, V> std::fmt::Debug for Local<K, V> {
 }
 
 impl<K, V> Local<K, V> {
-    /// Allows standby replicas to serve queries. [`Answer::freshness`] reports their staleness.
+    /// Allows standby replicas to serve queries. [`QueryResult::freshness`] reports their staleness.
     #[doc(alias = "enableStaleStores")]
     #[must_use]
-    pub fn with_copies(mut self) -> Self {
+    pub fn with_standbys(mut self) -> Self {
         self.source.copies = true;
         self
+    }
+
+    /// The former name of [`with_standbys`](Self::with_standbys).
+    #[must_use]
+    #[deprecated(note = "renamed to `with_standbys`")]
+    pub fn with_copies(self) -> Self {
+        self.with_standbys()
     }
 
     /// Allows standby replicas that are at most this stale to serve queries; otherwise the query fails with `Retry`. A
@@ -81,7 +88,7 @@ impl<K, V> Local<K, V> {
     #[must_use]
     pub fn max_staleness(mut self, bound: Duration) -> Self {
         self.source.max_staleness = Some(bound);
-        self.with_copies()
+        self.with_standbys()
     }
 
     /// Looks a key up only in the partition that Java's default partitioner (murmur2) selects, as Kafka Streams does.
@@ -128,7 +135,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
     /// search found different rows in two partitions. `State`: the disk cannot be read.
-    pub fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
+    pub fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
         self.decoder().plain(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
@@ -136,7 +143,7 @@ impl<K, V> Local<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
+    pub fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
         self.decoder().timed(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
@@ -144,7 +151,7 @@ impl<K, V> Local<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
-    pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
+    pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
         let found = self.find(self.key(key), KeyQuery::AsOf(time_ms))?;
         self.decoder().version(found)
     }
@@ -153,7 +160,7 @@ impl<K, V> Local<K, V> {
     ///
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
-    pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
+    pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
         let found = self.find(self.key(key), KeyQuery::History(from_ms, to_ms))?;
         self.decoder().versions(found)
     }
@@ -225,7 +232,7 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
+    pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<(Window, V)>>> {
         let found = self.find(self.key_of_windows(key), KeyQuery::Windows(from_ms, to_ms))?;
         self.decoder().windows(found)
     }

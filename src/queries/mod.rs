@@ -25,8 +25,12 @@ use std::sync::Arc;
 pub use local::Local;
 #[cfg(feature = "http")]
 pub use remote::Remote;
-pub use result::{Answer, Freshness};
+pub use result::{Freshness, QueryResult};
 pub use scan::Scan;
+
+/// The former name of [`QueryResult`].
+#[deprecated(note = "renamed to `QueryResult`")]
+pub type Answer<T> = QueryResult<T>;
 
 use self::source::Source;
 use crate::{

@@ -7,7 +7,7 @@ use super::{
     deferred::{Deferred, Setting},
     local::{Local, invalid_key},
     lookup::KeyQuery,
-    result::{Answer, Found, RowDecoder},
+    result::{Found, QueryResult, RowDecoder},
     search::Search,
     source::{Home, Source},
 };
@@ -67,12 +67,19 @@ impl<K, V> Remote<K, V> {
         self
     }
 
-    /// Like [`Local::with_copies`]: a standby replica serves queries if it is on this instance, or if the owner
+    /// Like [`Local::with_standbys`]: a standby replica serves queries if it is on this instance, or if the owner
     /// fails or takes more than 100 ms.
     #[must_use]
-    pub fn with_copies(mut self) -> Self {
+    pub fn with_standbys(mut self) -> Self {
         self.local.set(Setting::Copies);
         self
+    }
+
+    /// The former name of [`with_standbys`](Self::with_standbys).
+    #[must_use]
+    #[deprecated(note = "renamed to `with_standbys`")]
+    pub fn with_copies(self) -> Self {
+        self.with_standbys()
     }
 
     /// Like [`Local::max_staleness`].
@@ -117,7 +124,7 @@ impl<K, V> Remote<K, V> {
     ///
     /// # Errors
     /// `Retry`, with the reason, if no instance responded in time; `State` if the host cannot read its disk.
-    pub async fn get(&self, key: &K) -> Result<Answer<Option<V>>> {
+    pub async fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
         self.decoder()?
             .plain(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
@@ -126,7 +133,7 @@ impl<K, V> Remote<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub async fn get_with_timestamp(&self, key: &K) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
+    pub async fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
         self.decoder()?
             .timed(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
@@ -135,7 +142,7 @@ impl<K, V> Remote<K, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
-    pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<Answer<Option<VersionedRecord<V>>>> {
+    pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
         let found = self.find(self.local.get()?.key(key), KeyQuery::AsOf(time_ms)).await?;
         self.decoder()?.version(found)
     }
@@ -144,7 +151,7 @@ impl<K, V> Remote<K, V> {
     ///
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
-    pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<VersionedRecord<V>>>> {
+    pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
         let query = KeyQuery::History(from_ms, to_ms);
         let found = self.find(self.local.get()?.key(key), query).await?;
         self.decoder()?.versions(found)
@@ -156,7 +163,7 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
     ///
     /// # Errors
     /// Same as [`get`](Self::get).
-    pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<Answer<Vec<(Window, V)>>> {
+    pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<(Window, V)>>> {
         let query = KeyQuery::Windows(from_ms, to_ms);
         let found = self.find(self.local.get()?.key_of_windows(key), query).await?;
         self.decoder()?.windows(found)

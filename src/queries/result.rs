@@ -23,7 +23,7 @@ pub enum Freshness {
 /// A query result and its freshness. Dereferences to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Answer<T> {
+pub struct QueryResult<T> {
     /// The result.
     pub value: T,
     /// How up to date the result is. It never reflects unprocessed input; see
@@ -31,7 +31,7 @@ pub struct Answer<T> {
     pub freshness: Freshness,
 }
 
-impl<T> Deref for Answer<T> {
+impl<T> Deref for QueryResult<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -60,40 +60,40 @@ impl<K, V> RowDecoder<'_, K, V> {
         value.map_err(|error| unreadable(self.store, &error))
     }
 
-    fn each<T>(&self, (rows, freshness): Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<Answer<Vec<T>>> {
+    fn each<T>(&self, (rows, freshness): Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Vec<T>>> {
         let rows = rows.iter().map(|row| Ok(shape(self.value(row)?, row)));
         let value = rows.collect::<Result<_>>()?;
-        Ok(Answer { value, freshness })
+        Ok(QueryResult { value, freshness })
     }
 
-    fn one<T>(&self, found: Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<Answer<Option<T>>> {
-        let Answer { mut value, freshness } = self.each(found, shape)?;
-        Ok(Answer {
+    fn one<T>(&self, found: Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Option<T>>> {
+        let QueryResult { mut value, freshness } = self.each(found, shape)?;
+        Ok(QueryResult {
             value: value.pop(),
             freshness,
         })
     }
 
-    pub(super) fn plain(&self, found: Found) -> Result<Answer<Option<V>>> {
+    pub(super) fn plain(&self, found: Found) -> Result<QueryResult<Option<V>>> {
         self.one(found, |value, _| value)
     }
 
-    pub(super) fn timed(&self, found: Found) -> Result<Answer<Option<ValueAndTimestamp<V>>>> {
+    pub(super) fn timed(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
         self.one(found, |value, row| ValueAndTimestamp {
             value,
             timestamp: row.from_ms,
         })
     }
 
-    pub(super) fn version(&self, found: Found) -> Result<Answer<Option<VersionedRecord<V>>>> {
+    pub(super) fn version(&self, found: Found) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
         self.one(found, version)
     }
 
-    pub(super) fn versions(&self, found: Found) -> Result<Answer<Vec<VersionedRecord<V>>>> {
+    pub(super) fn versions(&self, found: Found) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
         self.each(found, version)
     }
 
-    pub(super) fn windows(&self, found: Found) -> Result<Answer<Vec<(Window, V)>>> {
+    pub(super) fn windows(&self, found: Found) -> Result<QueryResult<Vec<(Window, V)>>> {
         self.each(found, |value, row| {
             let end = row.to_ms.unwrap_or(row.from_ms);
             let start = row.from_ms;

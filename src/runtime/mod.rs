@@ -38,7 +38,7 @@ pub(crate) mod updater;
 pub(crate) mod upkeep;
 pub(crate) mod wake;
 
-pub use stall::Standstill;
+pub use stall::Stall;
 pub use state_machine::State;
 
 /// When to call a state machine's `step` again.

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{cluster::UnreadablePartition, metrics::Holdup};
+use crate::{cluster::UnreadablePartition, metrics::BlockedTask};
 
 /// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
 /// stall.
@@ -21,7 +21,7 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(30);
 /// A stall: the instance cannot commit its work or cannot read a partition, although it may still be `Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Standstill {
+pub struct Stall {
     /// The time since the last commit, or since the last read from the partition.
     pub lasting: Duration,
     /// A phrase that describes what the instance is waiting for.
@@ -29,13 +29,13 @@ pub struct Standstill {
     /// The partitions that cannot be read, the longest failure first.
     pub unreadable: Vec<UnreadablePartition>,
     /// The tasks whose records wait for a stalled writer of an ordered topic, the longest wait first.
-    pub holdups: Vec<Holdup>,
+    pub holdups: Vec<BlockedTask>,
 }
 
 const PARTITION: &str = "a partition to become readable";
 const WRITER: &str = "the slowest input of an ordered topology";
 
-impl Standstill {
+impl Stall {
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
     pub(crate) fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
         unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
@@ -53,7 +53,7 @@ impl Standstill {
     }
 
     /// Adds the waits for ordered writers that have lasted too long.
-    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut holdups: Vec<Holdup>) -> Option<Self> {
+    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut holdups: Vec<BlockedTask>) -> Option<Self> {
         holdups.retain(|wait| wait.lasting > STALL_THRESHOLD);
         holdups.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         Some(match other {
@@ -72,7 +72,7 @@ impl Standstill {
     }
 }
 
-impl fmt::Display for Standstill {
+impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(longest) = self.holdups.first() {
             write!(f, "{longest}{}", if self.waits_for == WRITER { "" } else { "; " })?;
@@ -140,9 +140,9 @@ impl ThreadProgress {
         *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
-    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
+    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let lasting = now.saturating_sub(Duration::from_millis(self.clean_ms.load(Relaxed)));
-        (lasting > commit_interval + STALL_THRESHOLD).then(|| Standstill {
+        (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall {
             lasting,
             waits_for: match self.is_stuck(now, commit_interval) {
                 true => WORK,
@@ -175,20 +175,20 @@ mod tests {
             );
             failures.unreadable(now).remove(0)
         };
-        assert_eq!(Standstill::of(None, vec![unreadable(0, 20)]), None);
-        let stall = Standstill::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
+        assert_eq!(Stall::of(None, vec![unreadable(0, 20)]), None);
+        let stall = Stall::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
         let expected = "partition orders-2 could not be read for 50 s (2 partitions are unreadable): no leader";
         assert_eq!((&*stall.to_string(), stall.blocks_commits()), (expected, false));
         let progress = ThreadProgress::default();
         progress.mark_progress(Duration::ZERO);
-        let both = Standstill::of(progress.stall(STALL_THRESHOLD * 2, Duration::ZERO), stall.unreadable).unwrap();
+        let both = Stall::of(progress.stall(STALL_THRESHOLD * 2, Duration::ZERO), stall.unreadable).unwrap();
         assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{WORK}; {expected}")));
     }
 
     #[test]
     fn a_stalled_writer_is_named_and_does_not_block_commits() {
         let wait = |seconds| {
-            let mut wait = Holdup::default();
+            let mut wait = BlockedTask::default();
             wait.task = "1_0".into();
             wait.topic = "t".into();
             wait.writer = Some("0_3".into());
@@ -196,8 +196,8 @@ mod tests {
             wait.lasting = Duration::from_secs(seconds);
             wait
         };
-        assert_eq!(Standstill::with_blocked_tasks(None, vec![wait(20)]), None);
-        let stall = Standstill::with_blocked_tasks(None, vec![wait(40)]).unwrap();
+        assert_eq!(Stall::with_blocked_tasks(None, vec![wait(20)]), None);
+        let stall = Stall::with_blocked_tasks(None, vec![wait(40)]).unwrap();
         assert!(
             stall
                 .to_string()

@@ -9,7 +9,7 @@ use std::{
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use tokio::sync::Notify;
 
-use super::stall::{Standstill, ThreadProgress};
+use super::stall::{Stall, ThreadProgress};
 use crate::error::Error;
 
 /// The lifecycle state of an instance. Names and transitions match `KafkaStreams.State`.
@@ -159,7 +159,7 @@ impl StateMachine {
     }
 
     /// Returns the stall of a thread that is stuck in a user function.
-    pub(crate) fn stuck_thread(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
+    pub(crate) fn stuck_thread(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let (inner, thread_progress) = (self.lock(), self.thread_progress());
         let threads = inner.threads.iter().zip(&*thread_progress);
         let mut stuck =
@@ -173,7 +173,7 @@ impl StateMachine {
     }
 
     /// Returns the longest stall. Threads that have ended are not expected to make progress.
-    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Standstill> {
+    pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let (inner, thread_progress) = (self.lock(), self.thread_progress());
         let alive = inner
             .threads

@@ -16,7 +16,7 @@ use crate::{
     handle::StreamsHandle,
     metrics::{MetricsHandle, MetricsSnapshot, counters::Metrics},
     queries::Local,
-    runtime::{Standstill, State, assembly::ErrorHandler, spawn::Instance, state_dir, state_machine::StateMachine},
+    runtime::{Stall, State, assembly::ErrorHandler, spawn::Instance, state_dir, state_machine::StateMachine},
 };
 
 #[cfg(feature = "http")]
@@ -116,8 +116,14 @@ impl KafkaStreams {
     /// show stalls, so alert on this.
     ///
     /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error.
-    pub fn standstill(&self) -> Option<Standstill> {
-        self.handle.standstill()
+    pub fn stall(&self) -> Option<Stall> {
+        self.handle.stall()
+    }
+
+    /// The former name of [`stall`](Self::stall).
+    #[deprecated(note = "renamed to `stall`")]
+    pub fn standstill(&self) -> Option<Stall> {
+        self.stall()
     }
 
     /// Returns the counters since start-up.

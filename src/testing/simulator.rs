@@ -257,9 +257,16 @@ impl Simulator {
     /// Temporarily revokes a group, topic or transactional ID ACL, once or twice in the fault period. An instance that
     /// stops as a result is restarted. Default: ACLs do not change.
     #[must_use]
-    pub fn denied_rights(mut self) -> Self {
+    pub fn acl_revocations(mut self) -> Self {
         self.plan.denials = true;
         self
+    }
+
+    /// The former name of [`acl_revocations`](Self::acl_revocations).
+    #[must_use]
+    #[deprecated(note = "renamed to `acl_revocations`")]
+    pub fn denied_rights(self) -> Self {
+        self.acl_revocations()
     }
 
     /// Isolates an instance once during a commit, until others have taken over its tasks and repeated the work. By
@@ -337,9 +344,9 @@ impl Simulator {
         self.plan.check().map_err(refused)?;
         #[cfg(feature = "mutants")]
         {
-            use crate::mutants::{Mutant, plant, planted};
-            plant(self.plan.mutant);
-            millstream_memory::NO_DEDUPLICATION.set(planted(Mutant::NoDeduplication));
+            use crate::mutants::{Mutant, inject, is_injected};
+            inject(self.plan.mutant);
+            millstream_memory::NO_DEDUPLICATION.set(is_injected(Mutant::NoDeduplication));
         }
         Simulation::new(&self.plan, seed, keep_trace).map_err(refused)
     }

@@ -109,7 +109,13 @@ pub type Result<T> = std::result::Result<T, StateError>;
 
 impl StateError {
     /// Returns whether wiping and restoring the task helps.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::MalformedRow { .. })
+    }
+
+    /// The former name of [`is_corruption`](Self::is_corruption).
+    #[deprecated(note = "renamed to `is_corruption`")]
+    pub fn is_damage(&self) -> bool {
+        self.is_corruption()
     }
 }

@@ -11,6 +11,7 @@ mod closing;
 mod commit_overlap;
 mod decoded_aggregates;
 mod deferred_results;
+mod deprecated_names;
 mod due_work;
 mod early_queries;
 mod failures;

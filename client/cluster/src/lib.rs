@@ -368,12 +368,18 @@ pub struct GroupIdentity {
 }
 impl GroupIdentity {
     /// Returns the identity for committing offsets to a group without members.
-    pub fn nobody(group_id: &str) -> Self {
+    pub fn non_member(group_id: &str) -> Self {
         Self {
             group_id: group_id.to_owned(),
             member_id: String::new(),
             member_epoch: -1,
         }
+    }
+
+    /// The former name of [`non_member`](Self::non_member).
+    #[deprecated(note = "renamed to `non_member`")]
+    pub fn nobody(group_id: &str) -> Self {
+        Self::non_member(group_id)
     }
 }
 

@@ -79,9 +79,16 @@ impl RegistryBuilder {
 
     /// Trusts only these PEM-encoded CA certificates. Default: the operating system's trust store.
     #[must_use]
-    pub fn authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
+    pub fn ca_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.authorities = Some(pem.into());
         self
+    }
+
+    /// The former name of [`ca_certificates`](Self::ca_certificates).
+    #[must_use]
+    #[deprecated(note = "renamed to `ca_certificates`")]
+    pub fn authorities(self, pem: impl Into<Vec<u8>>) -> Self {
+        self.ca_certificates(pem)
     }
 
     /// Sets the PEM-encoded client certificate chain and key for mutual TLS.
@@ -94,9 +101,16 @@ impl RegistryBuilder {
     /// Sets how long to retry an unreachable registry, which blocks processing. After that, the task stops without
     /// calling a handler, so that a valid record is never skipped. Default: 1 min.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
+    pub fn retry_timeout(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
+    }
+
+    /// The former name of [`retry_timeout`](Self::retry_timeout).
+    #[must_use]
+    #[deprecated(note = "renamed to `retry_timeout`")]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.retry_timeout(timeout)
     }
 
     /// Sets the request timeout. Default: 10 s.

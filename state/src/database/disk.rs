@@ -92,11 +92,17 @@ impl MemoryDisk {
 
     /// Corrupts one task's files, or returns `false` if there is no task. `which` receives the task count and picks
     /// one. Open engines fail on their next access.
-    pub fn damage(&self, which: impl FnOnce(usize) -> usize) -> bool {
+    pub fn corrupt_task(&self, which: impl FnOnce(usize) -> usize) -> bool {
         let mut inner = self.lock();
         let nth = which(inner.tasks.len());
         let files = inner.tasks.values_mut().nth(nth);
         files.map(|files| files.corrupt = true).is_some()
+    }
+
+    /// The former name of [`corrupt_task`](Self::corrupt_task).
+    #[deprecated(note = "renamed to `corrupt_task`")]
+    pub fn damage(&self, which: impl FnOnce(usize) -> usize) -> bool {
+        self.corrupt_task(which)
     }
 
     /// Takes a snapshot of what would survive a process kill.
@@ -318,14 +324,14 @@ mod tests {
     fn corrupt_files_fail_every_access_until_wiped() {
         let disk = MemoryDisk::new("p");
         let mut database = disk.open("0_0", 1).unwrap();
-        assert!(disk.damage(|tasks| tasks - 1));
-        let corrupt = |outcome: Result<bool>| outcome.is_err_and(|e| e.is_damage());
+        assert!(disk.corrupt_task(|tasks| tasks - 1));
+        let corrupt = |outcome: Result<bool>| outcome.is_err_and(|e| e.is_corruption());
         assert!(corrupt(database.get(0, b"a", &mut Vec::new())));
         assert!(corrupt(database.apply(&mut |_| Ok(())).map(|()| true)));
         assert!(corrupt(disk.open("0_0", 1).map(|_| true)));
         disk.wipe("0_0");
         assert!(disk.open("0_0", 1).is_ok());
-        assert!(!MemoryDisk::new("q").damage(|_| 0), "nothing to damage");
+        assert!(!MemoryDisk::new("q").corrupt_task(|_| 0), "nothing to damage");
     }
 
     #[test]

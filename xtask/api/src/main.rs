@@ -6,7 +6,7 @@
 
 mod link;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -91,9 +91,14 @@ fn items(json: &Value) -> Result<String, Box<dyn Error>> {
 fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
     let bare: BTreeSet<String> = present.lines().map(without_modules).collect();
     let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
+    let renamed = renamed_structs(promised, present);
+    let has_signature = |line: &str| {
+        let line = without_modules(line);
+        bare.contains(&line) || bare.contains(&with_new_names(&line, &renamed))
+    };
     let is_there = |line: &&str| match name(line) {
         Some(name) if line.strip_prefix("pub use ") == Some(name) => named.contains(name),
-        name => bare.contains(&without_modules(line)) && name.is_none_or(|name| named.contains(name)),
+        name => has_signature(line) && name.is_none_or(|name| named.contains(name)),
     };
     let is_usable = |line: &&str| !UNUSABLE.iter().any(|part| line.contains(part));
     promised
@@ -101,6 +106,38 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
         .filter(is_usable)
         .filter(|line| !is_there(line))
         .collect()
+}
+
+/// Maps the old name of each struct that is now a type alias to its new name.
+///
+/// An alias cannot stand for a tuple constructor, nor for an enum in `use Enum::*`. Only a non-exhaustive struct,
+/// which has neither use in other crates, may therefore be renamed.
+fn renamed_structs(promised: &str, present: &str) -> BTreeMap<String, String> {
+    let structs = promised
+        .lines()
+        .filter(|line| line.starts_with("#[non_exhaustive] pub struct "));
+    let structs: BTreeSet<&str> = structs.filter_map(name).collect();
+    let aliases = present
+        .lines()
+        .filter(|line| name(line).is_some_and(|name| structs.contains(name)));
+    let rename = |line: &str| {
+        let line = without_modules(line.strip_prefix("pub type ")?);
+        let (old, new) = line.split_once(" = ")?;
+        let [(old, old_generics), (new, new_generics)] = [old, new].map(|ty| ty.split_once('<').unwrap_or((ty, "")));
+        (old_generics == new_generics).then(|| (old.to_owned(), new.to_owned()))
+    };
+    aliases.filter_map(rename).collect()
+}
+
+fn with_new_names(line: &str, renamed: &BTreeMap<String, String>) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let rename = |piece: &str| {
+        let word = piece.trim_end_matches(is_separator);
+        renamed
+            .get(word)
+            .map_or_else(|| piece.to_owned(), |new| piece.replacen(word, new, 1))
+    };
+    line.split_inclusive(is_separator).map(rename).collect()
 }
 
 /// Returns the path of a type, trait, module, macro or free function, or `None` for a member of one.
@@ -188,6 +225,22 @@ mod tests {
             assert_eq!(missing(&before, &removed), ["pub fn a::Shop::open(&self)"]);
         }
         assert!(missing(&before, &linked("pub use b as moved;", shop)).contains(&"pub struct a::Shop"));
+    }
+
+    #[test]
+    fn a_non_exhaustive_struct_may_be_renamed_if_an_alias_keeps_all_its_members() {
+        let old = "#[non_exhaustive] pub struct Old<T> { pub value: T } pub fn get() -> Option<Old<u8>> { None }";
+        let (before, new) = (linked(old, ""), old.replace("Old", "New"));
+        let aliased = format!("{new} #[deprecated] pub type Old<T> = New<T>;");
+        assert_eq!(missing(&before, &linked(&aliased, "")), [""; 0]);
+        assert_eq!(missing(&before, &linked(&new, "")).len(), 3);
+        let without_field = linked(&aliased.replace("pub value", "value"), "");
+        assert_eq!(missing(&before, &without_field), ["pub a::Old::value: T"]);
+        let tuple = linked("pub struct Old(pub u8);", "");
+        assert_ne!(
+            missing(&tuple, &linked("pub struct New(pub u8); pub type Old = New;", "")),
+            [""; 0]
+        );
     }
 
     #[test]

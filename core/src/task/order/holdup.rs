@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 /// Records that a task holds back because an earlier record may still arrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Holdup {
+pub struct BlockedTask {
     /// The task that waits, as `<subtopology>_<partition>`.
     pub task: Arc<str>,
     /// The topic on which the earlier record would arrive.
@@ -18,7 +18,7 @@ pub struct Holdup {
     pub lasting: Duration,
 }
 
-impl fmt::Display for Holdup {
+impl fmt::Display for BlockedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             task, topic, records, ..

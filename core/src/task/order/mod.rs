@@ -17,11 +17,15 @@ mod tests;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 pub use checkpoint::{processed_below, time_seen};
-pub use holdup::Holdup;
+pub use holdup::BlockedTask;
 pub(super) use input::InputOrder;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use stamp::is_marker;
 pub use stamper::Stamper;
+
+/// The former name of [`BlockedTask`].
+#[deprecated(note = "renamed to `BlockedTask`")]
+pub type Holdup = BlockedTask;
 use {
     checkpoint::{Checkpoint, STAMPED},
     lane::{Lane, Outlook},

@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Holdup, Horizon, InputOrder,
+    BlockedTask, Horizon, InputOrder,
     source::Scan,
     stamp::{Content, Stamp},
 };
 use crate::{
     clock::{Now, before},
     cluster::{Consumer, TaskId},
-    dsl::engine::{SinkIndex, mutants::planted},
+    dsl::engine::{SinkIndex, mutants::is_injected},
     error::Result,
     repeated,
     task::{Task, input::Input, task_impl::failure, task_name},
@@ -45,7 +45,7 @@ impl Task {
                 let due = self.graph.due_outlook(lane.number, limit);
                 let (is_due, due) = due.map_err(|e| failure(*e, &self.name))?;
                 is_ready |= is_due && !self.graph.is_full();
-                if !planted("PromisePassesDueWork")
+                if !is_injected("PromisePassesDueWork")
                     && order.distrusted_after.is_none_or(|wall| lane.promise.time() <= wall)
                 {
                     lane.promise = lane.promise.min(Stamp(due));
@@ -161,7 +161,7 @@ impl Task {
     }
 
     /// Returns the cause that has blocked the task's records the longest.
-    pub fn holdup(&self, now: Duration) -> Option<Holdup> {
+    pub fn describe_blocked(&self, now: Duration) -> Option<BlockedTask> {
         let order = self.order.as_ref()?;
         let blocked = order.lanes.iter().filter_map(|lane| Some((lane, lane.blocked?)));
         let (lane, (bound, since)) = blocked.min_by_key(|(_, (_, since))| *since)?;
@@ -169,7 +169,7 @@ impl Task {
         let topic = self.graph.sources().get(input.source.0 as usize)?;
         let feeder = order.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
         let feeder = feeder.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
-        Some(Holdup {
+        Some(BlockedTask {
             task: self.name.clone(),
             topic: input.partition.topic.clone(),
             writer: feeder.map(|s| {
@@ -182,6 +182,12 @@ impl Task {
             records: lane.inputs.iter().map(|n| self.inputs[*n].waiting()).sum(),
             lasting: now.saturating_sub(since),
         })
+    }
+
+    /// The former name of [`describe_blocked`](Self::describe_blocked).
+    #[deprecated(note = "renamed to `describe_blocked`")]
+    pub fn holdup(&self, now: Duration) -> Option<BlockedTask> {
+        self.describe_blocked(now)
     }
 }
 
