@@ -78,7 +78,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANYTHING),
     row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANYTHING),
     row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANYTHING),
-    row("task.timeout.ms", "KafkaStreams::standstill(), which reports stalled tasks", ANYTHING),
+    row("task.timeout.ms", "KafkaStreams::stall(), which reports stalled tasks", ANYTHING),
     row("task.assignor.class rack.aware.assignment.strategy rack.aware.assignment.traffic_cost \
         rack.aware.assignment.non_overlap_cost",
         "nothing: the group assigns tasks by state, load and client tags", ANYTHING),

@@ -13,7 +13,7 @@ use crate::metrics::MetricsReport;
 
 /// Responds with 200 unless the process needs a restart.
 pub(super) async fn live(State(shared): State<Shared>) -> Response {
-    match shared.handle.what_is_wrong() {
+    match shared.handle.liveness_failure() {
         None => "live\n".into_response(),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }

@@ -51,7 +51,7 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn blocked_tasks(&self) -> Vec<super::Holdup> {
+    pub(crate) fn blocked_tasks(&self) -> Vec<super::BlockedTask> {
         let tasks = self
             .registry
             .threads()

@@ -66,7 +66,7 @@ pub struct TaskReport {
     /// The partitions it reads.
     pub partitions: Vec<PartitionReport>,
     /// What its records wait for, in a topology with ordered repartition.
-    pub holdup: Option<super::Holdup>,
+    pub holdup: Option<super::BlockedTask>,
 }
 
 /// A partition that a task reads.

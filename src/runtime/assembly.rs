@@ -82,7 +82,7 @@ pub(crate) struct Blueprint {
 }
 
 impl Blueprint {
-    /// Creates a consumer whose unreadable partitions show in the metrics and in `standstill()`.
+    /// Creates a consumer whose unreadable partitions show in the metrics and in `stall()`.
     pub(super) fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
         consumer.report_failures_to(self.metrics.registry.read_failures.clone());

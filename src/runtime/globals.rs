@@ -230,7 +230,7 @@ impl GlobalRunner {
         let b = &self.maker.b;
         tracing::error!(error = %error, "the global thread has failed");
         add(&b.metrics.failed_threads, 1);
-        let damaged = error.state_error().is_some_and(StateError::is_damage);
+        let damaged = error.state_error().is_some_and(StateError::is_corruption);
         if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
             b.stop.request_of_all();
         }

@@ -329,7 +329,7 @@ fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts:
     tracing::warn!(task = name, error = %error, "could not update the standby replica; reopening it");
     let database = replica.finish(parts.consumer.as_mut());
     parts.close(&name, database);
-    if error.state_error().is_some_and(StateError::is_damage) {
+    if error.state_error().is_some_and(StateError::is_corruption) {
         parts.forget(&name);
         wipe(&parts.engine, &name);
     }

@@ -35,7 +35,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::counters::{Metrics, add},
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     restore::{Changelog, ChangelogBounds, Progress, Purpose, RestoringTask, keys},
     state::{StateEngine, StateError, StoreIndex, StoreSpec, TaskDatabase},
     task::{CommittedInput, Lineage, LoggedStores, task_name},
@@ -110,7 +110,7 @@ impl UpdaterHandle {
     /// Returns a ticket that is unique within the process.
     pub(crate) fn next_ticket(&self) -> u64 {
         let ticket = self.tickets.fetch_add(1, Relaxed);
-        if planted(Mutant::SharedTickets) {
+        if is_injected(Mutant::SharedTickets) {
             ticket / 2
         } else {
             ticket
@@ -299,7 +299,7 @@ impl StateUpdater {
                     Err(e) => {
                         let name = task_name(request.task);
                         close(&name, task.finish(self.parts.consumer.as_mut()));
-                        let corruption = e.state_error().is_some_and(StateError::is_damage);
+                        let corruption = e.state_error().is_some_and(StateError::is_corruption);
                         if corruption {
                             wipe(&self.parts.engine, &name);
                         }
@@ -380,7 +380,7 @@ impl StateUpdater {
                 self.parts
                     .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
                 standby = Some(checkpoints(&kept, &changelogs));
-                if planted(Mutant::CopyIsNotUsed) {
+                if is_injected(Mutant::CopyIsNotUsed) {
                     for changelog in &changelogs {
                         kept.wipe(changelog.store)
                             .map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
@@ -588,7 +588,7 @@ pub(super) fn soft(error: ClusterError) -> Error {
 
 fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
     let opened = match engine.open_task(name, specs) {
-        Err(corruption) if corruption.is_damage() => {
+        Err(corruption) if corruption.is_corruption() => {
             tracing::warn!(task = name, error = %corruption, "the state of the task is restored from its changelogs");
             engine.wipe_task(name).and_then(|()| engine.open_task(name, specs))
         }

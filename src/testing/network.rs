@@ -12,7 +12,7 @@ use crate::{
             transport::{Connection, Delivery, Message, Network, NetworkError},
         },
     },
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 /// The client's request timeout.
@@ -183,8 +183,8 @@ impl Network for InstanceNetwork {
     }
 
     fn clients_ask_again(&self, kind: RequestKind) -> bool {
-        let mistaken =
-            planted(Mutant::ReuseProducer) || kind == RequestKind::AddOffsets && planted(Mutant::OffsetsAskedAgain);
+        let mistaken = is_injected(Mutant::ReuseProducer)
+            || kind == RequestKind::AddOffsets && is_injected(Mutant::OffsetsAskedAgain);
         mistaken || lock(&self.world).clients_ask_again
     }
 

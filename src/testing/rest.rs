@@ -134,7 +134,7 @@ impl Checker {
             let database = match engine.open_task(&task, &specs) {
                 Ok(database) => database,
                 // The store is corrupt and was never reopened.
-                Err(error) if error.is_damage() => continue,
+                Err(error) if error.is_corruption() => continue,
                 Err(error) => return Err(text(error)),
             };
             let mut fresh = StateEngine::in_memory().open_task(&task, &specs).map_err(text)?;

@@ -137,7 +137,7 @@ pub(super) fn strike(
         }
         Strike::Damage => {
             let random = &mut world.random;
-            if instance.disk.damage(|tasks| random.below(tasks)) {
+            if instance.disk.corrupt_task(|tasks| random.below(tasks)) {
                 world.befalls(Some(victim), "state damaged");
             }
         }

@@ -176,7 +176,7 @@ fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
 
 fn mark(mut producer: Box<dyn Producer>) {
     while matches!(
-        producer.poll_commit(&[], &GroupIdentity::nobody("late")).unwrap(),
+        producer.poll_commit(&[], &GroupIdentity::non_member("late")).unwrap(),
         Step::Pending
     ) {}
 }

@@ -271,7 +271,7 @@ fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
         output.iter().position(|(_, n)| *n == 0) == Some(150)
     };
     assert!((0..20).all(is_last));
-    mutants::plant(Some("StampNotCommitted"));
+    mutants::inject(Some("StampNotCommitted"));
     assert!(!(0..20).all(is_last), "no run crashed between the timers");
 }
 

@@ -230,8 +230,8 @@ async fn standbys_serve_queries(protocol: GroupProtocol) {
     .await;
     let not_here = locals().find_map(|local| local.get(&keys[0]).err()).unwrap();
     assert_eq!(not_here.kind(), ErrorKind::NotHere, "{not_here}");
-    let with_copies = |key: &String| {
-        let results = locals().filter_map(|local| local.with_copies().get(key).ok());
+    let with_standbys = |key: &String| {
+        let results = locals().filter_map(|local| local.with_standbys().get(key).ok());
         results
             .filter(|n| n.value == Some(1))
             .map(|n| n.freshness)
@@ -239,7 +239,7 @@ async fn standbys_serve_queries(protocol: GroupProtocol) {
     };
     let is_known = |freshness: &Freshness| matches!(freshness, Freshness::Copy(Some(behind)) if *behind < TIMEOUT);
     until("the copy answers, too", || {
-        let seen = with_copies(&keys[0]);
+        let seen = with_standbys(&keys[0]);
         seen.len() == 2 && seen.contains(&Freshness::Current) && seen.iter().any(is_known)
     })
     .await;

@@ -171,7 +171,7 @@ async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caugh
     let active = caught_up(app(&first).standby_replicas(1), &cluster, counting()).await;
     let starting = app(&second).standby_replicas(1).restore_batch_records(10);
     let spare = starting.start_on(cluster, counting()).await.unwrap();
-    let standby = table(&spare, "counts").with_copies();
+    let standby = table(&spare, "counts").with_standbys();
     until("the standby replica has caught up", || {
         assert!(!standby.get(&key(1_999)).is_ok_and(|count| count.is_none()));
         scanned(&standby).map(|rows| assert_eq!(rows, 2_000)).is_ok()
@@ -256,7 +256,7 @@ async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
     let classic = |dir| app(dir).group_protocol(GroupProtocol::Classic).standby_replicas(1);
     let active = caught_up(classic(&first), &cluster, topology.clone()).await;
     let spare = caught_up(classic(&second), &cluster, topology).await;
-    let standby = table(&spare, "rows").with_copies();
+    let standby = table(&spare, "rows").with_standbys();
     until("the standby replica has caught up", || {
         scanned(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
     })

@@ -176,7 +176,7 @@ async fn a_standby_on_a_third_instance_serves_reads_while_the_owner_is_frozen() 
         .app
         .remote(&router.app.store::<String, i64>("counts").unwrap())
         .unwrap();
-    let (counts, start) = (counts.with_copies().timeout(TIMEOUT * 3), Instant::now());
+    let (counts, start) = (counts.with_standbys().timeout(TIMEOUT * 3), Instant::now());
     assert_eq!(*counts.get(&"k".to_owned()).await.unwrap(), Some(1));
     assert!(start.elapsed() < TIMEOUT, "the owner used up its share of the timeout");
     for (node, key, status) in [(&router, "/k", 200), (&router, "/absent", 404), (&standby, "", 200)] {

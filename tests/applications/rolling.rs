@@ -136,7 +136,7 @@ async fn standby_replicas_and_other_instances_serve_queries() {
     instances[0].0.until_caught_up(TIMEOUT).await.unwrap();
     let query = topology.queryable::<String, Features>("card").unwrap();
     for (app, port, _) in &instances {
-        let (local, remote) = (app.local(&query).unwrap().with_copies(), app.remote(&query).unwrap());
+        let (local, remote) = (app.local(&query).unwrap().with_standbys(), app.remote(&query).unwrap());
         for card in CARDS.map(str::to_owned) {
             until("a replica", || {
                 local.get(&card).is_ok_and(|r| r.value.is_some_and(|r| r[count] == 25))

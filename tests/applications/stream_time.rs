@@ -98,7 +98,7 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     running.until_caught_up(TIMEOUT).await.unwrap();
     tokio::time::sleep(millis(500)).await;
     while matches!(
-        producer.poll_commit(&[], &GroupIdentity::nobody("slow")).unwrap(),
+        producer.poll_commit(&[], &GroupIdentity::non_member("slow")).unwrap(),
         Step::Pending
     ) {}
     until_sum(&cluster, 2).await;

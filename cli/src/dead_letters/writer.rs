@@ -91,7 +91,7 @@ impl<'a> Writer<'a> {
         if !self.in_transaction {
             return Ok(());
         }
-        let group = GroupIdentity::nobody(self.id);
+        let group = GroupIdentity::non_member(self.id);
         let producer = &mut self.producer;
         wait(|| producer.poll_commit(progress, &group))?;
         self.in_transaction = false;

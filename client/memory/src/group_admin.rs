@@ -33,7 +33,7 @@ impl GroupAdmin for MemoryGroupAdmin {
 
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], _timeout: Duration) -> Result<()> {
         admin_request(&self.cluster, |broker| {
-            broker.commit_offsets(&GroupIdentity::nobody(group), offsets)
+            broker.commit_offsets(&GroupIdentity::non_member(group), offsets)
         })
     }
 

@@ -3,7 +3,7 @@
 use crate::cluster::codes::{ILLEGAL_GENERATION, STALE_MEMBER_EPOCH};
 use crate::{
     cluster::{ClusterError, ErrorClass},
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 /// The step of the protocol that failed.
@@ -46,7 +46,7 @@ pub(super) fn recovery_for(at: At, class: ErrorClass) -> Recovery {
     use ErrorClass as C;
     match (at, class) {
         (_, C::Retry) => Recovery::Retry,
-        (_, C::Migrated) if planted(Mutant::FencedIsRetried) => Recovery::Retry,
+        (_, C::Migrated) if is_injected(Mutant::FencedIsRetried) => Recovery::Retry,
         (At::Flush | At::Offsets, C::Migrated) => Recovery::Migrate,
         // Outside a transaction, committing the same offsets twice is harmless.
         (At::Offsets, C::Unknown) => Recovery::Retry,

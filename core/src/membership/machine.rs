@@ -5,7 +5,7 @@ use crate::{
         ClusterError, ErrorClass, GroupIdentity, HeartbeatResponse, MemberDescription, Result, TaskLists,
         codes::GROUP_ID_NOT_FOUND,
     },
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 /// Errors that prove that a request was rejected or never sent, so that no response was lost:
@@ -145,7 +145,7 @@ impl Membership {
                 self.phase = Phase::Joining;
                 self.epoch = requests::JOIN;
                 // Its response would restore the old membership without tasks, and the broker would not resend them.
-                self.outdated = self.in_flight.is_some() && !planted(Mutant::OutdatedHeartbeat);
+                self.outdated = self.in_flight.is_some() && !is_injected(Mutant::OutdatedHeartbeat);
             }
         }
         self.pending = Pending::Nothing;
@@ -368,7 +368,7 @@ impl Membership {
     fn start_audit(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         let idle = self.in_flight.is_none() && !self.audit.is_in_flight();
         // An audit would mask this mutant.
-        let audits = !planted(Mutant::OutdatedHeartbeat);
+        let audits = !is_injected(Mutant::OutdatedHeartbeat);
         if idle && audits && self.may_audit() && now_ms >= self.audit.next_ms() {
             self.audit.begin();
             actions.push(Action::Describe);

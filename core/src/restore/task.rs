@@ -8,7 +8,7 @@ use crate::{
     dsl::topology::StoreKeys,
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     state::{ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase},
 };
 
@@ -408,7 +408,7 @@ fn apply(
             });
         }
     }
-    let checkpoint = if planted(Mutant::RestoredTooHigh) {
+    let checkpoint = if is_injected(Mutant::RestoredTooHigh) {
         store.target.max(position)
     } else {
         position

@@ -4,7 +4,7 @@ use super::{InputProgress, Lineage, LogPosition, Task, input::Input};
 use crate::{
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     state::{StateError, StoreIndex},
 };
 
@@ -53,7 +53,7 @@ impl Task {
 
     /// Writes a successful commit's changes to the database, together with their changelog positions.
     pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
-        let is_staged = self.staged.is_some() && !planted(Mutant::LaterWritesCommitted);
+        let is_staged = self.staged.is_some() && !is_injected(Mutant::LaterWritesCommitted);
         let part = self.staged.take().unwrap_or_else(|| self.take_part());
         self.advance_changelogs(&positions)?;
         let state = self.graph.state();

@@ -1,5 +1,5 @@
 //! Saves a task's clocks in offset metadata, so that closed windows stay closed, and rewinds them.
-use super::{ProcessResult, TaskGraph, mutants::planted, time::TimedNode};
+use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
 const STREAM_TIME: &str = "#time";
 
@@ -61,7 +61,7 @@ impl TaskGraph {
             if let Some(scheduled) = node
                 .scheduled
                 .as_ref()
-                .filter(|_| node.is_due() && !planted("StampNotCommitted"))
+                .filter(|_| node.is_due() && !is_injected("StampNotCommitted"))
             {
                 let stamp = scheduled.current.get();
                 saved.extend(node.stamp_names().into_iter().zip([(stamp >> 64) as i64, stamp as i64]));

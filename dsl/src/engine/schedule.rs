@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use super::{
     ProcessError, TaskGraph,
-    mutants::planted,
+    mutants::is_injected,
     time::{HasTime, TimedNode},
 };
 
@@ -106,7 +106,7 @@ impl TaskGraph {
                 .calls
                 .iter()
                 .filter_map(|n| self.holders[*n].operator.oldest_stamp());
-            let held = held.filter(|_| !planted("DueWorkOvertakesCalls"));
+            let held = held.filter(|_| !is_injected("DueWorkOvertakesCalls"));
             let until = held
                 .fold(limit, |until, (stamp, _)| until.min(stamp))
                 .max(scheduled.current.get());
@@ -134,7 +134,7 @@ impl TaskGraph {
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
         cx.leave_global();
-        if !planted("DueWorkKeepsLastStamp") {
+        if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
         let emit = || cx.punctuating(-1, || node.operator.emit_next(cx, has_time));

@@ -3,7 +3,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
     AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
-    TaskContext, TaskGraph, Upcoming, mutants::planted, schedule::Scheduled,
+    TaskContext, TaskGraph, Upcoming, mutants::is_injected, schedule::Scheduled,
 };
 
 /// How long a record may spend on the results that it makes due. The rest is emitted between commits.
@@ -349,7 +349,8 @@ impl TaskGraph {
     /// Ignores the emit interval if held results go to a repartition topic or another clock, where they would be overtaken.
     #[doc(hidden)]
     pub fn emit_promptly_before_clocks(&self) {
-        if self.timed.iter().any(|node| node.operator.clock().feeds_time.get()) && !planted("HeldResultsThrottled") {
+        if self.timed.iter().any(|node| node.operator.clock().feeds_time.get()) && !is_injected("HeldResultsThrottled")
+        {
             self.context.time.prompt.set(true);
         }
     }

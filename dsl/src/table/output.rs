@@ -149,7 +149,7 @@ impl<K, V: 'static> Forwarder<K, V> {
             .map_err(failed)?
             .map(|timestamp| (value.as_slice(), timestamp));
         store.delete_uncached(key, time).map_err(failed)?;
-        if crate::engine::mutants::planted("ExpiryNotForwarded") {
+        if crate::engine::mutants::is_injected("ExpiryNotForwarded") {
             return Ok(());
         }
         let context = &cx.update_context(time, cx.no_headers()).to_record_context();

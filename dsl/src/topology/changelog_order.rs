@@ -9,7 +9,7 @@ use std::sync::Arc;
 use millstream_state::StoreKind;
 
 use super::{StoreBuilder, Topology, holding::holding, ordering::reachable};
-use crate::engine::mutants::planted;
+use crate::engine::mutants::is_injected;
 
 impl Topology {
     /// Returns the place of a changelog in a commit: higher ranks are acknowledged first. None: it need not wait.
@@ -22,7 +22,7 @@ impl Topology {
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
         // A timer that has fired stays in its changelog until the state that it changed is logged.
         let rank = 3 * writer + usize::from(built.timer_keys.is_none());
-        (has_effects && !built.repeats_output && !planted("TimerChangesNotHeld")).then_some(rank)
+        (has_effects && !built.repeats_output && !is_injected("TimerChangesNotHeld")).then_some(rank)
     }
 
     /// Returns the rank of the timers that a store has gained. They precede their operator's state, which could otherwise

@@ -135,7 +135,7 @@ pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
             .map(|(_, n)| {
                 let margin = match (nodes[n].role, timing(&nodes[n])) {
-                    _ if crate::engine::mutants::planted("RetentionHidesOpenRows") => 0,
+                    _ if crate::engine::mutants::is_injected("RetentionHidesOpenRows") => 0,
                     (Role::Processor(_), _) => 0,
                     // A sliding window is created from one that ends a millisecond before it starts.
                     (_, Some(timing)) if timing.has_inclusive_end => 2,

@@ -128,7 +128,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
             continue;
         };
         if store.default_caching {
-            store.spec.caching = crate::engine::mutants::planted("CacheBeforeFilter");
+            store.spec.caching = crate::engine::mutants::is_injected("CacheBeforeFilter");
         } else {
             writer.warnings.push(format!(
                 "commits decide which updates of {} reach {}, so results can differ on a backlog; remove caching(true) to \

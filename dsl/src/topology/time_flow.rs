@@ -8,7 +8,7 @@ use super::{
     node::{Node, NodeKind, Role},
     ordering::{internal_sink, reachable},
 };
-use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::planted, schedule::Scheduled, time::TimedNode};
+use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 
 /// What is known about the records on an edge.
 #[derive(Clone, Default)]
@@ -222,7 +222,7 @@ pub(super) fn timed_nodes(
 
 fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
     if let Some(plan) = data.clocks.get(&node.node) {
-        node.lag_ms = if planted("HoldIgnored") { 0 } else { plan.lag_ms };
+        node.lag_ms = if is_injected("HoldIgnored") { 0 } else { plan.lag_ms };
         node.operator.clock().configure(node.lag_ms, node.scheduled.is_some());
     }
 }

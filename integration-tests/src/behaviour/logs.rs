@@ -158,7 +158,7 @@ pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: 
         producer.begin_transaction()?;
         send(&mut *producer, &names.partition("t", 0), "k", "v")?;
         finish("commit", || {
-            producer.poll_commit(&[], &GroupIdentity::nobody(&names.group()))
+            producer.poll_commit(&[], &GroupIdentity::non_member(&names.group()))
         })?;
         Ok(producer.is_settled().then_some(()))
     })?)

@@ -11,9 +11,9 @@ pub(super) type RunSeed<'a> = &'a dyn Fn(u64) -> Option<String>;
 /// Returns the first seed that fails only with the injected bug, and the violation.
 fn detect(mutant: &'static str, mut seeds: Range<u64>, run: RunSeed<'_>) -> Option<(u64, String)> {
     seeds.find_map(|n| {
-        mutants::plant(Some(mutant));
+        mutants::inject(Some(mutant));
         let violation = run(n);
-        mutants::plant(None);
+        mutants::inject(None);
         Some((n, violation?)).filter(|_| run(n).is_none())
     })
 }

@@ -147,7 +147,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
 }
 
 fn changed(simulator: Simulator, application: Application) -> Simulator {
-    let simulator = simulator.denied_rights().cut_off_commits();
+    let simulator = simulator.acl_revocations().cut_off_commits();
     let growing = application.growing_topics().iter();
     growing.fold(simulator, |simulator, topic| simulator.growing_topic(*topic))
 }

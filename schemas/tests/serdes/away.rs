@@ -72,14 +72,14 @@ fn tls_registry_is_trusted_if_its_ca_is_configured() {
     let secure = move |stream| StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
     let schema = r#"{"schema": "\"string\""}"#;
     let (address, _) = serve_responses(vec![(200, schema), (200, schema)], secure);
-    let registry = || SchemaRegistry::builder(&format!("https://{address}")).patience(Duration::ZERO);
+    let registry = || SchemaRegistry::builder(&format!("https://{address}")).retry_timeout(Duration::ZERO);
     assert_eq!(
-        registry().authorities(pem).build().unwrap().schema(1).unwrap().text,
+        registry().ca_certificates(pem).build().unwrap().schema(1).unwrap().text,
         "\"string\""
     );
     let error = registry().build().unwrap().schema(1).unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
-    let none = registry().authorities("nothing").build().unwrap_err().to_string();
+    let none = registry().ca_certificates("nothing").build().unwrap_err().to_string();
     assert!(none.contains("no certificate in the PEM text"), "{none}");
 }
 
@@ -149,7 +149,7 @@ fn unknown_schema_id_is_a_record_error_and_requested_once() {
 #[test]
 fn retries_stop_at_the_timeout() {
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let registry = SchemaRegistry::builder(&format!("http://{closed}")).patience(Duration::from_millis(300));
+    let registry = SchemaRegistry::builder(&format!("http://{closed}")).retry_timeout(Duration::from_millis(300));
     let error = registry.build().unwrap().schema(1).unwrap_err();
     assert!(
         error

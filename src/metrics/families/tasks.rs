@@ -1,7 +1,7 @@
 //! Metrics of tasks, their input partitions and their stores. Labels stay the same when a task changes threads.
 
 use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, times, whole};
-use crate::metrics::{Holdup, MetricsReport, PartitionReport, StoreReport, TaskReport};
+use crate::metrics::{BlockedTask, MetricsReport, PartitionReport, StoreReport, TaskReport};
 
 pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let with_thread = |task: &TaskReport| {
@@ -33,11 +33,11 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
             wait,
         )
     });
-    let waits: Vec<(Labels, &Holdup)> = waits.collect();
+    let waits: Vec<(Labels, &BlockedTask)> = waits.collect();
     let help = "Records that wait for the slowest writer of an ordered topic.";
-    families.push(gauge("task_held", "records", help, |h: &Holdup| whole(h.records)).of(&waits));
+    families.push(gauge("task_held", "records", help, |h: &BlockedTask| whole(h.records)).of(&waits));
     let help = "How long the slowest writer has made no progress while records wait.";
-    let lasting = |h: &Holdup| Some(MetricValue::Real(h.lasting.as_secs_f64()));
+    let lasting = |h: &BlockedTask| Some(MetricValue::Real(h.lasting.as_secs_f64()));
     families.push(gauge("task_held", "seconds", help, lasting).of(&waits));
 
     let by_reason = report.tasks.iter().flat_map(|task| {

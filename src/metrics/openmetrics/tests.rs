@@ -116,7 +116,7 @@ fn report() -> MetricsReport {
     };
     let task = TaskReport {
         holdup: Some({
-            let mut wait = crate::metrics::Holdup::default();
+            let mut wait = crate::metrics::BlockedTask::default();
             wait.task = "1_3".into();
             wait.topic = "words".into();
             wait.writer = Some("0_2".into());

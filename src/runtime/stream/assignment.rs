@@ -12,7 +12,7 @@ use crate::{
     dsl::engine::{ProcessError, Subtopology, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     runtime::{
         link::ToThread,
         source_tables::in_source,
@@ -33,9 +33,9 @@ impl StreamThread {
                 ToThread::Assign(lists) => self.take_over(lists, now),
                 ToThread::Revoke(lists) => {
                     fail_point("revoke.start");
-                    let skipped =
-                        planted(Mutant::NoCommitOnRevoke) || (self.leaving.is_some() && planted(Mutant::NoLastCommit));
-                    if self.leaving.is_some() && planted(Mutant::LastBatchDropped) {
+                    let skipped = is_injected(Mutant::NoCommitOnRevoke)
+                        || (self.leaving.is_some() && is_injected(Mutant::NoLastCommit));
+                    if self.leaving.is_some() && is_injected(Mutant::LastBatchDropped) {
                         self.slots
                             .values_mut()
                             .filter_map(Slot::running_mut)
@@ -352,7 +352,7 @@ impl StreamThread {
             Err(e) => {
                 // After a recoverable error, the task is opened again.
                 if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| wanted) {
-                    if !planted(Mutant::FailedRestoreForgotten) {
+                    if !is_injected(Mutant::FailedRestoreForgotten) {
                         slot.become_(Slot::Created);
                     }
                     return Err(e);

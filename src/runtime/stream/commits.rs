@@ -10,7 +10,7 @@ use crate::{
     error::{Error, Result},
     failpoint::fail_point,
     metrics::counters::add,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     runtime::{Next, updater::Command},
 };
 
@@ -89,7 +89,7 @@ impl StreamThread {
             task.release_changes()?;
             task.update_epochs(self.consumer.as_ref());
             offsets.extend(task.offsets_to_commit(signed));
-            if planted(Mutant::StateBeforeTransaction) {
+            if is_injected(Mutant::StateBeforeTransaction) {
                 task.write_state_early()?;
             }
         }
@@ -220,7 +220,7 @@ impl StreamThread {
             let times = self.aborts_in_a_row;
             return Err(Error::from(cause).after(&format!("{times} commits in a row failed, the last one")));
         }
-        if planted(Mutant::StateBeforeCommit) {
+        if is_injected(Mutant::StateBeforeCommit) {
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 let positions = self.output.take_positions(task.id());
                 task.committed(positions)?;
@@ -228,7 +228,7 @@ impl StreamThread {
         }
         self.cancel_overlap();
         self.output.forget_positions();
-        if planted(Mutant::NoSeekBack) {
+        if is_injected(Mutant::NoSeekBack) {
             return Ok(());
         }
         let running: Vec<TaskId> = self

@@ -411,7 +411,7 @@ fn may_reopen(error: &Error) -> bool {
 }
 
 fn is_corruption(error: &Error) -> bool {
-    error.state_error().is_some_and(StateError::is_damage)
+    error.state_error().is_some_and(StateError::is_corruption)
 }
 
 fn state_failed(error: &Error) -> ClusterError {

@@ -8,7 +8,7 @@ use crate::{
         Admin, GroupClient, GroupRequest, GroupResponse, Isolation, QueryEndpoint, RequestId, Result, TopicId,
         TopicInfo, TopicPartition,
     },
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 pub(super) struct MistakenGroup(pub(super) Box<dyn GroupClient>);
@@ -90,7 +90,7 @@ impl Admin for MistakenAdmin {
     }
 
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
-        let more = i64::from(planted(Mutant::PurgedTooMuch));
+        let more = i64::from(is_injected(Mutant::PurgedTooMuch));
         let below: Vec<_> = below.iter().map(|(p, offset)| (p.clone(), offset + more)).collect();
         self.0.delete_records(&below, timeout)
     }

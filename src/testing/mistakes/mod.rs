@@ -16,7 +16,7 @@ use crate::{
         Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Isolation, OffsetToCommit,
         Producer, ProducerConfig, Result, Waker,
     },
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 /// A cluster whose clients exhibit the injected bug, if any.
@@ -74,7 +74,7 @@ fn restores(config: &ConsumerConfig) -> bool {
 
 fn mistaken(config: &ConsumerConfig) -> ConsumerConfig {
     let mut config = config.clone();
-    if restores(&config) && planted(Mutant::RestoreUncommitted) {
+    if restores(&config) && is_injected(Mutant::RestoreUncommitted) {
         config.isolation = Isolation::ReadUncommitted;
     }
     config
@@ -82,7 +82,7 @@ fn mistaken(config: &ConsumerConfig) -> ConsumerConfig {
 
 /// Shifts the offsets up or down by one if that bug is injected.
 fn offsets(offsets: &[OffsetToCommit]) -> Vec<OffsetToCommit> {
-    let by = i64::from(planted(Mutant::OffsetTooHigh)) - i64::from(planted(Mutant::OffsetTooLow));
+    let by = i64::from(is_injected(Mutant::OffsetTooHigh)) - i64::from(is_injected(Mutant::OffsetTooLow));
     let moved = |offset: &OffsetToCommit| OffsetToCommit {
         offset: offset.offset + by,
         ..offset.clone()

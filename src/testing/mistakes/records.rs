@@ -8,7 +8,7 @@ use crate::{
         TopicPartition,
     },
     dsl::engine::RawRecord,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 pub(super) struct MistakenProducer(pub(super) Box<dyn Producer>);
@@ -52,7 +52,7 @@ impl Producer for MistakenProducer {
 
     fn poll_flush(&mut self) -> Result<Step<()>> {
         let flushed = self.0.poll_flush()?;
-        match planted(Mutant::OffsetsBeforeFlush) {
+        match is_injected(Mutant::OffsetsBeforeFlush) {
             true => Ok(Step::Done(())),
             false => Ok(flushed),
         }
@@ -60,7 +60,7 @@ impl Producer for MistakenProducer {
 
     fn poll_commit(&mut self, committed: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
         match self.0.poll_commit(&offsets(committed), group) {
-            Err(error) if error.class == ErrorClass::Unknown && planted(Mutant::UnknownIsCommitted) => {
+            Err(error) if error.class == ErrorClass::Unknown && is_injected(Mutant::UnknownIsCommitted) => {
                 Ok(Step::Done(()))
             }
             committed => committed,
@@ -68,7 +68,7 @@ impl Producer for MistakenProducer {
     }
 
     fn is_settled(&self) -> bool {
-        self.0.is_settled() || planted(Mutant::ReuseProducer) || planted(Mutant::OffsetsAskedAgain)
+        self.0.is_settled() || is_injected(Mutant::ReuseProducer) || is_injected(Mutant::OffsetsAskedAgain)
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
@@ -76,7 +76,7 @@ impl Producer for MistakenProducer {
     }
 
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
-        let more = if planted(Mutant::MarkTooHigh) { 3 } else { 0 };
+        let more = if is_injected(Mutant::MarkTooHigh) { 3 } else { 0 };
         self.0
             .take_acknowledged(&mut |topic, partition, offset| f(topic, partition, offset + more));
     }
@@ -109,7 +109,7 @@ impl Consumer for MistakenConsumer {
 
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
         Ok(match self.0.fetch(partition, max_records)? {
-            Fetched::Records(batch) if planted(Mutant::TombstonesNotRestored) => {
+            Fetched::Records(batch) if is_injected(Mutant::TombstonesNotRestored) => {
                 Fetched::Records(Box::new(WithoutDeletions::of(batch)))
             }
             fetched => fetched,

@@ -339,7 +339,10 @@ mod tests {
             text.contains(IDENTITY_FILE) && text.contains("delete that file"),
             "{text}"
         );
-        assert!(!text.contains("wipe") && !error.is_damage(), "no task has to go for it");
+        assert!(
+            !text.contains("wipe") && !error.is_corruption(),
+            "no task has to go for it"
+        );
     }
 
     #[test]

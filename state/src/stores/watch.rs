@@ -42,7 +42,7 @@ impl Watch {
 
     /// Wraps an error that reopening the task cannot fix.
     pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
-        if error.is_damage() {
+        if error.is_corruption() {
             self.shared.damaged.store(true, Ordering::Relaxed);
         }
         StateError::Global {

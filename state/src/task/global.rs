@@ -87,7 +87,7 @@ impl GlobalState {
         });
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
-            Err(damage) if damage.is_damage() => {
+            Err(damage) if damage.is_corruption() => {
                 tracing::warn!(error = %damage, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
                 engine.open_task(NAME, &specs)?

@@ -116,7 +116,7 @@ fn missing_file_is_corruption_even_if_path_mentions_locks() {
         let Err(error) = engine.open_task("0_0", &[key_value()]) else {
             panic!("{name}: the missing file was overlooked")
         };
-        assert!(error.is_damage(), "{name}: {error}");
+        assert!(error.is_corruption(), "{name}: {error}");
     }
 }
 

@@ -45,7 +45,7 @@ fn changed_store_kind_is_rejected_with_details() {
         panic!("the rows are no windows")
     };
     assert!(
-        matches!(&error, StateError::Incompatible { .. }) && !error.is_damage(),
+        matches!(&error, StateError::Incompatible { .. }) && !error.is_corruption(),
         "{error}"
     );
     let text = error.to_string();

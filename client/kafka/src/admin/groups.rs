@@ -145,7 +145,7 @@ async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCo
 
 async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
-    let request = offsets::commit_request(&GroupIdentity::nobody(group_id), offsets);
+    let request = offsets::commit_request(&GroupIdentity::non_member(group_id), offsets);
     let response = pool.at(&address).await?.request(&request, offsets::VERSIONS).await;
     offsets::commit_response(group_id, &response.inspect_err(|_| pool.forget(&address))?)
 }

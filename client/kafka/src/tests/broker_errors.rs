@@ -23,7 +23,7 @@ fn transact(cluster: &KafkaCluster) -> Result<Box<dyn Producer>> {
     finish(|| producer.poll_init_transactions())?;
     producer.begin_transaction()?;
     write(&mut *producer, 8)?;
-    finish(|| producer.poll_commit(&offsets(), &GroupIdentity::nobody("g")))?;
+    finish(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g")))?;
     Ok(producer)
 }
 

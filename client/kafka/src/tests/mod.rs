@@ -93,7 +93,7 @@ fn group(cluster: &KafkaCluster) -> Box<dyn GroupClient> {
 
 fn commit(group: &mut dyn GroupClient) -> Result<()> {
     group.send(GroupRequest::CommitOffsets {
-        identity: GroupIdentity::nobody("g"),
+        identity: GroupIdentity::non_member("g"),
         offsets: offsets(),
     });
     wait(|| group.poll()).1.map(drop)

@@ -7,10 +7,10 @@ use super::{
     stamp::{Stamp, WriterId},
 };
 use crate::{
-    dsl::engine::{TaskGraph, mutants::planted as planted_in_operators},
+    dsl::engine::{TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
     failpoint::fail_point,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     task::{
         at_record,
         input::Input,
@@ -71,7 +71,7 @@ impl Outlook {
     pub(super) fn limit(&self, slack_ms: i64) -> Stamp {
         match self.may_proceed(slack_ms) {
             true => self.head.stamp,
-            false if self.bound.stamp == Stamp::MAX || planted_in_operators("DueWorkWaitsForRecord") => {
+            false if self.bound.stamp == Stamp::MAX || is_injected_in_operators("DueWorkWaitsForRecord") => {
                 Stamp::default()
             }
             false => self.bound.stamp,
@@ -79,7 +79,7 @@ impl Outlook {
     }
 
     pub(super) fn promise(&self) -> Stamp {
-        if planted(Mutant::PromiseBeforeHeldRecords) && self.bound.stamp != Stamp::MAX {
+        if is_injected(Mutant::PromiseBeforeHeldRecords) && self.bound.stamp != Stamp::MAX {
             return self.bound.stamp;
         }
         self.head.min(self.bound).stamp

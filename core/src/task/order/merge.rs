@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cluster::RecordBatch,
     dsl::engine::RawRecord,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
 };
 
 #[derive(Default)]
@@ -170,7 +170,7 @@ impl Merge {
     }
 
     fn add_overdue(&mut self, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {
-        if record.offset < self.restored.skip_below && !planted(Mutant::NothingSkippedAfterRestart) {
+        if record.offset < self.restored.skip_below && !is_injected(Mutant::NothingSkippedAfterRestart) {
             return Ok(());
         }
         self.current.held += 1;
@@ -199,7 +199,7 @@ impl Merge {
         let expected = || self.writers.iter().filter(|writer| writer.is_expected);
         self.current.floor = expected().map(|writer| writer.promise).min().unwrap_or_default();
         let promises = expected().filter(|w| w.queue.is_empty()).map(|w| (w.promise, w.id));
-        let bound = match planted(Mutant::HighestPromiseTaken) {
+        let bound = match is_injected(Mutant::HighestPromiseTaken) {
             true => promises.max(),
             false => promises.min(),
         };

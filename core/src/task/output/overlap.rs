@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use super::{Output, stopped};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     state::Admission,
     task::held_changes::HeldRecords,
 };
@@ -83,7 +83,7 @@ impl Output {
         match self.overlap.phase.take() {
             Phase::Off | Phase::Released => Ok(()),
             Phase::Holding => self.release(),
-            Phase::Lost if planted(Mutant::HeldOutputForgotten) => Ok(()),
+            Phase::Lost if is_injected(Mutant::HeldOutputForgotten) => Ok(()),
             Phase::Lost => Err(stopped("the producer was replaced while a transaction was committed")),
         }
     }

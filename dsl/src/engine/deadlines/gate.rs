@@ -6,7 +6,7 @@ use std::{rc::Rc, sync::Arc};
 use super::{Expiry, Scope};
 use crate::engine::{
     AnyPort, Around, Asked, Children, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
-    TaskContext, Upcoming, WrappedRecord, mutants::planted, time::TimedOperator,
+    TaskContext, Upcoming, WrappedRecord, mutants::is_injected, time::TimedOperator,
 };
 
 /// The maximum number of rows handled inline for one record. The time hook handles the rest between commits.
@@ -125,8 +125,8 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
             error.asked = asked;
             error
         };
-        if !planted("TimersAfterRecord") && !self.gate.open(cx, record.timestamp)? {
-            if planted("DeferredRecordDropped") {
+        if !is_injected("TimersAfterRecord") && !self.gate.open(cx, record.timestamp)? {
+            if is_injected("DeferredRecordDropped") {
                 return Ok(());
             }
             let error = ProcessError::new(ProcessErrorKind::Other, &self.source, "the record waits for due timers");

@@ -16,7 +16,7 @@ use super::{CallError, options::Settings};
 use crate::engine::{
     BoxError, ProcessError,
     calls::{BoxFuture, CallMetrics, Notify, SharedCalls, Spawn, lock},
-    mutants::planted,
+    mutants::is_injected,
 };
 
 /// The number of immediately ready calls after which a worker yields to other futures.
@@ -92,7 +92,7 @@ impl<I, O> Connection<I, O> {
 
 impl<I, O> Drop for Connection<I, O> {
     fn drop(&mut self) {
-        if planted("StaleResultTaken") {
+        if is_injected("StaleResultTaken") {
             return;
         }
         let mut state = lock(&self.pool.state);
@@ -145,7 +145,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
     pub(super) fn connect(self: Arc<Self>, partition: i32, notify: Notify) -> Connection<I, O> {
         let mut state = lock(&self.state);
         state.last_mailbox += 1;
-        let mailbox = if planted("StaleResultTaken") {
+        let mailbox = if is_injected("StaleResultTaken") {
             partition as u64
         } else {
             state.last_mailbox

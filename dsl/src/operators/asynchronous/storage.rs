@@ -12,7 +12,7 @@ use super::{
     row::{Held, row_key},
 };
 use crate::{
-    engine::{ProcessError, ProcessResult, TaskContext, mutants::planted},
+    engine::{ProcessError, ProcessResult, TaskContext, mutants::is_injected},
     serde::SerdeError,
     table::faults,
 };
@@ -70,7 +70,7 @@ impl Storage {
     }
 
     pub(super) fn store_new<W>(&self, cx: &TaskContext, queue: &mut Queue<W>) -> ProcessResult {
-        if planted("HeldInputNotStored") {
+        if is_injected("HeldInputNotStored") {
             return Ok(());
         }
         for sequence in self.stored_below.replace(queue.next).max(queue.first)..queue.next {
@@ -83,7 +83,7 @@ impl Storage {
 
     /// Deletes the row of a record whose result has been forwarded.
     pub(super) fn delete(&self, cx: &TaskContext, key: RowKey) -> ProcessResult {
-        if cx.defers_deletions() && !planted("DeletionLoggedEarly") {
+        if cx.defers_deletions() && !is_injected("DeletionLoggedEarly") {
             self.forwarded.borrow_mut().push(key);
             return Ok(());
         }

@@ -18,7 +18,7 @@ use crate::{
     engine::{
         Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Timing,
         factory::{ObservesOrder, factory},
-        mutants::planted,
+        mutants::is_injected,
         port,
         time::{Clock, HasTime, TimedOperator},
     },
@@ -163,7 +163,7 @@ impl Update {
             None => history.clear(layout, cutoff),
         }
         history.records.push(time, &self.cells);
-        let end = if planted("RollingSeesLaterRecords") {
+        let end = if is_injected("RollingSeesLaterRecords") {
             time.max(history.newest)
         } else {
             time
@@ -191,7 +191,7 @@ impl Update {
         history.age(
             rows,
             layout,
-            if planted("RollingTrimsWithinGrace") {
+            if is_injected("RollingTrimsWithinGrace") {
                 time
             } else {
                 cutoff

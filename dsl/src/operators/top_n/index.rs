@@ -5,7 +5,7 @@ use millstream_state::{KeyValueStore, Result, UpdateContext};
 
 use super::rank::ranks;
 use crate::{
-    engine::mutants::planted,
+    engine::mutants::is_injected,
     serde::framing::put_field,
     store::composite::{end_of, malformed, prefix_of},
 };
@@ -126,7 +126,7 @@ impl Index {
             .iter()
             .take(self.n)
             .for_each(|rank| put_field(Some(rank), &mut list));
-        if let Some(last) = last.filter(|_| ranks.len() < self.n && !planted("TopNNotRefilled")) {
+        if let Some(last) = last.filter(|_| ranks.len() < self.n && !is_injected("TopNNotRefilled")) {
             list.extend(self.list_after(group, last, 1, context)?);
         }
         Ok(list)

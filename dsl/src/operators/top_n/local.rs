@@ -18,7 +18,7 @@ use super::{
 use crate::{
     engine::{
         Cancellable, Change, Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult,
-        PunctuationType, Record, TableReceiver, TaskContext, factory::factory, mutants::planted, table_port,
+        PunctuationType, Record, TableReceiver, TaskContext, factory::factory, mutants::is_injected, table_port,
     },
     operators::{FeatureError, number::sealed::Number},
     serde::{SharedSerde, write_key},
@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
 
     fn mark(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         let mut unconfirmed = self.unconfirmed.borrow_mut();
-        if cx.defers_deletions() && !unconfirmed.contains(group) && !planted("TopNListNotResent") {
+        if cx.defers_deletions() && !unconfirmed.contains(group) && !is_injected("TopNListNotResent") {
             self.stored(self.index.put(UNCONFIRMED, group, &[1], context))?;
             unconfirmed.insert(group.to_vec());
             if unconfirmed.len() >= MAX_UNCONFIRMED {

@@ -156,9 +156,9 @@ fn results_and_queries_equal_the_model_with_disorder_and_restarts() {
 #[test]
 fn the_model_detects_injected_bugs() {
     for bug in ["RollingSeesLaterRecords", "RollingTrimsWithinGrace"] {
-        mutants::plant(Some(bug));
+        mutants::inject(Some(bug));
         let result = std::panic::catch_unwind(|| (0..12).for_each(|seed| compare_with_model(seed, 300)));
-        mutants::plant(None);
+        mutants::inject(None);
         assert_eq!(result.is_err(), mutants::AVAILABLE, "{bug}");
     }
 }

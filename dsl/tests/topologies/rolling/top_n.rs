@@ -152,8 +152,8 @@ fn leader_after_a_lost_list() -> String {
 #[test]
 fn a_list_that_was_not_acknowledged_is_sent_again() {
     assert_eq!(leader_after_a_lost_list(), "b");
-    mutants::plant(Some("TopNListNotResent"));
+    mutants::inject(Some("TopNListNotResent"));
     let leader = leader_after_a_lost_list();
-    mutants::plant(None);
+    mutants::inject(None);
     assert_eq!(leader == "a", mutants::AVAILABLE);
 }

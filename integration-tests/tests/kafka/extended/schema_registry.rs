@@ -42,7 +42,7 @@ fn schemas_change_as_the_registry_allows() {
     let server = RegistryServer::start().unwrap();
     let connect = || {
         SchemaRegistry::builder(&server.url())
-            .patience(Duration::from_secs(30))
+            .retry_timeout(Duration::from_secs(30))
             .build()
             .unwrap()
     };

@@ -260,8 +260,8 @@ async fn standby_replicas_are_migrated_and_take_over() -> Outcome {
     format.send(&cluster, "names", (2, 2), "", -1);
     first.until_caught_up(seconds(60)).await?;
     let second = start(application(dirs[1].path()).standby_replicas(1), &cluster, &format).await?;
-    let names = second.local(&second.store::<Key, String>("names")?)?.with_copies();
-    let counts = second.local(&second.store::<Key, i64>("counts")?)?.with_copies();
+    let names = second.local(&second.store::<Key, String>("names")?)?.with_standbys();
+    let counts = second.local(&second.store::<Key, i64>("counts")?)?.with_standbys();
     let is_current = |id| {
         counts
             .get(&Key { id })

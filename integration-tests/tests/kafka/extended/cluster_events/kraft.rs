@@ -160,8 +160,8 @@ fn unreadable_partitions(kafka: &mut Kafka) {
     restoring::is_reported(kafka, "unreadable");
     // librdkafka does not pass this error on.
     for ((_, app), reason) in counting.apps.iter().zip(["KAFKA_STORAGE_ERROR", "ends at offset 22"]) {
-        until("the stall is reported", || app.standstill().is_some());
-        let standstill = app.standstill().unwrap().to_string();
+        until("the stall is reported", || app.stall().is_some());
+        let standstill = app.stall().unwrap().to_string();
         assert!(
             standstill.contains("unreadable-") && standstill.contains(reason),
             "{standstill}"
@@ -174,7 +174,7 @@ fn unreadable_partitions(kafka: &mut Kafka) {
     drop(failing);
     counting.count(2);
     for (_, app) in &counting.apps {
-        until("the stall is over", || app.standstill().is_none() && reported(app) == 0);
+        until("the stall is over", || app.stall().is_none() && reported(app) == 0);
     }
     counting.finish();
 }

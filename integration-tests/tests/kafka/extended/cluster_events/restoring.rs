@@ -55,7 +55,7 @@ pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
     ];
     for ((handle, _), (topic, error)) in started.iter().zip(expected) {
         until(&format!("{topic} is reported"), || {
-            assert_eq!(handle.what_is_wrong(), None);
+            assert_eq!(handle.liveness_failure(), None);
             let unreadable = handle
                 .metrics()
                 .map(|metrics| metrics.report().unreadable)
