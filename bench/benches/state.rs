@@ -88,7 +88,7 @@ fn key_value(c: &mut Criterion) {
             let store = bench.state.key_value("store").unwrap();
             let context = context();
             let mut value = Vec::new();
-            // Goes through all the keys, round after round.
+            // Cycles through all keys.
             let mut at = 0_u64;
             let mut next = || {
                 at += 1;
@@ -227,7 +227,7 @@ fn windows(c: &mut Criterion) {
     group.finish();
 }
 
-/// Encodes and decodes a value again and again.
+/// Measures encoding and decoding of one value.
 fn codec<T>(c: &mut Criterion, name: &str, serde: &dyn Serde<T>, value: &T) {
     let mut group = c.benchmark_group("codec");
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! A chain of stateless operators allocates nothing per record: counted by the allocator itself.
+//! Verifies with a counting allocator that a chain of stateless operators allocates nothing per record.
 use std::{cell::Cell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{

@@ -42,7 +42,7 @@ pub struct Arguments {
     /// Cluster, guarantee, threads.
     #[command(flatten)]
     pub common: CommonArguments,
-    /// How often the text is written into the input topic.
+    /// The number of times that the text is written to the input topic.
     #[arg(long, default_value_t = 1000)]
     pub repeat: u64,
 }

@@ -65,7 +65,7 @@ pub struct TaskReport {
     pub uncommitted_bytes: u64,
     /// The partitions it reads.
     pub partitions: Vec<PartitionReport>,
-    /// What its records wait for, in a topology with ordered repartition.
+    /// The input that blocks its records, in a topology with ordered repartition.
     pub holdup: Option<super::BlockedTask>,
 }
 

@@ -14,7 +14,7 @@ use crate::task::order::{CHUNK_BYTES, ChunkStore, StoredChunk};
 
 pub(crate) struct Spill {
     directory: PathBuf,
-    /// What is left of the memory budget.
+    /// The remaining memory budget.
     room: Cell<usize>,
     /// Exists while any of its blocks is in use.
     file: RefCell<Option<Blocks>>,

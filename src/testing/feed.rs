@@ -1,4 +1,4 @@
-//! The outside world: writes the input while the application runs, some of it in transactions that are aborted.
+//! Produces the input while the application runs, some of it in aborted transactions.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     task::partition_of,
 };
 
-/// Nobody sleeps, nobody is woken.
+/// A waker for clients that never wait.
 pub(super) struct Awake;
 
 impl Waker for Awake {
@@ -23,7 +23,7 @@ impl Waker for Awake {
 pub(super) struct Feed {
     plain: Box<dyn Producer>,
     aborting: Box<dyn Producer>,
-    /// Last first: when, and what.
+    /// The pending records with their send times, in reverse order.
     ahead: Vec<(u64, Input)>,
     aborts_per_mille: u32,
 }
@@ -48,7 +48,7 @@ impl Feed {
         times.sort_unstable();
         if plan.sorted {
             input.sort_by_key(|record| record.timestamp);
-            // Records of one timestamp are written together: none of them is late.
+            // Records with equal timestamps are written together, so that none of them is late.
             for n in (1..input.len()).filter(|n| input[*n].timestamp == input[n - 1].timestamp) {
                 times[n] = times[n - 1];
             }
@@ -65,7 +65,7 @@ impl Feed {
         })
     }
 
-    /// What is written from here on goes to the new partitions, too.
+    /// Refreshes the partition count, so that later records also go to the new partitions.
     pub(super) fn has_grown(&mut self, topic: &str) -> Result<()> {
         for producer in [&mut self.plain, &mut self.aborting] {
             let topic = producer.topic(topic)?;
@@ -78,7 +78,7 @@ impl Feed {
         self.ahead.last().map_or(u64::MAX, |(at, _)| *at)
     }
 
-    /// Writes what is due; gives these records, and how many more were written and aborted.
+    /// Writes the records that are due. Returns them, and the number of additional aborted records.
     pub(super) fn write_due(&mut self, now_us: u64, random: &mut Random) -> Result<(Vec<SeenRecord>, u64)> {
         let (mut written, mut aborted) = (Vec::new(), 0);
         while self.next_us() <= now_us {
@@ -105,7 +105,8 @@ impl Feed {
     }
 }
 
-/// Evenly, or in bursts with nothing in between. Then whoever takes a task over comes to the same offsets as the one before.
+/// Draws the send times, either uniformly or in bursts. With bursts, a task's new owner reaches the same offsets as its
+/// previous one.
 fn when(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
     if random.chance(667) {
         return (0..records).map(|_| random.between(0, lasting_us)).collect();
@@ -115,7 +116,7 @@ fn when(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
     (0..records).map(time).collect()
 }
 
-/// Gives the partition.
+/// Returns the record's partition.
 fn send(producer: &mut dyn Producer, input: &Input) -> Result<i32> {
     let topic = producer.topic(&input.topic)?;
     let partitions = producer.partition_count(topic)?;

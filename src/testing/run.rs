@@ -1,4 +1,4 @@
-//! One simulation from beginning to end: a stormy time, a calm one, an orderly stop, and the last look.
+//! The phases of one simulation: faults, recovery, a clean shutdown and the final checks.
 
 mod stage;
 
@@ -26,9 +26,9 @@ const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 pub(super) const SESSION_TIMEOUT_MS: i64 = 6_000;
 const LOOK_EVERY_US: u64 = 250 * MS;
-/// An orderly stop takes at most this long.
+/// The timeout for a clean shutdown.
 const STOP_WITHIN_US: u64 = 60 * SECOND;
-/// More steps than this without time passing: something goes round in circles.
+/// More steps than this within one simulated millisecond indicate a livelock.
 const MOST_STEPS_PER_MS: u64 = 20_000;
 
 type Step<T = ()> = Result<T, String>;
@@ -46,11 +46,11 @@ pub(super) struct Simulation<'a> {
     next_strike_us: u64,
     changes: Changes,
     next_look_us: u64,
-    /// Instances that are stopped in order start again.
+    /// Whether instances restart after a clean shutdown.
     restarting: bool,
-    /// Topics may not hold any more what has been overwritten.
+    /// Whether compaction may have removed overwritten records.
     compacted: bool,
-    /// In a scripted simulation: the errors that instances have ended with, for the script to judge.
+    /// In a scripted simulation, the errors that stopped instances, which the script checks.
     script_errors: Option<Vec<(usize, crate::Error)>>,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Simulation<'a> {
         let clock = Arc::new(ManualClock::at(i64::try_from(EPOCH_MS).unwrap_or(i64::MAX)));
         let config = MemoryClusterConfig {
             session_timeout_ms: SESSION_TIMEOUT_MS,
-            // When topics are compacted is left to chance, not to time.
+            // Compaction is injected as a fault instead of running on a timer.
             cleanup_interval_ms: i64::MAX,
             num_standby_replicas: plan.standbys,
             ..MemoryClusterConfig::default()
@@ -151,7 +151,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// Gives the committed records, and how long recovery took.
+    /// Returns the committed records and the recovery time.
     fn phases(&mut self) -> Step<(Records, u64)> {
         let lasting = micros(self.plan.lasting);
         self.advance(lasting, |_| Ok(false))?;
@@ -198,7 +198,7 @@ impl<'a> Simulation<'a> {
         Ok((records, recovery_ms))
     }
 
-    /// Lets arrive what is still under way, and what that begins time out.
+    /// Delivers the messages in flight, and waits for any transaction that they begin to time out.
     fn drain(&mut self) -> Step {
         let within = self.now() + 30 * SECOND + micros(self.plan.config.transaction_timeout);
         self.advance(within, |sim| {
@@ -212,7 +212,7 @@ impl<'a> Simulation<'a> {
         lock(&self.world).now_us
     }
 
-    /// All faults end.
+    /// Ends all faults.
     fn calm(&mut self) -> u64 {
         let mut world = lock(&self.world);
         world.calm();
@@ -235,7 +235,7 @@ impl<'a> Simulation<'a> {
         now
     }
 
-    /// Goes on until the time is over, or until `done` at a look.
+    /// Runs until `until_us`, or until `done` holds at a periodic check. Returns whether it held.
     fn advance(&mut self, until_us: u64, mut done: impl FnMut(&mut Self) -> Step<bool>) -> Step<bool> {
         let mut in_this_ms = (0, 0);
         loop {
@@ -331,12 +331,12 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// The next leg of a message that is due; false: none is.
+    /// Executes the next due leg of a message. Returns `false` if none is due.
     fn deliver(&mut self) -> Step<bool> {
         let Some((mut parcel, leg)) = lock(&self.world).take_due() else {
             return Ok(false);
         };
-        // The message reaches the cluster, which wakes clients, with the world unlocked.
+        // The world must be unlocked here, because the cluster wakes clients when a message arrives.
         let refusal = match leg {
             Leg::Arrive => parcel.message.arrive().err(),
             Leg::Refuse(code) => {
@@ -365,7 +365,7 @@ impl<'a> Simulation<'a> {
         Ok(true)
     }
 
-    /// One step of some part of some instance that is ready; false: none is.
+    /// Steps a random ready actor. Returns `false` if none is ready.
     fn step_somebody(&mut self, now: u64) -> Step<bool> {
         let ready: Vec<usize> = self.instances.iter().map(|i| i.count_ready(now)).collect();
         let all: usize = ready.iter().sum();
@@ -399,7 +399,7 @@ impl<'a> Simulation<'a> {
         let mut world = lock(&self.world);
         world.note(&name, what, String::new);
         let cost = world.random.spread(5, 200);
-        // Waiting for an answer inside a step holds up this part, nobody else.
+        // A blocking request inside a step delays only this actor.
         let blocked = std::mem::take(&mut world.blocked_us);
         if blocked > 0 {
             instance.keep_busy(part, now + blocked);
@@ -438,7 +438,7 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// Nothing can be done: time goes on until something can.
+    /// Advances time to the next scheduled event.
     fn sleep(&mut self, until_us: u64) {
         let now = self.now();
         let timer_ms = self.cluster.next_timer_ms().saturating_sub_unsigned(EPOCH_MS);
@@ -473,7 +473,7 @@ impl<'a> Simulation<'a> {
         self.clock.advance(i64::try_from(passed_ms).unwrap_or(i64::MAX));
     }
 
-    /// What only the end can tell.
+    /// Adds the totals of the run to its event counts, and checks standby takeovers.
     fn count(&mut self, rows: u64) -> Step {
         let (sessions, transactions) = self.cluster.timed_out();
         let mut totals = [
@@ -507,7 +507,7 @@ impl<'a> Simulation<'a> {
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;
         }
-        // What retention takes away while it is being read is read again from the beginning.
+        // If retention deletes records that are being restored, restoration starts again from the beginning.
         if misfits > 0 && !self.compacted {
             return Err(format!(
                 "{misfits} tasks restored changelog records that their standby replicas already had"
@@ -517,14 +517,15 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// Whether a supervisor starts an instance again after this error. `denied`: it has just lacked a right.
+/// Returns whether a supervisor restarts an instance after this error. `denied` means that it was recently denied an
+/// ACL.
 fn begins_anew_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
     (plan.restart_after)(error)
         || plan.denials && (denied || is_denial(error))
         || !plan.growing.is_empty() && has_grown(error)
 }
 
-/// Who did not look in time finds that the others have started again, with a topology that has the new partitions.
+/// An instance that misses the new partitions gets `TopologyChanged`, because the others have restarted with them.
 fn has_grown(error: &crate::Error) -> bool {
     use crate::ErrorKind::{PartitionsAdded, TopologyChanged};
     matches!(error.kind(), PartitionsAdded | TopologyChanged)

@@ -1,4 +1,4 @@
-//! What a simulation is made of, and where it starts.
+//! The configuration and entry points of a simulation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,11 +44,11 @@ pub(super) struct Plan {
     pub(super) watches: Vec<(String, MakeWatch)>,
     pub(super) on_error: ErrorHandler,
     pub(super) restart_after: RestartAfter,
-    /// Topics that get more partitions.
+    /// Topics that gain partitions during the run.
     pub(super) growing: Vec<String>,
-    /// Rights are taken away for a while.
+    /// Whether ACLs are temporarily revoked.
     pub(super) denials: bool,
-    /// An instance is cut off in the middle of a commit.
+    /// Whether an instance is isolated during a commit.
     pub(super) cut_off_commits: bool,
     /// Input is fed in timestamp order, and results are compared with the test driver's.
     pub(super) sorted: bool,
@@ -56,21 +56,21 @@ pub(super) struct Plan {
     pub(super) settling: Duration,
     /// The time that user functions take for each record during the fault period.
     pub(super) record_cost: Duration,
-    /// A setting that cannot be.
+    /// The first invalid setting.
     refused: Option<String>,
     #[cfg(feature = "mutants")]
     mutant: Option<crate::mutants::Mutant>,
 }
 
-/// A record to be fed.
+/// An input record.
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) topic: Arc<str>,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
-    /// None: the time at which it is fed.
+    /// `None` uses the time at which it is produced.
     pub(super) timestamp: Option<i64>,
-    /// None: at a random time in the fault period.
+    /// `None` picks a random time in the fault period.
     pub(super) written_at: Option<Duration>,
 }
 
@@ -364,18 +364,18 @@ fn encode<T>(serde: &dyn Serde<T>, value: &T) -> Result<Option<Vec<u8>>, String>
 impl Plan {
     pub(super) fn recovery_bound_us(&self) -> u64 {
         let time_outs = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
-        // Requests that are still under way may arrive, and fence somebody, twenty seconds later.
+        // A request in flight may arrive, and fence a client, twenty seconds later.
         time_outs + micros(self.config.effective_commit_interval()) + micros(self.settling) + 60_000_000
     }
 
-    /// The time of the newest record, if all of them have one of their own. Data of long ago is not old in the world it is from:
-    /// retention must not take it away.
+    /// Returns the highest input timestamp, if every record has an explicit one. Retention is measured from it, so that
+    /// historical input is not deleted.
     pub(super) fn newest_record_ms(&self) -> Option<i64> {
         let times: Option<Vec<i64>> = self.input.iter().map(|input| input.timestamp).collect();
         times?.into_iter().max()
     }
 
-    /// Refuses what cannot be simulated, with a sentence.
+    /// Rejects settings that cannot be simulated.
     fn check(&self) -> Result<(), String> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());

@@ -1,4 +1,4 @@
-//! Applications on the cluster in memory, in one program: what each file compares is independent of the others.
+//! Independent tests of applications on the in-memory cluster, compiled as one program.
 
 mod asynchronous;
 mod at_least_once;

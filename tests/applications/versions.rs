@@ -1,4 +1,4 @@
-//! From version to version: what a release with another topology does to an application that has state.
+//! Topology changes between releases of a stateful application.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -22,7 +22,7 @@ use millstream::{
 
 type Checked<T> = Result<T, ClusterError>;
 
-/// Counts words whose operators have no names of their own; `filtered`: a release that has an operator more in front.
+/// Counts words with generated names. `filtered` adds an upstream operator, as a later release might.
 fn unnamed(filtered: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
@@ -33,15 +33,15 @@ fn unnamed(filtered: bool) -> Topology {
     builder.build().unwrap()
 }
 
-/// What a release has beside the count.
+/// The operators that a release adds to the count.
 #[derive(Clone, Copy, PartialEq)]
 enum More {
     Nothing,
-    /// A filter in front.
+    /// An upstream filter.
     Filter,
     /// A store.
     Store,
-    /// Another count, whose parts come before those of the first.
+    /// Another count, declared before the first.
     Count,
 }
 
@@ -57,7 +57,7 @@ impl Processor<Option<String>, String, (), ()> for Idle {
     }
 }
 
-/// Counts words with names for everything that outlives a release.
+/// Counts words, with explicit names for all stores and internal topics.
 fn named(more: More) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
@@ -122,7 +122,7 @@ async fn a_version_that_would_begin_with_empty_state_is_refused_and_says_what_wo
         text.contains(&format!("the rows in {abandoned} would be given up")),
         "{text}"
     );
-    // The version before is not harmed, and who accepts the loss gets what he asks for.
+    // The previous version is unaffected, and the new one starts if the loss is accepted.
     run(cluster.clone(), dir.path(), unnamed(false), &mut lines)
         .await
         .unwrap();
@@ -197,11 +197,11 @@ async fn while_the_version_before_runs_nothing_is_touched() {
     old.close(CloseOptions::default()).await.unwrap();
 }
 
-/// A cluster that an instance loses for ever in the middle of a deployment.
+/// A cluster that becomes permanently unreachable for an instance during a deployment.
 #[derive(Clone)]
 struct Leaving {
     cluster: MemoryCluster,
-    /// Requests about groups that still get through.
+    /// The number of group requests that still succeed.
     left: Arc<AtomicU32>,
 }
 
@@ -300,7 +300,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     assert_eq!(error.kind(), ErrorKind::OffsetsLost);
     assert!(error.message().contains("word-count-per-word-changelog"), "{error}");
 
-    // The first way out: the group gets its offsets back.
+    // First remedy: restore the group's offsets.
     let mut groups = cluster.group_admin("operator").unwrap().unwrap();
     groups.commit("word-count", &offsets, TIMEOUT).unwrap();
     run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
@@ -308,7 +308,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
         .unwrap();
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
 
-    // The second one: everything that is the application's own goes, and all is counted anew.
+    // Second remedy: delete the application's internal topics and state, and count everything again.
     cluster.delete_group("word-count").unwrap();
     let internal = cluster
         .topics()
@@ -356,7 +356,7 @@ async fn who_failed_before_the_first_commit_starts_again_at_any_time() {
     lines.flush();
     support::ended(&running).await;
     running.close(CloseOptions::default()).await.unwrap_err();
-    // What a broker does within ten minutes.
+    // A broker does this within ten minutes.
     cluster.clean_logs();
     let running = app().start_on(cluster.clone(), topology).await.unwrap();
     running.until_running(TIMEOUT).await.unwrap();

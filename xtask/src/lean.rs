@@ -87,7 +87,7 @@ pub(crate) fn program(package: &str, name: &str, features: &[&str]) -> Command {
     command
 }
 
-/// Counts what the demo compiles.
+/// Checks the dependencies of the demo.
 pub(crate) fn check() -> Result<Vec<String>> {
     let mut tree = cargo_on("tree", DEMO);
     tree.args(["--edges", "normal,build", "--prefix", "none"]);

@@ -12,7 +12,7 @@ use crate::engine::{
     calls::{CallRuntime, Notify, Stepped},
 };
 
-/// In manual mode, a future that keeps waking itself is left pending after so many polls without a result.
+/// In manual mode, a future that keeps waking itself is left pending after this many polls without a result.
 const MANUAL_POLLS: u32 = 10_000;
 
 pub(super) struct Calls {
@@ -23,7 +23,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// None: the topology has no async operator.
+    /// `None` if the topology has no async operator.
     pub(super) fn of(graph: &TaskGraph, is_manual: bool) -> Option<Self> {
         graph.has_async().then(|| {
             let thread = thread::current();

@@ -17,7 +17,7 @@ pub(super) struct DriverClock {
 }
 
 impl DriverClock {
-    /// None: no operator follows the clock.
+    /// `None` if no operator follows the clock.
     pub(super) fn of(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
         let lanes = graph.sources().iter().map(|topic| topology.order_plan().lane_of(topic));
         graph.has_schedule(None).then(|| Self {

@@ -90,7 +90,7 @@ pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
         .map_or("", |(_, hint)| hint)
 }
 
-/// None: the drop is part of normal operation.
+/// `None` if the drop is part of normal operation.
 fn remedy(reason: DropReason) -> Option<&'static str> {
     Some(match reason {
         DropReason::Late => {

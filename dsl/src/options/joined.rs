@@ -1,4 +1,4 @@
-//! How streams and tables are joined.
+//! Options of joins.
 use std::{sync::Arc, time::Duration};
 
 use millstream_state::StoreBackend;
@@ -131,11 +131,11 @@ pub struct StreamJoined<K, V1, V2> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V1>>,
     pub(crate) other_value: Option<SharedSerde<V2>>,
-    /// None: the default of the application.
+    /// `None` uses the application's default.
     pub(crate) backend: Option<StoreBackend>,
     pub(crate) logging: bool,
     pub(crate) topic_config: Vec<(String, String)>,
-    /// The nodes that take the late records of each side.
+    /// The nodes that receive the late records of each side.
     pub(crate) late: Option<(crate::topology::GraphId, crate::topology::GraphId)>,
 }
 impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {

@@ -39,10 +39,10 @@ pub struct Materialized<K, V> {
     pub(crate) stored: bool,
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
-    /// None: the default of the application.
+    /// `None` uses the application's default.
     backend: Option<StoreBackend>,
     max_entries: Option<usize>,
-    /// None: enabled, unless ordering needs every update.
+    /// `None` enables it, unless ordering needs every update.
     caching: Option<bool>,
     logging: bool,
     topic_config: Vec<(String, String)>,

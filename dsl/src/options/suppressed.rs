@@ -13,7 +13,7 @@ pub struct Strict(());
 #[derive(Clone, Copy, Debug)]
 pub struct Eager(());
 
-/// What a full buffer does.
+/// The policy for a full buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenFull {
     Emit,

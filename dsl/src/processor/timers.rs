@@ -77,7 +77,7 @@ pub(super) fn timelines(scope: &NodeScope<'_>) -> Vec<Rc<Expiry>> {
 }
 
 impl<K: 'static> Timers<K> {
-    /// None: the node has no timers.
+    /// `None` if the node has no timers.
     pub(super) fn open(scope: &NodeScope<'_>) -> Result<Option<Rc<Self>>, Box<ProcessError>> {
         let timelines = timelines(scope);
         let (expiry, node) = match timelines.as_slice() {

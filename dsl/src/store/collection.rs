@@ -1,5 +1,5 @@
-//! What map and list stores share. Each element is a row `prefix_of(key) ++ suffix` of a key-value store. There is no
-//! row for the collection itself, so nothing can disagree with the elements after a crash or an expiry.
+//! The common part of map and list stores. Each element is a row `prefix_of(key) ++ suffix` of a key-value store. There
+//! is no row for the collection itself, so nothing can disagree with the elements after a crash or an expiry.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, Row};

@@ -89,7 +89,7 @@ impl Node {
     }
 }
 
-/// What the planning of an ordered topology must know about a node beyond its factory.
+/// The properties of a node, beyond its factory, that are needed to plan an ordered topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Other,

@@ -34,13 +34,13 @@ pub(crate) struct StoreBuilder {
     pub(crate) default_backend: bool,
     /// The user has not chosen `spec.caching`.
     pub(crate) default_caching: bool,
-    /// None: the store has one row per key.
+    /// `None` if the store has one row per key.
     pub(crate) assembler: Option<Arc<dyn super::Assemble>>,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     /// Converts rows to text for queries.
     pub(crate) text: Option<Arc<dyn RowText>>,
-    /// None: rows are not looked up by key.
+    /// `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
     pub(crate) ttl: Option<super::Ttl>,
     /// The deletion of an expired row is forwarded.

@@ -1,4 +1,4 @@
-//! Arguments that Kafka Streams refuses, when it does.
+//! Invalid arguments are rejected at the same point as in Kafka Streams.
 use millstream_dsl::{engine::ProcessErrorKind, testing::Runner, topology::ViolationKind};
 
 use super::*;
@@ -35,7 +35,7 @@ fn a_schedule_without_interval_is_an_error() -> TestResult {
     Ok(())
 }
 
-/// The error of the first record, and how many records come out when the handler goes on.
+/// Returns the error of the first record, and the number of output records if the handler continues.
 fn refused(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     build(&builder);

@@ -1,5 +1,5 @@
-//! Topologies that make no sense: what is wrong is told by `build`, with the name of the operator, store or topic, and in
-//! the category that Kafka Streams has for it.
+//! `build` rejects an invalid topology. The error names the operator, store or topic, and has the same category as in
+//! Kafka Streams.
 use millstream_dsl::topology::{Violation, ViolationKind};
 
 use super::*;
@@ -12,7 +12,7 @@ fn violations(make: Make) -> Vec<Violation> {
     builder.build().err().map(|e| e.violations).unwrap_or_default()
 }
 
-/// What is refused, of which category it is, who is named, and a part of the message.
+/// Checks an error's category, the resource that it names, and a part of its message.
 type Case = (&'static str, ViolationKind, &'static str, &'static str, Make);
 
 fn check_all(cases: &[Case]) {

@@ -1,5 +1,5 @@
-//! A function of the user that fails or panics, in every kind of operator on streams: the error has the name of the
-//! operator; with a handler that goes on, one record is dropped and the next one is processed.
+//! User functions that fail or panic, in every stream operator. The error names the operator. If the handler continues,
+//! one record is dropped and the next is processed.
 use millstream_dsl::{
     driver::{DriverError, TopologyTestDriver},
     engine::ProcessErrorKind,
@@ -13,17 +13,17 @@ use millstream_dsl::{
 use super::*;
 
 type Stream = KStream<String, String>;
-/// A topology around the stream `in`; what comes out is written to `out`.
+/// Builds a topology from the stream `in` to the topic `out`.
 type Make = fn(&StreamsBuilder, &Stream, Way);
 
-/// An operator, and how records reach its function.
+/// An operator, and the input that reaches its function.
 pub(super) struct Case {
     pub(super) what: &'static str,
     /// The operator that the error names.
     pub(super) node: &'static str,
-    /// Topic, value and time of the records before.
+    /// Topic, value and timestamp of the preceding records.
     pub(super) before: &'static [(&'static str, &'static str, i64)],
-    /// Topic, value and time of the record that goes wrong.
+    /// Topic, value and timestamp of the failing record.
     pub(super) bad: (&'static str, &'static str, i64),
     /// Functions that cannot return an error can only panic.
     pub(super) fallible: bool,
@@ -200,7 +200,7 @@ impl FixedKeyProcessor<String, String, String> for Touchy {
     }
 }
 
-/// Goes wrong when time has reached 10.
+/// Fails once time has reached 10.
 struct Ticking(Way);
 impl Processor<String, String, String, String> for Ticking {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -241,7 +241,7 @@ fn in_processors() -> TestResult {
     ])
 }
 
-/// A processor that cannot start or cannot stop.
+/// A processor whose `init` or `close` fails.
 struct Edges(Option<Way>, Option<Way>);
 impl Processor<String, String, String, String> for Edges {
     fn init(&mut self, _: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -384,7 +384,7 @@ fn hopping() -> TimeWindows {
     TimeWindows::of(millis(20)).advance_by(millis(5)).grace(millis(100))
 }
 
-/// Goes wrong at time 10.
+/// Fails at time 10.
 #[derive(Clone, Copy)]
 struct TouchyWindows;
 impl Windows for TouchyWindows {
@@ -471,11 +471,11 @@ fn in_aggregations() -> TestResult {
     ])
 }
 
-/// Goes wrong the first time.
+/// Fails on the first call.
 pub(super) fn touchy_initial() -> String {
     use std::cell::Cell;
     thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
-    // Each case makes two runs: one stops at the first record, the other goes on to a second one.
+    // Each case runs twice: one run stops at the first record, and the other continues with a second.
     let call = CALLS.replace(CALLS.get() + 1) % 3;
     assert!(call == 2, "it is bad");
     String::new()
@@ -551,7 +551,7 @@ fn in_joins_of_streams() -> TestResult {
             s.try_left_join_stream_with(&b.stream("other"), left_joined(way), JoinWindows::of(millis(5)), named).to("out");
         })
         .at("it-this-join")
-        // A record that is too late to wait has its result at once.
+        // A record that is too late to be buffered is joined immediately.
         .after(&[("other", "late", 100)]),
         case("outer join, from the right", |b, s, way| {
             let named = StreamJoined::named("it");

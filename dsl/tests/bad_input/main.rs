@@ -1,5 +1,5 @@
-//! What a topology makes of bad input: functions that fail, bytes that cannot be read, times at the edges of what there
-//! is, definitions that make no sense. Always an error that names the operator, or a dropped record; never a panic.
+//! Bad input: failing functions, undeserializable bytes, extreme timestamps and invalid definitions. Each must cause an
+//! error that names the operator, or a dropped record, and never a panic.
 mod arguments;
 mod definitions;
 mod functions;
@@ -17,7 +17,7 @@ fn text(s: &str) -> String {
     s.to_owned()
 }
 
-/// Handlers that go on without the record.
+/// Returns handlers that skip the failed record.
 fn continuing() -> Handlers {
     Handlers {
         processing: Arc::new(LogAndContinue),
@@ -26,7 +26,7 @@ fn continuing() -> Handlers {
     }
 }
 
-/// How a function of the user goes wrong.
+/// The way in which a user function fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     Error,
@@ -34,7 +34,7 @@ enum Way {
 }
 use Way::{Error as Failing, Panic as Panicking};
 
-/// What a user's function does first: it goes wrong at values with `bad` in them.
+/// Fails for values that contain `bad`. User functions call this first.
 fn check(way: Way, value: &str) -> Result<(), String> {
     match way {
         Failing if value.contains("bad") => Err(text("it is bad")),
@@ -46,12 +46,12 @@ fn check(way: Way, value: &str) -> Result<(), String> {
     }
 }
 
-/// The same in a function that cannot return an error.
+/// The variant for functions that cannot return an error.
 fn check_or_panic(value: &str) {
     assert!(!value.contains("bad"), "it is bad");
 }
 
-/// The error of a run that had to stop.
+/// Returns the error of a run that is expected to fail.
 fn stopped<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {
         Ok(_) => Err(format!("{what}: it went on").into()),

@@ -1,10 +1,10 @@
-//! Bytes that cannot be read or written in the middle of a topology: at a repartition topic, at a store, at the row of
-//! another operator. The operator that met them is named, and its handler decides, except about a stored row.
+//! Serde failures inside a topology: at a repartition topic, a store, or another operator's row. The error names the
+//! operator, whose handler decides the outcome unless the bytes are a stored row.
 use millstream_dsl::{engine::ProcessErrorKind, serde::SerdeError, testing::Runner};
 
 use super::*;
 
-/// Cannot write `bad`, and cannot read `sad`.
+/// Fails to serialize `bad` and to deserialize `sad`.
 #[derive(Clone, Copy)]
 struct Picky;
 impl Serde<String> for Picky {
@@ -25,7 +25,7 @@ impl Serde<String> for Picky {
 
 type Make = fn(&StreamsBuilder, &KStream<String, String>);
 
-/// Runs `value` behind `good`, and expects the error to be that of `node`.
+/// Pipes `good` and then `value`, and expects an error from `node`.
 fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
     let builder = StreamsBuilder::new();
     make(&builder, &builder.stream("in"));

@@ -1,4 +1,4 @@
-//! A function of the user that fails or panics, in every kind of operator on tables.
+//! User functions that fail or panic, in every table operator.
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use millstream_dsl::grouped::KGroupedTable;
@@ -41,7 +41,7 @@ fn in_operators_on_one_table() -> TestResult {
         .with(BAD),
         case("a view that is looked into", |b, s, way| {
             let view = Materialized::new().operator("view").not_stored();
-            // An update of the table is the first to call the function, a look-up the second.
+            // The function is called first by an update of the table, and then by a lookup.
             let calls = AtomicU32::new(0);
             let view_of = move |_: &String, v: &String| match calls.fetch_add(1, Ordering::Relaxed) % 2 {
                 0 => Ok(Some(v.clone())),

@@ -1,12 +1,12 @@
-//! Late records, negative timestamps and those at the end of time, through everything that knows windows. Tests are built
-//! with overflow checks: an addition that goes wrong panics, and a panic in an operator is an error here.
+//! Late records, and negative and maximal timestamps, in every windowed operator. Tests are built with overflow checks,
+//! so an overflow panics, which surfaces as an operator error.
 use millstream_dsl::{driver::TopologyTestDriver, engine::ProcessErrorKind, testing::Runner};
 
 use super::*;
 
 type Stream = KStream<String, String>;
 
-/// Times that arithmetic is afraid of.
+/// Timestamps at which arithmetic can overflow.
 const EDGES: [i64; 7] = [0, 1, 9, i64::MAX / 2, i64::MAX - 10, i64::MAX - 1, i64::MAX];
 
 fn long() -> std::time::Duration {
@@ -51,7 +51,7 @@ fn join_windows() -> Vec<JoinWindows> {
     ]
 }
 
-/// One topology with all operators that know times, in one of the kinds of their windows.
+/// Builds a topology with every time-dependent operator, for one kind of window.
 fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
     let pick = |length: usize| kind % length;
     let config = TopologyConfig {
@@ -199,7 +199,7 @@ fn the_last_window_of_time_has_its_results() -> TestResult {
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), text("v"), i64::MAX - 1)?;
     runner.pipe_at("in", text("k"), text("v"), i64::MAX - 2)?;
-    // A window ends with time at the latest, and the end of a window is not in it.
+    // A window ends at the maximum timestamp at the latest, and its end is exclusive.
     runner.pipe_at("in", text("k"), text("v"), i64::MAX)?;
     let start = i64::MAX / 10 * 10;
     assert_eq!(runner.read::<i64, i64>("out"), [(start, 1), (start, 2)]);
@@ -236,7 +236,7 @@ fn a_punctuation_at_the_end_of_time_runs_once() -> TestResult {
         runner.pipe_at("in", text("k"), text("v"), time)?;
     }
     let ticks: Vec<i64> = runner.read::<String, i64>("out").into_iter().map(|(_, n)| n).collect();
-    // Each schedule has its first run with the first record; at the last moment there is nothing to come.
+    // Each punctuation first fires at the first record. After the maximum timestamp it cannot fire again.
     assert_eq!(ticks, [0, 2, 2]);
     Ok(())
 }

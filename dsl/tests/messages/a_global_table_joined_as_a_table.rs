@@ -1,4 +1,4 @@
-//! A global table is joined by a key of one's choice.
+//! A global table join needs a key selector.
 use millstream_dsl::prelude::*;
 
 fn main() {

@@ -1,4 +1,4 @@
-//! Streams are joined within windows.
+//! A stream-stream join needs windows.
 use millstream_dsl::prelude::*;
 
 fn main() {

@@ -1,4 +1,4 @@
-//! Joined records have one key.
+//! Both sides of a join must have the same key type.
 use millstream_dsl::prelude::*;
 
 fn main() {

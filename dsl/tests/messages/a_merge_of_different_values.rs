@@ -1,4 +1,4 @@
-//! A merged stream has one type of values.
+//! Merged streams must have the same value type.
 use millstream_dsl::prelude::*;
 
 fn main() {

@@ -1,4 +1,4 @@
-//! The key of a fixed-key processor is fixed.
+//! A fixed-key processor cannot change the key.
 use millstream_dsl::prelude::*;
 
 struct Rename;

@@ -1,4 +1,4 @@
-//! A processor takes what its stream has.
+//! A processor's input types must match its stream.
 use millstream_dsl::prelude::*;
 
 struct Pass;

@@ -1,4 +1,4 @@
-//! A serde is of the type it is given for.
+//! A serde must match the type of the data.
 use millstream_dsl::prelude::*;
 
 fn main() {

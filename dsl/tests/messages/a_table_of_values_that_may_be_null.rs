@@ -1,4 +1,4 @@
-//! A table has rows; null deletes them.
+//! Table values cannot be optional, because null deletes a row.
 use millstream_dsl::prelude::*;
 
 fn main() {

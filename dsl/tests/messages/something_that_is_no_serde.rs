@@ -1,4 +1,4 @@
-//! A type needs a serde, not only a name.
+//! An argument that does not implement `Serde` is rejected.
 use millstream_dsl::prelude::*;
 
 struct Payment;

@@ -1,4 +1,4 @@
-//! A final result cannot leave early because a buffer is full.
+//! Final results cannot use a buffer that emits early when it is full.
 use millstream_dsl::prelude::*;
 
 fn main() {

@@ -1,4 +1,4 @@
-//! Only windows close.
+//! Suppression until window close needs a windowed table.
 use millstream_dsl::prelude::*;
 
 fn main() {

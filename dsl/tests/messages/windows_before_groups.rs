@@ -1,4 +1,4 @@
-//! Windows are of groups.
+//! `windowed_by` needs a grouped stream.
 use millstream_dsl::prelude::*;
 
 fn main() {

@@ -1,4 +1,4 @@
-//! `windowed_by` takes windows, not a length of time.
+//! `windowed_by` takes a window definition, not a duration.
 use millstream_dsl::prelude::*;
 
 fn main() {

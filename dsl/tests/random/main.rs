@@ -1,5 +1,5 @@
-//! Random topologies and random records: the test driver against an interpreter that was written from the semantics, with
-//! plain lists and maps, and shares no code with the operators.
+//! Compares the test driver with a reference interpreter on random topologies and records. The interpreter follows the
+//! semantics with plain lists and maps, and shares no code with the operators.
 //!
 //! `cargo test` runs 300 topologies; `cargo xtask topologies --count N` runs more. A failure is shrunk; its plan and
 //! events, as printed, become a named test in `regressions.rs`.
@@ -15,7 +15,7 @@ use proptest::{prelude::*, test_runner::Config};
 /// Key, value, timestamp, header.
 type Output = (Option<String>, Option<String>, i64, Option<String>);
 
-/// What a run shows.
+/// The observable results of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     /// Records of each topic, in order.

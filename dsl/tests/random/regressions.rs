@@ -1,4 +1,4 @@
-//! What random topologies have found, shrunk.
+//! Shrunk failures that random topologies have found.
 use super::{
     build, naive,
     plan::{Cut, Emit, Event, Fold, Key, Kind, Plan, Step},
@@ -22,7 +22,7 @@ fn agree(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::e
     Ok(actual)
 }
 
-/// A count tells zero as the old value of a new row, as Kafka Streams does; the interpreter did not know.
+/// As in Kafka Streams, a count sends zero as the old value of a new row. The interpreter did not.
 #[test]
 fn a_new_row_of_a_count_takes_its_initial_value_out_of_a_group() -> TestResult {
     let plan = Plan {
@@ -49,7 +49,7 @@ fn a_new_row_of_a_count_takes_its_initial_value_out_of_a_group() -> TestResult {
     Ok(())
 }
 
-/// A record without a value moved the time of the store of its side, and the rows it should have met were gone.
+/// A record with a null value advanced the time of its side's store, which expired rows that should have matched.
 #[test]
 fn a_null_value_moves_no_time_of_a_join() -> TestResult {
     let plan = Plan {
@@ -98,7 +98,7 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
     Ok(())
 }
 
-/// Schedules that were due at once ran in the order in which they were made; in Kafka Streams a heap decides.
+/// Punctuations that were due at the same time ran in creation order. In Kafka Streams, a heap determines the order.
 #[test]
 fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
     let counting = |from| Step::Process {
@@ -116,7 +116,7 @@ fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
         .iter()
         .filter_map(|o| o.1.clone())
         .collect();
-    // The second processor tells last at first, and before the first one tells it something later on.
+    // The second processor punctuates after the first in the first round, and before it in the next.
     assert_eq!(told, ["x#1#1", "=1#2", "=2", "x#2#3", "=3", "=2#4"]);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Topologies for tools: JSON and Mermaid.
+//! Topology descriptions as JSON and Mermaid.
 use std::error::Error;
 
 use millstream_dsl::prelude::*;

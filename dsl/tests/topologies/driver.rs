@@ -1,4 +1,4 @@
-//! The test driver as a user sees it.
+//! The public behaviour of the test driver.
 #![allow(clippy::unwrap_used, missing_docs, reason = "tests")]
 use std::{cell::RefCell, rc::Rc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What happens to records that cannot be read, processed or written.
+//! Handlers for records that cannot be deserialized, processed or produced.
 use std::{cell::Cell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
@@ -205,7 +205,7 @@ fn negative_timestamps_fail_or_are_skipped() -> TestResult {
     Ok(())
 }
 
-/// Checks which bytes of the record it is shown.
+/// Checks the raw record that the handler receives.
 struct Watch(Option<(&'static [u8], &'static [u8])>);
 impl ProcessingHandler for Watch {
     fn on_processing_error(
@@ -257,7 +257,7 @@ fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestR
     Ok(())
 }
 
-/// A cluster that does not take the first record.
+/// A cluster that rejects the first record.
 #[derive(Default)]
 struct LosesOne(Cell<bool>);
 impl Collector for LosesOne {
@@ -355,7 +355,7 @@ fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
     Ok(())
 }
 
-/// Writes numbers below ten; is for nothing else than numbers below a hundred.
+/// Serializes numbers below ten. Fails for larger ones, with a type error from a hundred on.
 #[derive(Clone)]
 struct SmallSerde;
 impl Serde<i64> for SmallSerde {
@@ -384,7 +384,7 @@ fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says
     };
     let runner = Runner::with(&builder.build()?, handlers, 0)?;
     runner.pipe("in", text("a"), 7i64)?;
-    // One that cannot be written is left out.
+    // A record that cannot be serialized is skipped.
     runner.pipe("in", text("a"), 70i64)?;
     let error = runner.pipe("in", text("a"), 700i64).unwrap_err();
     assert_eq!(error.kind, ProcessErrorKind::Serialization);
@@ -392,7 +392,7 @@ fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says
     Ok(())
 }
 
-/// Needs something that is away.
+/// A serde whose registry is unavailable.
 #[derive(Clone)]
 struct AwaySerde;
 impl Serde<i64> for AwaySerde {

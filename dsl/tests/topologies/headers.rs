@@ -1,4 +1,5 @@
-//! Who sees a header that a processor adds: those who hold the same record, and nobody who holds the one it was made of.
+//! A header that a processor adds is visible to operators that share the record, but not in the record that it was
+//! derived from.
 use std::error::Error;
 
 use millstream_dsl::{
@@ -9,7 +10,7 @@ use millstream_dsl::{
 
 type TestResult = Result<(), Box<dyn Error>>;
 
-/// Adds a header to the record it gets, in place.
+/// Adds a header to its input record, in place.
 struct Mark;
 impl Processor<String, i64, String, i64> for Mark {
     fn process(
@@ -22,7 +23,7 @@ impl Processor<String, i64, String, i64> for Mark {
     }
 }
 
-/// How many headers the records of a topic have.
+/// Returns the header count of each record in a topic.
 fn marks(runner: &Runner, topic: &str) -> Vec<usize> {
     let written = runner.written();
     written
@@ -91,7 +92,8 @@ fn trace(record: &OutputRecord<String, i64>) -> String {
     String::from_utf8_lossy(value).into_owned()
 }
 
-/// A result has the trace of the record that brought it about last, also where it has been in a store, a cache or a buffer.
+/// A result has the trace of the last record that contributed to it, even after passing through a store, a cache or a
+/// buffer.
 #[test]
 fn traces_go_through_state() -> TestResult {
     let builder = StreamsBuilder::new();

@@ -1,4 +1,4 @@
-//! What topologies do, where the recorded cases of Kafka Streams do not reach.
+//! Topology behaviour that the recorded Kafka Streams cases do not cover.
 
 mod asynchronous;
 mod build_errors;

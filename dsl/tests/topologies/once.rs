@@ -1,4 +1,4 @@
-//! What happens once: a record is decoded once, and a full cache forwards an update before the next one comes.
+//! A record is decoded only once, and a full cache forwards an update before it takes the next.
 use std::sync::{
     Arc,
     atomic::{AtomicU32, Ordering::Relaxed},
@@ -13,7 +13,7 @@ use millstream_dsl::{
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
-/// Counts how often it reads.
+/// Counts its deserializations.
 struct Counting(Arc<AtomicU32>);
 impl Serde<i64> for Counting {
     fn serialize(&self, n: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {

@@ -1,4 +1,4 @@
-//! Topology optimisation where the recorded cases cannot see: serdes of shared topics, settings, the wish for none.
+//! Topology optimisation beyond the recorded cases: serdes of shared topics, settings, and disabling it.
 use std::error::Error;
 
 use millstream_dsl::{
@@ -22,7 +22,7 @@ fn optimized() -> StreamsBuilder {
     })
 }
 
-/// Text backwards.
+/// Serializes text in reverse.
 #[derive(Clone)]
 struct Backwards;
 impl Serde<String> for Backwards {
@@ -53,7 +53,7 @@ fn aggregations_behind_a_shared_topic_keep_their_own_key_serdes() -> TestResult 
     assert_eq!(topology.subtopologies().len(), 2);
     let driver = millstream_dsl::driver::TopologyTestDriver::new(&topology)?;
     driver.pipe_bytes("in", Some(b"k"), Some(b"ab"), 0, &Headers::new())?;
-    // Internal topics have the application's id in front.
+    // Internal topics are prefixed with the application ID.
     let keys = |topic: &str| -> Vec<_> {
         let records = driver.produced().into_iter().filter(|r| r.topic.ends_with(topic));
         records.filter_map(|r| r.key).collect()

@@ -71,7 +71,7 @@ fn a_store_that_is_not_connected_or_of_other_types_is_refused_at_the_start() -> 
     Ok(())
 }
 
-/// Asks for a store and does nothing.
+/// Only opens a store.
 struct Opens<S>(std::marker::PhantomData<S>);
 impl<S: Handle + 'static> Processor<String, String, String, String> for Opens<S> {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {

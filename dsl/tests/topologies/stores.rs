@@ -1,4 +1,4 @@
-//! What a processor finds in its stores: every look-up, forward and backward, over one key and over several.
+//! Store lookups from a processor: forward and reverse, over one key and over a range.
 use std::error::Error;
 
 use millstream_dsl::{prelude::*, store::StoreFailure, testing::Runner};
@@ -12,7 +12,7 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
     rows.collect()
 }
 
-/// Runs `look` once with a store of a processor. What it finds comes back as text.
+/// Runs `look` once on a processor's store, and returns its result as text.
 fn looked_up<F>(store: Store<String, i64>, look: F) -> Result<Vec<String>, Box<dyn Error>>
 where
     F: Fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError> + Send + Sync + Copy + 'static,
@@ -147,7 +147,7 @@ fn sessions_of_keys() -> TestResult {
     Ok(())
 }
 
-/// The newest row was told, although it stayed.
+/// A rejected deletion used to return the newest row, although that row remained.
 #[test]
 fn what_is_too_old_to_be_deleted_is_not_told() -> TestResult {
     let found = looked_up(Store::versioned("versions", millis(10)), |ctx| {
@@ -171,7 +171,7 @@ fn versions_of_keys() -> TestResult {
         let key = text("a");
         let mut puts = vec![versions.put(&key, Some(&1), 10)?];
         puts.push(versions.put(&key, Some(&2), 30)?);
-        // What comes late is valid until what has been there already.
+        // A late version is valid until the next existing one.
         puts.push(versions.put(&key, Some(&3), 20)?);
         let value_at = |time| versions.get_as_of(&key, time).map(|found| found.map(|row| row.value));
         let mut found = vec![

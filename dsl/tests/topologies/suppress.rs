@@ -1,4 +1,4 @@
-//! Held-back updates: what a full buffer does, what others see meanwhile, what an abort leaves.
+//! The `suppress` operator: a full buffer, lookups of buffered keys, and aborts.
 use std::{error::Error, sync::Arc};
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, serde::TimeWindowedSerde, testing::Runner};

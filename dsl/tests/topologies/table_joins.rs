@@ -1,4 +1,4 @@
-//! Global tables, foreign keys and tables with history, where the recorded cases do not reach.
+//! Global tables, foreign-key joins and versioned tables, beyond the recorded cases.
 use std::{error::Error, sync::Arc};
 
 use millstream_dsl::{
@@ -147,7 +147,7 @@ fn an_answer_to_an_older_value_is_dropped() -> Outcome {
     let runner = joined(TableJoined::named("j"))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("a"), Some(text("p,2")))?;
-    // What another task could still send: the answer to the first value.
+    // Another task could still send the response to the first value.
     let registered = to_topic(&runner, "registration");
     let first = registered.first().and_then(|w| w.value.clone()).unwrap_or_default();
     let late = [&[0][..], first.get(2..18).unwrap_or_default(), b"P"].concat();

@@ -1,4 +1,4 @@
-//! Values of a table made by something with state and time.
+//! `transform_values` on tables, with stores and timestamps.
 use std::error::Error;
 
 use millstream_dsl::{prelude::*, testing::Runner};
@@ -9,7 +9,7 @@ fn text(s: &str) -> String {
     s.to_owned()
 }
 
-/// Shows what it was called with.
+/// Returns its arguments as text.
 struct Show;
 impl ValueTransformer<String, String, String> for Show {
     fn transform(
@@ -93,7 +93,7 @@ fn calls() -> Processing {
         .with_store(Store::<String, i64>::key_value("calls"))
 }
 
-/// The numbers that a grouping behind adds and takes away.
+/// The numbers that a downstream aggregation adds and subtracts.
 fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     builder
@@ -121,7 +121,7 @@ fn with_a_store_of_the_result_old_values_come_from_there_and_not_from_another_ca
         added_and_taken(Materialized::named("result"))?,
         ["+1", "+1-1+2", "+1-1+2-2+3"]
     );
-    // Without one the transformer runs for the old value, too.
+    // Without a result store, the transformer also runs for the old value.
     assert_eq!(added_and_taken(Materialized::new())?, ["+1", "+1-4+3", "+1-4+3-6+5"]);
     Ok(())
 }

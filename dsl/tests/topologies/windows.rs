@@ -9,8 +9,8 @@ fn text(s: &str) -> String {
     s.to_owned()
 }
 
-/// Windows `[start, start + difference]` with the number of records in each, from the definition: one that ends with
-/// each record, and one behind each record that has records in it. Windows do not start before the epoch.
+/// Computes the windows `[start, start + difference]` and their record counts from the definition: one ends at each
+/// record, and one starts just after it unless it would be empty. No window starts before the epoch.
 fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
     let count = |start: i64| {
         let inside = records.iter().filter(|t| (start..=start + difference).contains(*t));
@@ -21,7 +21,7 @@ fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
     left.chain(right).collect()
 }
 
-/// The same from the operator, with the records in this order and another key in between.
+/// Returns the operator's windows for the records in this order, interleaved with another key.
 fn counted(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let windows = SlidingWindows::of(millis(difference.unsigned_abs())).grace(seconds(10));
@@ -60,7 +60,7 @@ fn orders(records: &[i64]) -> Vec<Vec<i64>> {
 
 #[test]
 fn sliding_windows_are_those_of_the_definition_in_whatever_order_records_come() -> TestResult {
-    // Borders on purpose: distances of exactly the difference, one less and one more, and equal times.
+    // Covers the boundaries: gaps of exactly the difference, one less and one more, and equal timestamps.
     let sets: [&[i64]; 4] = [
         &[100, 110, 111, 120, 121],
         &[40, 45, 45, 50, 56],

@@ -1,4 +1,5 @@
-//! What runs around operators: it sees records, updates and punctuations, may skip them, and its own panic is an error like any other.
+//! A processor wrapper sees records, updates and punctuations and may skip them. Its own panic is an ordinary
+//! processing error.
 use std::{cell::RefCell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
@@ -93,7 +94,7 @@ impl Processor<String, i64, String, i64> for Ticking {
     }
 }
 
-/// Notes runs of schedules; skips that at 10, panics at 30.
+/// Records punctuations. Skips the one at 10 and panics at 30.
 struct Noting(Rc<RefCell<Vec<i64>>>);
 impl Around for Noting {
     fn around(

@@ -1,4 +1,4 @@
-//! Simulates applications under faults, a range of seeds on all cores. `cargo xtask simulate` builds and runs this.
+//! Simulates applications under faults for a range of seeds, on all cores. `cargo xtask simulate` builds and runs this.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use millstream_integration_tests::simulation::{
     run_batch, scenario,
 };
 
-/// From how many seeds on every kind of event must have happened.
+/// A batch of at least this many seeds must contain every kind of event.
 const LARGE: u64 = 1_000;
 
 #[derive(Clone, Parser)]
@@ -163,7 +163,7 @@ fn code(fine: bool) -> ExitCode {
     if fine { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Checks a history file, whoever wrote it.
+/// Checks a history file from a simulation or a chaos test.
 fn checked(file: &Path) -> bool {
     match History::read(file) {
         Ok(history) => verdict_on(&history),
@@ -256,7 +256,7 @@ fn traced(seed: u64) -> (String, bool) {
     }
 }
 
-/// The same seed does the same, byte for byte; otherwise no other result means anything.
+/// Checks that each seed produces the same trace twice. Without that, a failure could not be reproduced.
 fn repeats(from: u64, seeds: u64) -> bool {
     for seed in from..from + seeds {
         let [first, second] = [(); 2].map(|()| traced(seed).0);

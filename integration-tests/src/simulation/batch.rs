@@ -1,4 +1,4 @@
-//! Many seeds on all cores, and what they came to.
+//! Runs a range of seeds in parallel and totals the results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,18 +14,18 @@ use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
 
-/// Which seeds, and on how many threads.
+/// The seeds and threads of a batch.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The seeds.
     pub seeds: Range<u64>,
-    /// Threads; each runs one simulation at a time.
+    /// The number of threads. Each runs one simulation at a time.
     pub threads: usize,
     /// Stop at the first seed that fails.
     pub stop_at_first: bool,
 }
 
-/// What a batch came to.
+/// The totals of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// Simulations that were run.
@@ -40,20 +40,20 @@ pub struct Tally {
     pub steps: u64,
     /// Simulated time, in milliseconds.
     pub virtual_ms: u64,
-    /// Simulated times from the end of the faults until nothing was left to do, in milliseconds.
+    /// The simulated times from the end of the faults until all input was processed, in milliseconds.
     pub recoveries_ms: Vec<u64>,
     /// How often each kind of event happened.
     pub happened: BTreeMap<&'static str, u64>,
     /// The pairs of operators in the random combinations that passed.
     pub pairs: Pairs,
-    /// Seeds that failed: scenario and sentence.
+    /// The failed seeds, with their scenario and violation.
     pub failures: BTreeMap<u64, (String, String)>,
 }
 
-/// One seed: the simulation, and the checkers over its history. Gives what was compared.
+/// Simulates one seed and checks its history. Returns the counts of compared elements.
 ///
 /// # Errors
-/// What was violated, in one sentence.
+/// A description of the violation.
 pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Report, String> {
     let (happened, outcome) = match scenario.simulator.run(seed) {
         Ok(run) => {
@@ -207,7 +207,8 @@ fn merge_counts<K: Ord>(into: &mut BTreeMap<K, u64>, from: BTreeMap<K, u64>) {
     }
 }
 
-/// Runs the seeds; `progress` is told now and then how many are done and how many have failed, `failure` at once which one and why.
+/// Runs the seeds. `progress` periodically receives the numbers of finished and failed seeds, and `failure` immediately
+/// receives each failed seed with its violation.
 pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> Tally {
     let next = AtomicU64::new(batch.seeds.start);
     let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));

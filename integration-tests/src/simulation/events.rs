@@ -1,6 +1,6 @@
-//! What a batch of seeds must have been through.
+//! The event coverage that a batch of seeds must reach.
 
-/// Events that a large enough batch of seeds must have seen: a fault that never struck proves nothing.
+/// The events that a large batch must contain, because a fault that was never injected has not been tested.
 pub const MUST_HAPPEN: [&str; 58] = [
     "EndTxn arrives late",
     "InitProducerId arrives late",

@@ -1,5 +1,5 @@
-//! What the applications are fed: few keys, so that much happens to each, and unique values, so that each record can be told
-//! from all others.
+//! Generates the input of a simulation. It has few keys, so that each gets many updates, and unique values, so that
+//! each record can be identified.
 
 use crate::applications::Application;
 
@@ -21,7 +21,7 @@ pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<Fed
         .collect()
 }
 
-/// Neighbours have different keys; different topics have different ones at the same time.
+/// Consecutive records have different keys, and so do simultaneous records of different topics.
 fn scattered(n: u64, topic: &str) -> u64 {
     (n + topic.len() as u64).wrapping_mul(2_654_435_761) >> 7
 }

@@ -1,6 +1,5 @@
-//! Which applications are simulated, and was what they did right? Each seed draws an application with settings of its own; what
-//! an observer of the simulated cluster saw is a [history](crate::history), and goes through the same checkers as one of real
-//! Kafka.
+//! The simulation suites. Each seed selects an application and its settings. The observations of the simulated cluster
+//! form a [history](crate::history), which passes through the same checkers as one from real Kafka.
 
 mod batch;
 pub mod combinations;

@@ -1,4 +1,4 @@
-//! From what a simulation observed to a history.
+//! Converts the observations of a simulation to a history.
 
 use std::collections::BTreeMap;
 

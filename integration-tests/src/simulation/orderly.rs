@@ -1,14 +1,14 @@
-//! An orderly stop commits what was processed: whoever goes on does nothing again.
+//! Checks that a clean shutdown commits all processed records, so that the next owner repeats none.
 
 use millstream::testing::{Observation, Run};
 
 use super::Scenario;
 use crate::applications::Application;
 
-/// In a run where nothing but orderly stops happened, every record of the input was processed once.
+/// Checks that every input record was processed once, if the only faults were clean shutdowns.
 ///
 /// # Errors
-/// How many were processed instead.
+/// Reports the expected and actual numbers of processed records.
 pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(), String> {
     let (mut fed, mut stops) = (0, 0);
     for observed in run.observed() {
@@ -20,7 +20,7 @@ pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(),
         }
     }
     let count = |what| run.happened().get(what).copied().unwrap_or(0);
-    // The records of a repartition topic count, too; those of a global table do not.
+    // Records of a repartition topic also count as processed, but those of a global table do not.
     let of_each = match scenario.about.application {
         Application::RekeyedCount => 2,
         Application::GlobalTableJoin => return Ok(()),

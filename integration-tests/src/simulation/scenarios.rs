@@ -1,4 +1,4 @@
-//! The applications with the settings a seed draws for them.
+//! Derives an application and its settings from a seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use super::watch;
 
 /// An application with the settings of one seed.
 pub struct Scenario {
-    /// What it is called on the command line and in reports.
+    /// The name on the command line and in reports.
     pub name: String,
-    /// The settings, for people.
+    /// A description of the settings.
     pub settings: String,
-    /// Ready to run.
+    /// The configured simulator.
     pub simulator: Simulator,
-    /// For the history of the run.
+    /// The first line of the run's history.
     pub about: About,
 }
 
-/// Small and even enough to draw settings; the simulator has a generator of its own.
+/// A small random number generator for settings. The simulator has its own.
 pub(super) struct Draw(u64);
 
 impl Draw {
@@ -44,30 +44,30 @@ impl Draw {
     }
 }
 
-/// How long a group waits for a member that does not give back what it should.
+/// The time that a member has to revoke its tasks.
 pub(super) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// That of the simulated cluster.
+/// The session timeout of the simulated cluster.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The leader of a classic group finds new partitions when it looks.
+/// The leader of a classic group detects new partitions at this interval.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Often enough to happen while faults go on.
+/// Short enough for purges to happen during the faults.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// From this seed on applications are in classic groups; what else is drawn repeats that of the seeds from 0 on.
+/// Seeds from this one on use classic groups. Their other settings repeat those of the seeds from 0 on.
 pub const CLASSIC_SEEDS: u64 = 1 << 40;
 
 /// The scenario of a seed.
 ///
 /// # Errors
-/// Never, for topologies that are right.
+/// Fails if the topology is invalid.
 pub fn scenario(seed: u64) -> Result<Scenario, String> {
     scenario_with(seed, applications::topology)
 }
 
-/// The same with another topology of the application.
+/// Like [`scenario`], with a custom topology for the application.
 pub(super) fn scenario_with<E: std::fmt::Display>(
     seed: u64,
     topology: impl Fn(Application) -> Result<Topology, E>,
@@ -123,7 +123,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         simulator = simulator.faults(nobody_is_left_behind());
     }
     if application == Application::GlobalTableJoin {
-        // Global stores that cannot be read or written end the instance; a supervisor starts it again.
+        // A global store that cannot be read or written stops the instance, and a supervisor restarts it.
         simulator = simulator.restart_after(|error| error.kind() == ErrorKind::State);
     }
     let changing = changes(seed) && (exactly_once || application.stands_zombies());
@@ -152,12 +152,12 @@ fn changed(simulator: Simulator, application: Application) -> Simulator {
     growing.fold(simulator, |simulator, topic| simulator.growing_topic(*topic))
 }
 
-/// In three seeds of ten people change the cluster, too. The others are as they would be without.
+/// Three seeds in ten also get administrative changes. This draws no random number, so the other seeds are unaffected.
 fn changes(seed: u64) -> bool {
     matches!(seed % CLASSIC_SEEDS % 10, 5 | 7 | 9)
 }
 
-/// Streams groups have what the cluster is configured with.
+/// Streams groups take these settings from the cluster.
 pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys: usize) -> StreamsConfig {
     match protocol {
         GroupProtocol::Classic => config
@@ -169,8 +169,8 @@ pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys:
     }
 }
 
-/// At least once, a process that was replaced and does not know it may still write older counts behind newer ones, as in Kafka
-/// Streams. Without such faults every record counts at least once.
+/// Returns the faults that create no zombies. Under at-least-once, as in Kafka Streams, a zombie may write older counts
+/// after newer ones. Without zombies, every record is counted at least once.
 fn nobody_is_left_behind() -> Faults {
     Faults {
         restarts: true,

@@ -1,4 +1,4 @@
-//! Is there a seed for every mistake? A test that nothing turns red proves nothing.
+//! Mutation tests of the simulator: some seed must detect each injected bug.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,13 +14,13 @@ use super::{Scenario, Tally, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
-/// What leads to some mistakes is rare, or hidden, among all faults.
+/// Returns a narrower set of faults for a bug whose trigger is rare or masked when all faults are enabled.
 fn faults_that_show(mutant: Mutant) -> Option<Faults> {
     let none = Faults::none();
     Some(match mutant {
-        // Any other fault hides it: what was not committed is done again.
+        // Any other fault masks this bug, because uncommitted work is repeated after it anyway.
         Mutant::NoLastCommit => Faults { restarts: true, ..none },
-        // Something must have been fetched and not processed.
+        // This bug needs records that have been fetched but not processed.
         Mutant::LastBatchDropped => Faults {
             restarts: true,
             stalls: true,
@@ -41,7 +41,7 @@ fn with_mistake(seed: u64, mutant: Mutant) -> Result<Scenario, String> {
     Ok(planted)
 }
 
-/// Bytes that cannot be read are taken for null.
+/// Deserializes invalid bytes as null.
 struct NullForErrors(OptionSerde<i64>);
 
 impl Serde<Option<i64>> for NullForErrors {
@@ -62,19 +62,19 @@ impl Serde<Option<i64>> for NullForErrors {
     }
 }
 
-/// A planted mistake, and what became of it.
+/// The result of the search for one injected bug.
 pub struct Bite {
-    /// The mistake.
+    /// The injected bug.
     pub mutant: Mutant,
-    /// The first seed that showed it, and how.
+    /// The first seed that detected it, and the violation.
     pub found: Option<(u64, String)>,
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// How long that took, in seconds.
+    /// The duration of the search, in seconds.
     pub seconds: f64,
 }
 
-/// Plants a mistake and runs seeds until one shows it.
+/// Injects a bug and runs seeds until one detects it.
 pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
     let start = Instant::now();
     let found = seeds.clone().find_map(|seed| {
@@ -87,7 +87,7 @@ pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
         }
         let mut planted = with_mistake(seed, mutant).ok()?;
         if let Some(faults) = faults_that_show(mutant) {
-            // At least once, some of these alone do what the mistake does.
+            // Under at-least-once, some of these faults have the same effect as the bug.
             if !planted.about.exactly_once {
                 return None;
             }
@@ -104,7 +104,7 @@ pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
     }
 }
 
-/// Plants every mistake, one after the other, and prints a table; false if one was not found.
+/// Injects each bug in turn and prints a table. Returns whether all were detected.
 #[expect(clippy::print_stdout, reason = "the table is for the reader of a command's output")]
 pub fn all_are_found(seeds: &Range<u64>) -> bool {
     println!(
@@ -151,7 +151,7 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
     all
 }
 
-/// Whether the checkers notice it in the first history it can be done to.
+/// Returns whether the checkers detect the tampering in the first history to which it applies.
 fn spoiled(tampering: Tampering, seeds: &Range<u64>) -> bool {
     let spoilt = seeds.clone().find_map(|seed| {
         let mut history = good_history(seed)?;
@@ -164,7 +164,7 @@ fn spoiled(tampering: Tampering, seeds: &Range<u64>) -> bool {
     spoilt.as_ref().is_some_and(violated)
 }
 
-/// A verifier that de-duplicates before it compares: the planted duplicate shows that it is none.
+/// Returns whether an injected duplicate is detected, and is missed if the history is deduplicated first.
 fn a_verifier_that_is_blind_for_repetitions(seeds: &Range<u64>) -> bool {
     let Some(mut history) = seeds.clone().find_map(good_history) else {
         return false;
@@ -189,7 +189,7 @@ fn a_verifier_that_is_blind_for_repetitions(seeds: &Range<u64>) -> bool {
 
 fn good_history(seed: u64) -> Option<History> {
     let scenario = scenario(seed).ok()?;
-    // The application that has everything the checkers look at.
+    // This application produces every kind of event that the checkers inspect.
     if !scenario.about.exactly_once || scenario.about.application != Application::Count {
         return None;
     }

@@ -1,4 +1,4 @@
-//! What somebody who reads committed records must never see, not even for a moment.
+//! Invariants of the output that must hold for a `read_committed` consumer at all times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use millstream::testing::{SeenRecord, Simulator};
 
 use crate::applications::{Application, OUTPUT};
 
-/// Watches the output while faults go on.
+/// Adds the checks that run on the output during the faults.
 pub(super) fn watched(simulator: Simulator, application: Application, exactly_once: bool) -> Simulator {
     if !exactly_once {
         return simulator;
@@ -16,7 +16,8 @@ pub(super) fn watched(simulator: Simulator, application: Application, exactly_on
             simulator.watch(OUTPUT, || counts_go_up(|by| by == 1))
         }
         Application::CachedCount => simulator.watch(OUTPUT, || counts_go_up(|by| by >= 1)),
-        // A table may come to the same row again; sessions that are merged count nothing, as often as they are; null has no number.
+        // Repetitions are valid here: a table row can return to an earlier value, every merged session counts zero, and
+        // null has no unique number.
         Application::TableJoin | Application::SessionCount | Application::Numbers => simulator,
         Application::VersionedJoin => simulator
             .watch(OUTPUT, nothing_twice)
@@ -25,7 +26,7 @@ pub(super) fn watched(simulator: Simulator, application: Application, exactly_on
     }
 }
 
-/// The counts of each key go up, by one or, with a cache, at least by one.
+/// Checks that each key's count increases by one, or by at least one with a record cache.
 fn counts_go_up(right: fn(i64) -> bool) -> impl FnMut(&SeenRecord) -> Result<(), String> {
     let mut last: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
     move |record| {
@@ -41,7 +42,7 @@ fn counts_go_up(right: fn(i64) -> bool) -> impl FnMut(&SeenRecord) -> Result<(),
     }
 }
 
-/// No key has the same value twice.
+/// Checks that no key has the same value twice.
 fn nothing_twice() -> impl FnMut(&SeenRecord) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     move |record| match seen.insert((record.key.clone(), record.value.clone())) {
@@ -50,7 +51,7 @@ fn nothing_twice() -> impl FnMut(&SeenRecord) -> Result<(), String> {
     }
 }
 
-/// A record is joined with the row of its time: both were written with their number, and the numbers are the times.
+/// Checks that no record is joined with a later version of the row. The number in each value is its timestamp.
 fn no_row_of_the_future(record: &SeenRecord) -> Result<(), String> {
     let joined = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
     let number = |text: &str| {

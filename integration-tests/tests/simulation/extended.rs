@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Each fold is compared with what the application really makes of the input when nothing goes wrong.
+/// Validates each reference fold against the application's output without faults.
 #[test]
 fn every_application_without_faults_is_what_its_fold_says() {
     let mut seen = std::collections::BTreeSet::new();
@@ -27,8 +27,8 @@ fn survives(simulator: &Simulator, event: &str, at_least: u64) {
     assert!(happened >= at_least, "{event}: only {happened} times");
 }
 
-/// The task stayed in "restoring" for ever when its state could not be written, and a revocation whose commit could not be
-/// applied was never acknowledged.
+/// A task kept restoring forever if its state could not be written, and a revocation was never acknowledged if its
+/// commit could not be applied.
 #[test]
 fn a_write_that_fails_while_restoring_or_giving_back_is_made_up_for() {
     let faults = Faults {
@@ -39,8 +39,8 @@ fn a_write_that_fails_while_restoring_or_giving_back_is_made_up_for() {
     survives(&counting().faults(faults), "abort", 20);
 }
 
-/// The answer to a heartbeat from before the rejoin made the member believe it owned nothing, while the group believed it
-/// owned everything.
+/// After a heartbeat response from before a rejoin, the member owned no tasks while the coordinator had assigned it all
+/// of them.
 #[test]
 fn lost_answers_of_heartbeats_leave_no_task_behind() {
     let faults = Faults {
@@ -50,8 +50,8 @@ fn lost_answers_of_heartbeats_leave_no_task_behind() {
     survives(&counting().faults(faults), "answer of a heartbeat lost", 10);
 }
 
-/// A heartbeat that arrives after its sender has given up may be answered with a task for nobody: seeds 3042133, 3044082, 3061553
-/// and 3088206 stood still. The group is asked what it believes.
+/// A heartbeat that arrives after its sender has timed out may consume an assignment, which stalled seeds 3042133,
+/// 3044082, 3061553 and 3088206. The member therefore verifies its assignment with the coordinator.
 #[test]
 fn an_answer_that_nobody_hears_leaves_no_task_behind() {
     let faults = Faults {
@@ -68,8 +68,8 @@ fn an_answer_that_nobody_hears_leaves_no_task_behind() {
     }
 }
 
-/// Where a copy of a task's state was kept, the task reads what the copy was behind, and no more: otherwise the run fails. The
-/// mutant `CopyIsNotUsed` is this mistake.
+/// A task that is promoted from a standby replica must restore only the replica's lag. The mutant `CopyIsNotUsed`
+/// violates this.
 #[test]
 fn a_task_is_not_restored_from_the_beginning_where_its_state_was_copied() {
     let faults = Faults {
@@ -81,14 +81,14 @@ fn a_task_is_not_restored_from_the_beginning_where_its_state_was_copied() {
     };
     let simulator = counting().instances(3).standbys(1).faults(faults);
     survives(&simulator, "copy of a task's state taken over", 10);
-    // What a takeover reads beyond its target was taken for read again.
+    // Records that a takeover restored beyond its target offset were counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
         let scenario = scenario(seed).unwrap();
         run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     }
 }
 
-/// A thread that could not look up a topic in the middle of a record ended with an error.
+/// A thread failed if a topic lookup did not succeed while it processed a record.
 #[test]
 fn a_cluster_out_of_reach_ends_no_thread() {
     let faults = Faults {
@@ -98,8 +98,8 @@ fn a_cluster_out_of_reach_ends_no_thread() {
     survives(&counting().faults(faults), "cut off", 50);
 }
 
-/// Threads of one process numbered their restorations each for itself: one that gave a task back cancelled the restoration of
-/// another thread's task, which was then never finished. The mutant `SharedTickets` is this mistake.
+/// Each thread numbered its restorations independently, so revoking a task could cancel the restoration of another
+/// thread's task, which then never finished. The mutant `SharedTickets` reproduces this.
 #[test]
 fn a_restoration_is_cancelled_only_by_its_own_thread() {
     let config = StreamsConfig::new("app")
@@ -122,7 +122,7 @@ fn a_restoration_is_cancelled_only_by_its_own_thread() {
     survives(&simulator, "record restored", 1_000);
 }
 
-/// Whoever goes on after an orderly stop does nothing again.
+/// After a clean shutdown, the next owner repeats no work.
 #[test]
 fn an_orderly_stop_commits_what_was_processed() {
     let faults = Faults {
@@ -140,8 +140,8 @@ fn an_orderly_stop_commits_what_was_processed() {
     assert!(stops > 50, "only {stops} stops");
 }
 
-/// A producer that repeats by itself what ends a transaction, as librdkafka does, must not be used again afterwards: a late copy
-/// of the offsets moved committed offsets back (seed 1 of the mutant `OffsetsAskedAgain`).
+/// A producer that retries the end of a transaction internally, as librdkafka does, must not be reused. A delayed
+/// duplicate of its offset commit moved the committed offsets back (seed 1 of the mutant `OffsetsAskedAgain`).
 #[test]
 fn offsets_that_were_sent_twice_never_move_back() {
     let faults = Faults {

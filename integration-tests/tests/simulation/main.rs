@@ -1,5 +1,6 @@
-//! Applications on a simulated cluster: kills, zombies, lost and late messages, moved coordinators, time-outs, power cuts.
-//! `cargo xtask simulate` runs more seeds, replays one, and plants mistakes to see them found.
+//! Applications on a simulated cluster with kills, zombies, lost and late messages, coordinator moves, timeouts and
+//! power cuts. `cargo xtask simulate` runs more seeds or replays one, and `cargo xtask mutants` checks that injected
+//! bugs are detected.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -20,7 +21,7 @@ use millstream_integration_tests::simulation::{
     Batch, CLASSIC_SEEDS, Tally, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
-/// Runs before everything else: otherwise no seed means anything.
+/// The other tests rely on this to reproduce their seeds.
 fn the_same_seed_does_the_same() {
     static DONE: OnceLock<()> = OnceLock::new();
     DONE.get_or_init(|| {
@@ -116,7 +117,7 @@ fn a_start_does_not_wait_for_the_open_transaction_of_another_instance() {
     assert!(run_without_failure(seed..seed + 1).compared > 0);
 }
 
-/// The histories of these simulations are right; with one thing made wrong they are not.
+/// The histories of these simulations are valid, and each single tampering must invalidate them.
 #[test]
 fn whatever_is_wrong_in_a_history_is_found() {
     for tampering in Tampering::ALL {
@@ -187,8 +188,8 @@ fn quiet_offsets_are_committed_once_a_minute() {
     );
 }
 
-/// At least once a member that the group has given up may go on for a moment, and its last result overtake the new owner's in the
-/// changelog: the new owner's row is older then, and right.
+/// Under at-least-once, an expired member may keep running briefly, and its last result may follow the new owner's in
+/// the changelog. The new owner's row is then older than the changelog, but correct.
 #[test]
 fn at_least_once_a_row_may_be_older_than_what_the_former_owner_wrote() {
     let seed = 10_081_840;
@@ -196,7 +197,8 @@ fn at_least_once_a_row_may_be_older_than_what_the_former_owner_wrote() {
     run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
 
-/// Two members had one task: a heartbeat in doubt left out what the driver was about to take. Duplicates under exactly-once.
+/// A heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members then owned it,
+/// which caused duplicates under exactly-once.
 #[test]
 fn a_task_that_is_being_taken_is_not_given_away() {
     [3_025_614, 3_028_578, 3_050_860, 3_072_812]
@@ -209,15 +211,15 @@ fn a_seed_survives(seed: u64) {
     run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
 
-/// A member that the group had replaced woke up, had results of a few records, and found that the rest of its input had been purged. It forgot
-/// how far it had come, and its transaction without offsets was refused by nobody: a count went from 24 to 2.
+/// A zombie resumed, produced a few results, and found the rest of its input purged. It discarded its positions, so its
+/// transaction had no offsets and was not fenced: a count went from 24 to 2.
 #[test]
 fn results_are_committed_with_an_offset_although_the_next_one_is_gone() {
     a_seed_survives(529_364);
 }
 
-/// At least once: counts that had waited for a broker were written behind those of the new owner, long after their member had been told that
-/// it had lost the task.
+/// Under at-least-once, counts that had waited for a broker were written after those of the new owner, long after their
+/// member had lost the task.
 #[test]
 fn what_waits_to_be_written_goes_with_a_lost_task() {
     a_seed_survives(152_561);

@@ -71,7 +71,7 @@ fn columns_are_converted_by_their_schema() {
         (change.source.ts_ms, &*change.source.table),
         (1_766_500_000_000, "orders")
     );
-    // What was read can be written, and read again.
+    // A value that was read survives a round trip.
     let mut bytes = Vec::new();
     debezium::<Row>().serialize(&change, &mut bytes).unwrap();
     assert_eq!(debezium::<Row>().deserialize(&bytes).unwrap(), change);

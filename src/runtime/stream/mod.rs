@@ -73,7 +73,7 @@ const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// Streams.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a thread shares with the rest of the instance.
+/// The resources that a thread shares with the rest of the instance.
 #[derive(Clone)]
 pub(crate) struct ThreadContext {
     pub(crate) index: usize,

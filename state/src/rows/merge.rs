@@ -16,7 +16,7 @@ pub(crate) struct Base {
 }
 
 impl Base {
-    /// A page of at most so many rows.
+    /// A page of at most this many rows.
     pub(crate) fn of(rows: Vec<RawRow>, max_rows: usize) -> Self {
         let last = rows.last().filter(|_| rows.len() == max_rows);
         let passed = last.map(|(key, _)| key.clone());

@@ -1,4 +1,4 @@
-//! What all kinds of stores share: rows, record cache, changelog.
+//! The parts that all store types share: rows, record cache and changelog.
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
@@ -37,38 +37,39 @@ pub struct CachedUpdate<'a> {
     pub kept: bool,
 }
 
-/// What is beneath the record cache: how a kind of store takes rows that leave it.
+/// Applies the rows that leave the record cache, in the way that a store type requires.
 pub(crate) trait Beneath {
-    /// The part of a row key that the changelog sees.
+    /// Returns the part of a row key that is the changelog key.
     fn logged<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key
     }
-    /// Whether a row would be found.
+    /// Returns whether a read would find the row.
     fn shows(&self, _row_key: &[u8]) -> bool {
         true
     }
-    /// Is told of a row before it is logged, and whether it has a value. False: it has expired.
+    /// Called for each row before it is logged. `present` is false for a deletion. Returns `false` if the row has
+    /// expired.
     fn take(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool>;
 }
 
-/// Gets the key, the last record and the value of a row that is about to leave the record cache. Returns whether it has replaced
-/// the value.
+/// Receives the key, the last record and the value of a row that is about to leave the record cache. Returns whether it
+/// has replaced the value.
 #[doc(hidden)]
 pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) -> Result<bool>;
 
-/// Takes updates that leave the record cache.
+/// Receives the updates that leave the record cache.
 pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
-/// Rows that are used in one way only.
+/// The row structure of a store with a specialized access pattern.
 enum OneUse {
-    /// The store has a table.
+    /// The store uses the general-purpose table.
     No,
     AppendOnly(RefCell<Appended>),
     TimeOrdered(RefCell<Passing>),
 }
 
-/// Borrows the rows of a store, however they are held. Each structure is known by its type, so that the compiler can look into it: most
-/// records of an application come by here.
+/// Borrows the rows of a store, whichever structure holds them. It is a macro so that each call is dispatched
+/// statically and can be inlined: this is the per-record path.
 macro_rules! rows {
     ($core:expr, |$rows:ident| $use:expr) => {
         match &$core.of_one_use {
@@ -88,7 +89,7 @@ macro_rules! rows {
     };
 }
 
-/// The same with the database beneath them.
+/// Like [`rows`], with the database.
 macro_rules! read_rows {
     ($core:expr, |$database:ident, $rows:ident| $use:expr) => {{
         $core.refresh();
@@ -101,41 +102,41 @@ pub(crate) struct Core {
     pub(crate) spec: StoreSpec,
     pub(crate) index: StoreIndex,
     pub(crate) database: Rc<DatabaseCell>,
-    /// The rows, if any of them is read and replaced. Only such stores have a record cache.
+    /// The rows of a store with random reads and updates. Only such a store has a record cache.
     pub(crate) table: RefCell<Table>,
-    /// The rows of all other stores. [`rows`] chooses.
+    /// The rows of any other store. [`rows`] selects the field.
     of_one_use: OneUse,
-    /// Highest time put so far; what is older than the retention is gone.
+    /// The highest timestamp written. Retention is measured from it.
     observed: Cell<i64>,
     /// Rows below this key have expired.
     pub(crate) expired_below: RefCell<Option<Vec<u8>>>,
-    /// `observed` at the last commit: what has expired since then is still where it was.
+    /// `observed` at the last commit. Rows that have expired since then are not deleted yet.
     pub(crate) committed_observed: Cell<i64>,
-    /// They are to be deleted at the next commit; once is enough.
+    /// Whether the next commit must delete the expired rows.
     pub(crate) expiry_pending: Cell<bool>,
-    /// Where rows in the record cache are filed, in stores with segments.
+    /// The segment of each row in the record cache, in segmented stores.
     pub(crate) cached_segments: CachedSegments,
-    /// Sequence numbers tell duplicates apart. Kafka Streams counts rows and changelog records separately, which
-    /// shows in the changelog of a store that was given a null.
+    /// Sequence numbers distinguish duplicates. Kafka Streams counts rows and changelog records separately, which is
+    /// visible in the changelog after a null value has been written.
     pub(crate) row_sequence: Cell<i32>,
     pub(crate) log_sequence: Cell<i32>,
-    /// Both, at the last commit.
+    /// Both sequence numbers at the last commit.
     committed_sequences: Cell<(i32, i32)>,
-    /// The same for a commit that may still be in flight.
+    /// Both sequence numbers at a commit that may still be in flight.
     staged_sequences: Cell<(i32, i32)>,
     cached: bool,
     cache_bytes: Cell<usize>,
     clean_budget_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
-    /// The changelog may hold updates that still wait in the record cache, so it must get every deletion.
+    /// Whether the changelog may hold updates that are still in the record cache. It must then get every deletion.
     logged_ahead: Cell<bool>,
-    /// The next flush takes at most so many updates.
+    /// The maximum number of updates in the next flush.
     pub(crate) flush_limit: Cell<Option<usize>>,
-    /// Where row keys are composed, so that a put allocates nothing but its row. Taken while it is in use.
+    /// A reused buffer for row keys, so that a put allocates only its row. It is taken while in use.
     key_buffer: Cell<Vec<u8>>,
-    /// How often the overlay was dropped: what a store derives from its rows is then out of date.
+    /// The number of times that the overlay was discarded, which invalidates anything derived from the rows.
     life: Cell<u64>,
-    /// Somebody else writes the rows (global stores): how to hear of it.
+    /// Notifies a reader of a global store about the global thread's writes.
     watch: Option<Watch>,
     read_only: bool,
     /// Only stores with timers or a TTL have one.
@@ -197,10 +198,10 @@ impl Core {
         core
     }
 
-    /// The database need not be asked for rows of segments that began after the last commit.
+    /// Segments that began after the last commit have no rows in the database.
     fn tell_new_segments(&self) {
         let committed = self.committed_observed.get();
-        // What comes out of the record cache may be of any time.
+        // Rows that leave the record cache may have any timestamp.
         if self.cached {
             return;
         }
@@ -210,7 +211,7 @@ impl Core {
         }
     }
 
-    /// Reads rows that somebody else writes.
+    /// Makes this a read-only view of rows that are written elsewhere.
     pub(crate) fn only_read(mut self) -> Self {
         self.table.borrow_mut().set_new_from(None);
         self.of_one_use = OneUse::No;
@@ -218,7 +219,7 @@ impl Core {
         self
     }
 
-    /// The same for longer: what is kept of them is forgotten when they are written.
+    /// Makes this a long-lived read-only view, whose cached rows are invalidated by each write.
     pub(crate) fn watching(self, watch: Watch) -> Self {
         Self {
             watch: Some(watch),
@@ -238,13 +239,13 @@ impl Core {
         Ok(())
     }
 
-    /// Highest time put so far.
+    /// Returns the highest timestamp written.
     pub(crate) fn observed(&self) -> i64 {
         self.refresh();
         self.observed.get()
     }
 
-    /// What was kept of rows that have been written since is forgotten.
+    /// Drops the cached rows if the writer has changed the store.
     fn refresh(&self) {
         if let Some(observed) = self.watch.as_ref().and_then(Watch::news) {
             self.table.borrow_mut().forget();
@@ -261,7 +262,7 @@ impl Core {
         self.told(found)
     }
 
-    /// Whoever writes the rows for us hears of an error, too.
+    /// Reports a read error to the store's writer, if this is a view.
     fn told<T>(&self, found: Result<T>) -> Result<T> {
         match (&self.watch, found) {
             (Some(watch), Err(error)) => Err(watch.failed(&self.spec.name, error)),
@@ -269,7 +270,7 @@ impl Core {
         }
     }
 
-    /// Writes a row that does not wait in the record cache.
+    /// Writes a row, bypassing the record cache.
     pub(crate) fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
         if let OneUse::AppendOnly(rows) = &self.of_one_use
             && !rows.borrow().is_open()
@@ -289,7 +290,7 @@ impl Core {
             .map_or(Ok(()), |index| index.update(self, key, value, timestamp))
     }
 
-    /// Whether rows have an order by time beside that by key.
+    /// Returns whether the rows are also indexed by time.
     pub(crate) fn knows_times(&self) -> bool {
         rows!(self, |rows| HeldRows::knows_times(rows))
     }
@@ -339,7 +340,7 @@ impl Core {
         result
     }
 
-    /// Rows below this key have expired; the next commit deletes them.
+    /// Marks the rows below this key as expired. The next commit deletes them.
     pub(crate) fn expire_below(&self, end: &[u8]) {
         let mut below = self.expired_below.borrow_mut();
         if below.as_deref().is_none_or(|known| known < end) {
@@ -365,7 +366,7 @@ impl Core {
         }
     }
 
-    /// Hears the hashes of the next row keys, in their order. False: it makes no use of that.
+    /// Announces the hashes of the next row keys, in order. Returns `false` if the store does not prefetch.
     pub(crate) fn expect(&self, hashes: impl Iterator<Item = u64>) -> bool {
         let is_table = matches!(self.of_one_use, OneUse::No);
         if is_table {
@@ -378,7 +379,7 @@ impl Core {
     #[inline]
     pub(crate) fn prefetch(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         if self.watch.is_none() && self.table.borrow().expects_reads() {
-            // The read of the row reports an error.
+            // The later read of the row reports any error.
             let _ = self.read(|database, table| {
                 if database.reads_batches() {
                     table.prefetch(database, keys);
@@ -390,7 +391,7 @@ impl Core {
 
     #[inline]
     pub(crate) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        // What most records of an application need is in memory.
+        // Most reads find their row in memory.
         if matches!(self.of_one_use, OneUse::No) && self.watch.is_none() && self.database.is_open() {
             let held = self.table.borrow_mut().held(key, out);
             return match held {
@@ -452,7 +453,7 @@ impl Core {
         lent
     }
 
-    /// At most about `max_rows` rows from a key on, in order; none only at the end.
+    /// Returns a page of about `max_rows` rows in key order, starting at a key. It is empty only at the end.
     pub(crate) fn list(&self, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         read_rows!(self, |database, rows| HeldRows::list(
             rows, database, lo, max_rows, list
@@ -505,7 +506,7 @@ impl Core {
         })
     }
 
-    /// The same for [`log_untimed`](Self::log_untimed).
+    /// The equivalent for [`log_untimed`](Self::log_untimed).
     pub(crate) fn admit_untimed(&self, key: &[u8], value: &[u8], headers: Option<&Headers>) -> Result<bool> {
         if !self.spec.logging || key.len() + value.len() <= Admission::UNCHECKED_BYTES {
             return Ok(false);
@@ -527,7 +528,7 @@ impl Core {
         }
     }
 
-    /// Reads a row and gives its timestamp and the headers it keeps; `out` is its value.
+    /// Reads a row's value into `out`, and returns its timestamp and stored headers.
     pub(crate) fn get_with_headers(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         let Some(timestamp) = self.get(key, out)? else {
             return Ok(None);
@@ -535,7 +536,7 @@ impl Core {
         Ok(Some((timestamp, self.take_headers(out)?)))
     }
 
-    /// The headers that a row keeps, which are taken out of it.
+    /// Splits the stored headers off a row.
     pub(crate) fn take_headers(&self, row: &mut Vec<u8>) -> Result<Headers> {
         if !self.spec.keeps_headers() {
             return Ok(Headers::new());
@@ -543,7 +544,7 @@ impl Core {
         take_headers(row).ok_or_else(|| self.malformed())
     }
 
-    /// The value of a row that was found, and the headers it keeps.
+    /// Returns the value and the stored headers of a row.
     pub(crate) fn value_and_headers(&self, row: Rc<[u8]>) -> Result<(Rc<[u8]>, Headers)> {
         if !self.spec.keeps_headers() {
             return Ok((row, Headers::new()));
@@ -585,7 +586,7 @@ impl Core {
         self.life.get()
     }
 
-    /// Writes a row that waits in the record cache.
+    /// Writes a row to the record cache.
     pub(crate) fn put_cached(
         &self,
         row_key: &[u8],
@@ -593,7 +594,7 @@ impl Core {
         timestamp: i64,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        // The time index need not hear of a row whose timestamp does not go back.
+        // The time index needs no update unless the row's timestamp decreases.
         let time = (timestamp, self.by_time.get().is_some());
         if self.database.is_open() && self.table.borrow_mut().renew(row_key, value, time, context) {
             return Ok(());
@@ -606,10 +607,10 @@ impl Core {
         })
     }
 
-    /// Logs and hands out the cached updates, except those that left nothing behind and have a listener. Gives the number
-    /// of rows that had expired.
+    /// Logs and forwards the cached updates. If there is a listener, updates without a net effect are skipped. Returns
+    /// the number of expired rows.
     ///
-    /// Nothing is borrowed while `f` runs: operators behind it may read and write this very store.
+    /// Nothing is borrowed while `f` runs, because downstream operators may read and write this store.
     pub(crate) fn flush(
         &self,
         mut f: Option<FlushTo<'_>>,
@@ -681,12 +682,12 @@ impl Core {
         Ok(expired)
     }
 
-    /// Whether the record cache has the row, so that it is seen even when it has expired.
+    /// Returns whether the row is in the record cache, which keeps it visible even after it has expired.
     pub(crate) fn is_in_cache(&self, row_key: &[u8]) -> bool {
         self.cached && self.table.borrow().is_cached(row_key)
     }
 
-    /// Whether anything waits in the record cache.
+    /// Returns whether the record cache has unflushed updates.
     pub(crate) fn has_pending(&self) -> bool {
         self.cached && !self.table.borrow().waiting_is_empty()
     }
@@ -697,12 +698,12 @@ impl Core {
         table.delete_beneath_cache(row_key, self.cache_bytes.get());
     }
 
-    /// Whether a read went past the record cache, which holds the row from now on.
+    /// Returns whether a read missed the record cache. The cache holds the row from now on.
     pub(crate) fn is_read_past_cache(&self, row_key: &[u8]) -> bool {
         !self.cached || self.table.borrow_mut().enter_cache(row_key)
     }
 
-    /// Writes the rows that a commit has to make final.
+    /// Adds the uncommitted rows to the batch of a commit.
     pub(crate) fn write(&self, batch: &mut dyn BatchWriter) {
         let family = self.index.0 as usize;
         let expired = self.expired_below.borrow();
@@ -713,7 +714,7 @@ impl Core {
         rows!(self, |rows| HeldRows::write(rows, batch, expired));
     }
 
-    /// The rows were written, to the database or to a staged batch.
+    /// Called when the rows have been written to the database or to a staged batch.
     pub(crate) fn committed(&self) {
         if let Some(index) = self.by_time.get() {
             index.committed();
@@ -734,7 +735,7 @@ impl Core {
             .set((self.row_sequence.get(), self.log_sequence.get()));
     }
 
-    /// The rows of the last [`committed`](Self::committed) are final.
+    /// Called when the rows of the last [`committed`](Self::committed) are final.
     pub(crate) fn confirmed(&self) {
         self.database.recency(self.index, Recency::confirm);
         self.committed_sequences.set(self.staged_sequences.get());
@@ -764,8 +765,8 @@ impl Core {
     }
 }
 
-/// Where numbering duplicates goes on. Every number stands for a record of the changelog, so the next offset is beyond
-/// all that were given; Kafka Streams begins at 0 after a restart, and a duplicate may then overwrite another.
+/// Returns the first sequence number for duplicates after a restart. Each number corresponds to a changelog record, so
+/// the next offset exceeds all numbers in use. Kafka Streams restarts at 0, where a duplicate can overwrite another.
 fn first_sequence(mark: Mark) -> i32 {
     let offset = mark.offset.unwrap_or(0) & i64::from(i32::MAX);
     i32::try_from(offset).unwrap_or(0)

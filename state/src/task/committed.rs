@@ -192,7 +192,7 @@ impl TaskDatabase {
     /// # Errors
     /// Fails if the write fails or a key is too short for its store.
     pub fn restore(&mut self, store: StoreIndex, records: &[ChangelogRecord<'_>], next_offset: i64) -> Result<()> {
-        // What had expired before a rewind is deleted first, as it was in the store that wrote the changelog.
+        // Rows that had expired before a rewind are deleted first, as they were in the store that wrote the changelog.
         if let Some(at) = records.iter().rposition(is_marker).filter(|at| *at > 0) {
             self.restore(store, &records[..at], records[at].offset)?;
             return self.restore(store, &records[at..], next_offset);

@@ -25,7 +25,7 @@ fn open(engine: &StateEngine, tasks: usize) -> Vec<TaskState> {
     (0..tasks).map(task).collect()
 }
 
-/// Each task in turn writes a row to each store and commits, until so many bytes are written.
+/// Each task in turn writes a row to each store and commits, until this many bytes are written.
 fn write(tasks: &[TaskState], bytes: usize) {
     let rounds = bytes / (tasks.len() * STORES.len() * VALUE.len());
     for round in 0..rounds as i64 {
@@ -42,7 +42,7 @@ fn write(tasks: &[TaskState], bytes: usize) {
     }
 }
 
-/// Memtables that became files, as the logs of the databases say.
+/// Counts the memtable flushes in the logs of the databases.
 fn flushes(application: &Path) -> usize {
     let tasks = fs::read_dir(application).unwrap().map(|entry| entry.unwrap().path());
     let logs = tasks.filter_map(|task| fs::read_to_string(task.join("LOG")).ok());
@@ -67,7 +67,7 @@ fn idle_tasks_release_write_buffers() {
     let states = open(&engine, 100);
     write(&states, 8 << 20);
     let before = flushes(&dir.path().join("app"));
-    // The others hold the memory, and are not written any more.
+    // The other tasks hold the memory, but are no longer written to.
     let written = 16 << 20;
     write(&states[..2], written);
     let files = flushes(&dir.path().join("app")) - before;

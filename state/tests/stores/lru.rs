@@ -51,7 +51,7 @@ fn flush(store: &KeyValueStore) -> String {
     updates
 }
 
-/// What was logged: `+` put, `-` tombstone.
+/// The logged changes: `+` for a put, `-` for a tombstone.
 fn logged(changelog: &Changelog) -> String {
     let records = changelog.records.take();
     let show = |(key, value, _): &(Vec<u8>, Option<Vec<u8>>, i64)| {

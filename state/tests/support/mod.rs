@@ -52,7 +52,7 @@ pub fn context(timestamp: i64) -> RecordContext {
     }
 }
 
-/// What was logged: key, value, time.
+/// The logged keys, values and timestamps.
 pub type Logged = (Vec<u8>, Option<Vec<u8>>, i64);
 
 #[derive(Default)]

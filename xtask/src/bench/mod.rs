@@ -46,7 +46,7 @@ enum What {
     },
     /// Interactive queries and their effect on processing.
     Queries {
-        /// Passed on to the benchmark; `-- --help` lists what it takes.
+        /// Passed on to the benchmark; `-- --help` lists its options.
         #[arg(last = true)]
         arguments: Vec<String>,
     },

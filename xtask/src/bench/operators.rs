@@ -1,4 +1,4 @@
-//! `cargo xtask bench operators`: each kind of operator several times, best and median of the runs.
+//! `cargo xtask bench operators`: runs each operator benchmark several times, and reports the best and median rates.
 use clap::Args;
 
 use super::binary::Binary;

@@ -4,7 +4,8 @@ use serde_json::Value;
 use super::Finding;
 use crate::run::{Result, cargo, output};
 
-/// Which of our crates each may depend on. One that is not listed may depend on everything but is depended on by none.
+/// The workspace crates that each crate may depend on. An unlisted crate may depend on any library, and nothing may
+/// depend on it.
 const ALLOWED: [(&str, &[&str]); 14] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
@@ -42,9 +43,9 @@ const ALLOWED: [(&str, &[&str]); 14] = [
     ("millstream-test-broker", &[]),
     ("xtask", &[]),
 ];
-/// What a crate that is not listed may use.
+/// The libraries, which unlisted crates may depend on.
 const LIBRARY: [&str; 4] = ["millstream-state", "millstream-dsl", "millstream", "millstream-schemas"];
-/// Applications that are tested or measured, and the broker for it.
+/// The applications under test and the test broker.
 const SUBJECTS: [&str; 6] = [
     "millstream-cli",
     "millstream-examples",
@@ -53,7 +54,7 @@ const SUBJECTS: [&str; 6] = [
     "millstream-integration-tests",
     "millstream-test-broker",
 ];
-/// Crates of the Kafka client: only the root crate and those that look from outside.
+/// The librdkafka crates, which the state and DSL crates must not depend on.
 const CLIENTS: [&str; 2] = ["rdkafka", "rdkafka-sys"];
 
 pub(crate) fn check() -> Result<Vec<Finding>> {

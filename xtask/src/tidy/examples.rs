@@ -1,10 +1,10 @@
-//! Every operator of the DSL shows what it does: an example in its documentation whose output is asserted.
+//! The rule that every DSL operator has a documentation example with an assertion.
 use super::Finding;
 use super::files::File;
 
-/// Where the methods of streams, tables and groups are.
+/// The files that define the methods of streams, tables and groups.
 const OPERATORS: [&str; 3] = ["dsl/src/operators/", "dsl/src/grouped/", "dsl/src/stream/builder.rs"];
-/// Options that operators take; the examples of the operators show them.
+/// Option types, which the examples of their operators cover.
 const OPTIONS: [&str; 4] = ["Processing", "Printed<", "Rolling<", "Features"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
@@ -35,7 +35,7 @@ fn check_file(file: &File) -> Vec<Finding> {
             }
             continue;
         };
-        // What `print` writes cannot be asserted; its options can.
+        // The output of `print` cannot be asserted, but its options can.
         let prints = method.starts_with("print(");
         if !prints && !docs.contains("assert") || !docs.contains("```") {
             let name = method.split(['(', '<']).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The files of the repository, with their text.
+//! Reads the text files of the repository.
 use std::fs;
 use std::process::Command;
 
@@ -18,14 +18,14 @@ impl File {
     }
 }
 
-/// Text files that are committed or would be.
+/// Returns the text files that are tracked, or untracked and not ignored.
 pub(crate) fn tracked() -> Result<Vec<File>> {
     let root = paths::root();
     let mut git = Command::new("git");
     git.current_dir(&root)
         .args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let listed = output(&mut git)?;
-    // What git lists may have been deleted since, and what is no text has no lines to tidy.
+    // Skips binary files, and tracked files that have been deleted.
     let read = |path: &str| {
         Some(File {
             path: path.to_owned(),

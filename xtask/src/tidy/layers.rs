@@ -23,8 +23,8 @@ const ORDERS: [(&str, &str); 4] = [
         "manual testing http streams handle queries client runtime metrics hosting config application_scope clock cluster",
     ),
 ];
-/// Public names that stay where programs look for them, though their home has moved up: the file with the `pub use`, and
-/// the module it takes them from.
+/// Re-exports that keep a public path although the item has moved to a higher module: the file with the `pub use`, and
+/// the module that it imports from.
 const KEPT_NAMES: [(&str, &str); 2] = [
     ("dsl/src/engine/mod.rs", "topology"),
     ("dsl/src/topology/mod.rs", "stream"),
@@ -73,7 +73,7 @@ fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
     statements.find(|statement| has_word(statement, name)).map(word)
 }
 
-/// Modules behind `crate::`, alone or in braces, with where they are named.
+/// Returns the modules that follow `crate::`, alone or in braces, with their positions.
 fn used_modules(code: &str) -> Vec<(usize, &str)> {
     const PATH: &str = "crate::";
     let mut used = Vec::new();

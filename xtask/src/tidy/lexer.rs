@@ -1,6 +1,6 @@
-//! Rust source without its comments and literals, so that rules about code do not trip over words.
+//! Strips comments and literals from Rust source, so that rules match only code.
 
-/// The same number of lines; comments, strings and characters are blank.
+/// Blanks comments, strings and character literals, and preserves line numbers.
 pub(crate) fn code_of(source: &str) -> String {
     let mut lexer = Lexer {
         rest: source,
@@ -16,7 +16,7 @@ struct Lexer<'a> {
 }
 
 impl Lexer<'_> {
-    /// Takes one piece of the source; false at its end.
+    /// Consumes one comment, literal or character. Returns `false` at the end of the source.
     fn step(&mut self) -> bool {
         if self.rest.starts_with("//") {
             self.blank(self.rest.find('\n').unwrap_or(self.rest.len()));
@@ -35,7 +35,7 @@ impl Lexer<'_> {
 
     /// Length of the literal that starts here.
     fn literal(&self) -> Option<usize> {
-        // `r` or `b` at the end of a word is no prefix.
+        // An `r` or `b` that ends an identifier is not a literal prefix.
         let inside_word = self.code.ends_with(|c: char| c.is_alphanumeric() || c == '_');
         let prefix = if inside_word {
             0

@@ -1,4 +1,4 @@
-//! The rule that dashboards and alarms ask for metrics that there are.
+//! The rule that dashboards and alerts use only documented metrics.
 use std::collections::BTreeSet;
 
 use super::Finding;
@@ -7,7 +7,7 @@ use super::files::File;
 /// The table of all metrics.
 const TABLE: &str = "docs/metrics.md";
 const PREFIX: &str = "millstream_";
-/// What histograms add to their names.
+/// The suffixes of a histogram's series.
 const PARTS: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {

@@ -1,6 +1,6 @@
-//! `cargo xtask tidy`: the sentences of the architecture, checked against the sources.
+//! `cargo xtask tidy`: checks the sources against the architecture rules.
 //!
-//! Each rule looks at the files that git knows or would add, and names file and line of what breaks it.
+//! Each rule checks all files that Git does not ignore, and reports the file and line of each violation.
 mod client_traits;
 mod dependencies;
 mod examples;
@@ -17,7 +17,7 @@ mod text;
 use crate::lean;
 use crate::run::Result;
 
-/// Something that breaks a rule: where, and which rule.
+/// A violation, with its location and rule.
 pub(crate) type Finding = String;
 
 pub(crate) fn run() -> Result {

@@ -1,4 +1,4 @@
-//! Rules about Rust files: where `unsafe` and librdkafka may be, what the cores may not do, and sizes.
+//! Rules for Rust files: the location of `unsafe` and librdkafka, the purity of sans-I/O code, and file sizes.
 use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
@@ -6,7 +6,7 @@ use super::lexer::code_of;
 /// The one audited file.
 const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
-/// Crates that users get; the others may use clients to look from outside.
+/// The library crates. Tests and tools may use librdkafka directly, as an independent client.
 const LIBRARY: [&str; 5] = ["client/", "core/", "src/", "dsl/", "state/"];
 const CORES: [&str; 3] = [
     "client/kafka/src/producer/accumulator",
@@ -16,7 +16,7 @@ const CORES: [&str; 3] = [
 const MOST_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
-/// Time, chance and the outside world.
+/// Clocks, randomness and I/O.
 const NOT_IN_CORES: [&str; 10] = [
     "Instant::now",
     "SystemTime::now",
@@ -82,7 +82,7 @@ fn in_library(path: &str) -> bool {
     LIBRARY.iter().any(|crate_dir| path.starts_with(crate_dir))
 }
 
-/// The module itself, as a file or a folder.
+/// Returns whether the path is a sans-I/O module, as a file or a directory.
 fn is_core(path: &str) -> bool {
     CORES.iter().any(|core| {
         path.strip_prefix(core)
@@ -90,7 +90,7 @@ fn is_core(path: &str) -> bool {
     })
 }
 
-/// The word alone, not as a part of a longer name.
+/// Returns whether the line contains the word, other than as part of a longer identifier.
 pub(super) fn has_word(line: &str, word: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {

@@ -1,8 +1,8 @@
-//! Rules about every text file: nothing left over, no path of one machine.
+//! Rules for all text files: no markers of unfinished work, and no machine-specific paths.
 use super::Finding;
 use super::files::File;
 
-/// Written in two parts, so that this file does not find itself.
+/// Each marker is split, so that this file does not match it.
 const LEFTOVERS: [&str; 4] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
@@ -10,7 +10,7 @@ const LEFTOVERS: [&str; 4] = [
     concat!("unimple", "mented!("),
 ];
 
-/// Folders that exist on somebody's machine.
+/// Top-level directories whose contents are specific to a machine.
 const MACHINE_FOLDERS: [&str; 5] = ["home", "root", "work", "farm", "tmp"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
@@ -39,7 +39,7 @@ fn check_file(file: &File) -> Vec<Finding> {
     findings
 }
 
-/// A slash that begins a path, one of the folders, a slash, a name.
+/// Matches an absolute path with a name below one of `MACHINE_FOLDERS`.
 fn has_machine_path(line: &str) -> bool {
     let inside_path = |c: char| c.is_ascii_alphanumeric() || "_.~$}".contains(c);
     line.match_indices('/').any(|(at, _)| {

@@ -62,7 +62,7 @@ impl Made {
         let table = &made.table;
         let grace = grace.filter(|_| made.history);
         let stream = match grace {
-            // A record without a key cannot wait.
+            // A record without a key cannot be buffered.
             Some(_) if left => self.stream(from).filter(|k, _| k.is_some()),
             _ => self.stream(from),
         };

@@ -1,4 +1,4 @@
-//! A plan through the DSL, run by the test driver.
+//! Builds a plan with the DSL, for the test driver to run.
 mod joins;
 mod processor;
 mod windows;
@@ -15,7 +15,7 @@ use super::{
 type Stream = KStream<Text, Text>;
 type Table = KTable<Text, String>;
 
-/// A table, and whether its rows have a history: such a table is not suppressed.
+/// A table, and whether it is versioned. A versioned table cannot be suppressed.
 #[derive(Clone)]
 struct MadeTable {
     table: Table,
@@ -27,7 +27,7 @@ struct Made {
     streams: Vec<Stream>,
     tables: Vec<MadeTable>,
     globals: Vec<GlobalKTable<Text, String>>,
-    /// Numbers for names of stores and repartition topics.
+    /// Counters for the names of stores and repartition topics.
     names: usize,
 }
 
@@ -196,7 +196,7 @@ fn grouped(stream: &Stream, by: Option<Key>) -> KGroupedStream<Text, Text> {
     }
 }
 
-/// The topology of a plan; every stream and table is written to a topic of its own.
+/// Builds the topology of a plan. Each stream and table is written to its own topic.
 pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     let mut made = Made::default();

@@ -1,4 +1,4 @@
-//! A processor with a store and a schedule.
+//! A processor with a store and a punctuation.
 use millstream_dsl::prelude::*;
 
 use super::{
@@ -6,7 +6,7 @@ use super::{
     Made, span,
 };
 
-/// Counts the records of a key; a record without a value starts again.
+/// Counts the records of each key. A null value resets the count.
 struct Counting {
     store: String,
     schedule: Option<(i64, PunctuationType)>,

@@ -1,4 +1,4 @@
-//! Steps with windows, and those that group two streams together.
+//! Builds the windowed and cogroup steps.
 use millstream_dsl::prelude::*;
 
 use super::{
@@ -14,7 +14,7 @@ fn add(all: String, value: &Text) -> Result<Option<String>, BoxError> {
 }
 
 impl Made {
-    /// Two streams that go into one table; names, because both may need a repartition topic.
+    /// Returns two streams to cogroup. They are named, because both may need a repartition topic.
     pub(super) fn cogrouped(&mut self, from: usize, with: usize) -> CogroupedKStream<Text, String> {
         let (one, two) = (self.name("group"), self.name("group"));
         let from = self.stream(from).group_by_key_with(Grouped::named(one));

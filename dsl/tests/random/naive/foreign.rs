@@ -1,5 +1,5 @@
-//! Joins by a foreign key: a row tells the table that it points to what it is, and is answered now and whenever the row
-//! over there changes. Answers to what the row no longer is are ignored.
+//! The foreign-key join. A row subscribes to its foreign key, and gets a response immediately and whenever the foreign
+//! row changes. Responses to an outdated version of the row are ignored.
 use std::collections::BTreeMap;
 
 use super::{
@@ -11,20 +11,20 @@ use super::{
 pub(super) struct ForeignJoin {
     pub(super) left: usize,
     pub(super) right: usize,
-    /// Whether rows that point nowhere have a result.
+    /// Whether rows without a matching foreign row have a result.
     pub(super) outer: bool,
-    /// Topics in both directions.
+    /// The subscription and response topics.
     pub(super) registration: usize,
     pub(super) response: usize,
     pub(super) result: usize,
-    /// What the rows were when they said so, by foreign key and key.
+    /// The value of each row when it subscribed, by foreign key and key.
     pub(super) subscribers: BTreeMap<(Text, Text), Text>,
 }
 
-/// What is said over the two topics.
+/// A message in the subscription or response topic.
 #[derive(Clone, Debug)]
 pub(super) enum Notice {
-    /// The row of this key was like this when it said so.
+    /// The value that the row had when it subscribed.
     Subscription {
         ask: Ask,
         key: Text,
@@ -47,7 +47,7 @@ pub(super) enum Ask {
     Recheck,
 }
 
-/// What a change of a row says, and to which foreign keys.
+/// Returns the subscription requests that a changed row sends, with their foreign keys.
 fn asks(outer: bool, m: &Message) -> Vec<(Text, Ask)> {
     let key_in = |row: &Text| row.as_deref().and_then(foreign_key);
     let (old, new) = (key_in(&m.old), key_in(&m.new));
@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// The other side hears of a subscription.
+    /// Handles a subscription on the side of the foreign table.
     pub(super) fn keep_subscription(&mut self, join: usize, m: &Message) {
         let Some(Notice::Subscription { ask, key, row }) = &m.notice else {
             return;
@@ -166,7 +166,7 @@ impl World {
             Some(Notice::Unmatched(rechecked)) => (wanted == *rechecked, &None),
             _ => return,
         };
-        // An answer has no way to say that the foreign value is empty, but there.
+        // A response cannot distinguish an empty foreign value from a missing one.
         let foreign = foreign.as_ref().filter(|value| !value.is_empty());
         let deletes = !outer && foreign.is_none();
         if !(is_current || (deletes && wanted.is_none())) {

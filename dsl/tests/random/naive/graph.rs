@@ -1,4 +1,4 @@
-//! From a plan to nodes, in the order in which they are made: children take records in that order.
+//! Converts a plan to nodes. Children receive records in the order of their creation.
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
@@ -10,11 +10,11 @@ use super::{
     windows::{Input, Windows},
 };
 
-/// A stream in the making.
+/// A stream under construction.
 #[derive(Clone, Copy)]
 pub(super) struct Stream {
     pub(super) node: usize,
-    /// Its keys may have changed since records were last distributed by key.
+    /// Whether its keys may have changed since it was last partitioned.
     rekeyed: bool,
 }
 
@@ -23,9 +23,9 @@ pub(super) struct Making {
     pub(super) world: World,
     streams: Vec<Stream>,
     tables: Vec<usize>,
-    /// Node of a re-keyed stream -> source of the topic that its joins share.
+    /// Maps the node of a re-keyed stream to the source of the repartition topic that its joins share.
     join_topics: BTreeMap<usize, usize>,
-    /// Nodes with results for null keys: repartition topics above them keep such records.
+    /// Nodes that have results for null keys. Upstream repartition topics keep such records.
     pub(super) joins_null_keys: Vec<usize>,
 }
 
@@ -93,7 +93,7 @@ impl Making {
         self.join_topics.insert(from.node, source);
         source
     }
-    /// A table behind `parent`; `does` gets its number.
+    /// Adds a table downstream of `parent`. `does` receives its index.
     pub(super) fn add_table(
         &mut self,
         parent: Option<usize>,
@@ -145,7 +145,7 @@ impl Making {
         self.stateless(from, Does::Process(processor), schedule.is_some());
         self.world.processors.push(Counting::at(self.world.nodes.len() - 1));
         match schedule {
-            // By stream time the first run is the first record, by the wall clock it is one interval later.
+            // A stream-time punctuation first fires at the first record, and a wall-clock one after one interval.
             Some((every, false)) => self.world.stream_schedules.add(processor, 0, every),
             Some((every, true)) => self.world.wall_schedules.add(processor, every, every),
             None => {}
@@ -211,7 +211,7 @@ impl Making {
         [self.distributed(from), self.distributed(with)]
     }
 
-    /// The last node takes all results.
+    /// The last node receives all results.
     fn windowed(&mut self, inputs: &[(usize, Input)], windows: Windows) {
         self.world.windows.push(windows);
         let windows = self.world.windows.len() - 1;
@@ -223,7 +223,7 @@ impl Making {
         }
         self.node(&nodes, Does::Pass);
     }
-    /// Results of windows as a stream.
+    /// Converts windowed results to a stream.
     fn shown(&mut self, cut: Cut, grace: i64, emit: Emit) {
         let mut last = self.world.nodes.len() - 1;
         if emit == Emit::Suppressed && cut.closes() {
@@ -283,7 +283,7 @@ impl Making {
         }
     }
 
-    /// Whether a left or outer join is somewhere behind the node.
+    /// Returns whether a left or outer join is downstream of the node.
     fn leads_to_null_keys(&self, node: usize, seen: &mut Vec<usize>) -> bool {
         if self.joins_null_keys.contains(&node) {
             return true;

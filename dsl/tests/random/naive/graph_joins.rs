@@ -1,4 +1,4 @@
-//! Joins of a plan as nodes.
+//! Converts the joins of a plan to nodes.
 use std::collections::BTreeMap;
 
 use super::{

@@ -1,4 +1,4 @@
-//! Joins of two streams: every record of a side is remembered, and who has no partner waits.
+//! The stream-stream join. Each side keeps all its records, and unmatched records wait until their window closes.
 use super::{
     super::plan::{Kind, Text, joined, text},
     Message, World,
@@ -8,7 +8,7 @@ use super::{
 struct Side {
     /// Key, value and time of the records, in the order of arrival.
     kept: Vec<(Text, Text, i64)>,
-    /// The latest time among them.
+    /// The highest timestamp among them.
     latest: i64,
 }
 
@@ -20,11 +20,11 @@ pub(super) struct Join {
     grace: i64,
     now: i64,
     sides: [Side; 2],
-    /// Time, whether it is a left record, key, value: records without a partner so far.
+    /// The unmatched records, as timestamp, whether it is from the left side, key and value.
     waiting: Vec<(i64, bool, Text, Text)>,
-    /// The time that decides whether they are looked at.
+    /// The time that decides whether the unmatched records are scanned.
     first_due: i64,
-    /// The node that takes the results.
+    /// The node that receives the results.
     pub(super) out: usize,
 }
 impl Join {
@@ -60,11 +60,12 @@ impl Join {
         Some(if left { joined(own, other) } else { joined(other, own) })
     }
 
-    /// Records that have waited long enough, earliest first; a right one before a left one, then by key. Their results
-    /// have the headers of the record that made time move on.
+    /// Emits the unmatched records that are due, ordered by time, then right before left, then by key. The results have
+    /// the headers of the record that advanced time.
     ///
-    /// Kafka Streams looks at what waits only once the first record is due. It takes that time from the last record it
-    /// looked at, though, and it looks on while records of one side only are not due: so some leave later than they could.
+    /// Kafka Streams scans the unmatched records only once the first is due. However, it takes that time from the last
+    /// record that it scanned, and it keeps scanning while only one side's records are not due. Some results are
+    /// therefore emitted later than necessary.
     fn closed(&mut self, left: bool, m: &Message) -> Vec<Message> {
         let (before, after) = (self.before, self.after);
         let ahead = |left: bool| if left { after } else { before };
@@ -100,7 +101,7 @@ impl Join {
         closed.into_iter().map(result).collect()
     }
 
-    /// Results of a record, and whether it is dropped.
+    /// Returns the results of a record, and whether it is dropped.
     fn meet(&mut self, left: bool, m: &Message) -> (Vec<Message>, bool) {
         self.now = self.now.max(m.time);
         if self.outer(left) && m.key.is_none() && m.new.is_some() {
@@ -158,7 +159,7 @@ impl Join {
         (results, false)
     }
 
-    /// Keeps a record for the other side. False: it is so old that its segment is gone.
+    /// Stores a record for the other side. Returns `false` if its segment has expired.
     fn remember(&mut self, left: bool, m: &Message) -> bool {
         let retention = self.retention();
         let segment = (retention / 2).max(60_000);

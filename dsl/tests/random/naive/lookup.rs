@@ -1,4 +1,4 @@
-//! Rows that a record of a stream finds: in a table, now or as of its time, and in a global table.
+//! Stream-table joins: with the current row, with the row as of the record's timestamp, and with a global table.
 use std::collections::BTreeMap;
 
 use super::{
@@ -6,11 +6,11 @@ use super::{
     Message, World,
 };
 
-/// Records that wait for the table to be complete up to their time.
+/// Records that are buffered until the table is complete up to their timestamp.
 #[derive(Debug)]
 pub(super) struct Waiting {
     grace: i64,
-    /// The latest time among them.
+    /// The highest timestamp among them.
     now: i64,
     /// By time, then key, then arrival.
     records: BTreeMap<(i64, Text, usize), Message>,
@@ -25,7 +25,7 @@ impl Waiting {
             count: 0,
         }
     }
-    /// The records that are joined now.
+    /// The records that are due to be joined.
     fn pass(&mut self, m: &Message) -> Vec<Message> {
         if m.time < self.now - self.grace {
             return vec![m.clone()];

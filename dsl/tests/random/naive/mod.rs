@@ -1,4 +1,4 @@
-//! The semantics of a plan, one record at a time, with everything remembered in lists and nothing optimised.
+//! The reference interpreter. It processes one record at a time, keeps all state in lists, and optimises nothing.
 mod foreign;
 mod graph;
 mod graph_joins;
@@ -20,20 +20,20 @@ use super::{
 use queue::Heads;
 use windows::Input;
 
-/// What travels: a record, or an update of a table.
+/// A stream record or a table update.
 #[derive(Clone, Debug, Default)]
 struct Message {
     key: Text,
     new: Text,
-    /// Of an update: the row before, where somebody asked for it.
+    /// For an update, the previous value, if a downstream operator needs it.
     old: Text,
     time: i64,
     header: Text,
-    /// An update of what a row was in the past; there is a newer one.
+    /// Whether it updates a past version of the row.
     outdated: bool,
-    /// Of an update of a windowed table: where its row stands.
+    /// For an update of a windowed table, the key and window of its row.
     place: Option<windows::Place>,
-    /// What the two sides of a foreign-key join tell each other.
+    /// A message between the two sides of a foreign-key join.
     notice: Option<foreign::Notice>,
 }
 impl Message {
@@ -45,17 +45,17 @@ impl Message {
     }
 }
 
-/// What a node does. Numbers are places in the lists of [`World`].
+/// The operation of a node. The numbers are indexes into the lists of [`World`].
 #[derive(Clone, Debug)]
 enum Does {
     Pass,
-    /// From a table to a stream.
+    /// Converts a table to a stream.
     Leave,
     Filter {
         letter: char,
         keep: bool,
     },
-    /// Branches, tried in order; the last takes what is left.
+    /// Branches, tried in order. The last one is the default.
     Split {
         letter: char,
         first: usize,
@@ -68,7 +68,7 @@ enum Does {
     SelectKey(Key),
     FlatMap(Key),
     Write(String),
-    /// To a repartition topic, which the node `source` reads.
+    /// Writes to a repartition topic, which the node `source` reads.
     Send {
         topic: usize,
         keep_null_keys: bool,
@@ -81,7 +81,7 @@ enum Does {
         fold: Fold,
         input: Input,
     },
-    /// `clock`: the stream time of this input of the windows.
+    /// `clock` selects the stream time of this input of the aggregation.
     Windows {
         windows: usize,
         clock: usize,
@@ -126,10 +126,10 @@ struct Node {
 
 #[derive(Debug)]
 struct Topic {
-    /// The node that takes its records.
+    /// The node that receives its records.
     source: usize,
     waiting: VecDeque<Message>,
-    /// Its records do not wait, and move no time.
+    /// Its records are processed immediately and do not advance stream time.
     global: bool,
 }
 
@@ -143,7 +143,7 @@ struct World {
     joins: Vec<join::Join>,
     foreign: Vec<foreign::ForeignJoin>,
     windows: Vec<windows::Windows>,
-    /// Stream times that operators have seen.
+    /// The stream time of each operator.
     clocks: Vec<i64>,
     buffers: Vec<suppress::Buffer>,
     waiting: Vec<lookup::Waiting>,
@@ -152,7 +152,7 @@ struct World {
     wall_schedules: process::Schedules,
     stream_time: i64,
     wall_clock: i64,
-    /// Written to repartition topics while the record of the moment is processed.
+    /// The records written to repartition topics while the current record is processed.
     sent: Vec<(usize, Message)>,
     outputs: BTreeMap<String, Vec<Output>>,
     dropped: u64,
@@ -233,13 +233,13 @@ impl World {
         }
         waiting.push_back(record);
     }
-    /// What was written to repartition topics can be read now.
+    /// Makes the records written to repartition topics readable.
     fn hand_over(&mut self) {
         for (topic, record) in std::mem::take(&mut self.sent) {
             self.arrive(topic, record);
         }
     }
-    /// Processes what waits.
+    /// Processes the queued records.
     fn drain(&mut self) {
         while let Some(topic) = self.heads.pop() {
             let Some(record) = self.topics[topic].waiting.pop_front() else {
@@ -256,7 +256,7 @@ impl World {
     }
 }
 
-/// What the plan gives for these events.
+/// Returns the results of the plan for these events.
 pub(crate) fn run(plan: &Plan, events: &[Event]) -> Outcome {
     let mut world = graph::world(plan);
     for event in events {

@@ -1,11 +1,11 @@
-//! Processors that count, and when their schedules run.
+//! Counting processors and their punctuations.
 use std::collections::BTreeMap;
 
 use super::{super::plan::text, Message, World, queue::Heads};
 
 /// A processor with its store.
 pub(super) struct Counting {
-    /// The node whose children take what it tells.
+    /// The node whose children receive its output.
     node: usize,
     counts: BTreeMap<String, i64>,
 }
@@ -18,7 +18,7 @@ impl Counting {
     }
 }
 
-/// When processors tell their counts: the times are kept in the same kind of queue as the heads of topics.
+/// The punctuations that emit the counts. They use the same kind of queue as the heads of topics.
 #[derive(Default)]
 pub(super) struct Schedules {
     due: Heads,
@@ -30,7 +30,7 @@ impl Schedules {
         self.every.insert(processor, every);
         self.due.push(first, processor);
     }
-    /// The next one that is due.
+    /// Returns the next punctuation that is due.
     fn pop(&mut self, now: i64) -> Option<(i64, usize)> {
         let first = self.due.first()?;
         if first > now {
@@ -38,7 +38,7 @@ impl Schedules {
         }
         Some((first, self.due.pop()?))
     }
-    /// Runs that were missed are not made up for; those to come keep their distance.
+    /// Missed punctuations are skipped, and later ones stay aligned to the interval.
     fn again(&mut self, was_due: i64, now: i64, processor: usize) {
         let every = self.every[&processor];
         let mut next = was_due + every;

@@ -1,5 +1,5 @@
-//! What is next: the topic with the earliest head, the schedule that is due first; between equal ones whatever a
-//! `java.util.PriorityQueue` does.
+//! Selects the topic with the earliest head, or the punctuation that is due first. Ties are broken as in
+//! `java.util.PriorityQueue`.
 
 /// A binary heap of numbers by time.
 #[derive(Default)]

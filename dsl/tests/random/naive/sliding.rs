@@ -1,4 +1,4 @@
-//! Sliding windows: one that ends with each record, and one that starts behind each, if there is something in it.
+//! Sliding windows. One window ends at each record, and one starts just after it unless it would be empty.
 use super::{
     Message,
     windows::{Added, Input, Windows},
@@ -6,7 +6,7 @@ use super::{
 
 type Row = (String, i64);
 
-/// A record on its way into the windows of its key.
+/// A record that is being added to the windows of its key.
 struct Arrival<'a> {
     m: &'a Message,
     input: Input,
@@ -28,7 +28,7 @@ impl Windows {
         added
     }
 
-    /// Starts of the rows of the key from `from` on, up to the one that starts behind the record.
+    /// Returns the starts of the key's windows, from `from` up to the window that starts just after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
         let rows = self.seen(&arrival.m.key).into_iter();
         let rows = rows.map(|(place, row)| (place.start, row));
@@ -44,7 +44,7 @@ impl Windows {
         let place = self.place(&arrival.m.key, start, end);
         self.fold(place, base, arrival.input, arrival.m, added);
     }
-    /// The window behind the record has what others have that hold the record and later ones.
+    /// The window after the record takes its aggregate from the windows that contain the record and later ones.
     fn start_behind(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {
@@ -76,7 +76,7 @@ impl Windows {
             }
         }
         if left.is_some_and(|newest| newest >= time) {
-            // A record at this time was here before: all windows exist.
+            // An earlier record had the same timestamp, so all windows exist.
             return;
         }
         let before = rows

@@ -1,14 +1,14 @@
-//! Tables that hold updates back.
+//! The `suppress` operator.
 use std::collections::BTreeMap;
 
 use super::{super::plan::Text, Message, World};
 
-/// Updates that wait.
+/// The buffer of suppressed updates.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    /// Whether results of windows wait until these have closed.
+    /// Whether results are buffered until their window closes.
     windows: bool,
-    /// How long after its time an update is due.
+    /// The delay from an update's timestamp until it is due.
     wait: i64,
     most: Option<u64>,
     now: i64,
@@ -19,13 +19,13 @@ pub(super) struct Buffer {
 #[derive(Debug)]
 struct Update {
     message: Message,
-    /// The row from before the first update.
+    /// The value before the first buffered update.
     prior: Text,
 }
 
-/// The row of a key, as far as the buffer knows.
+/// The buffer's view of a key's row.
 pub(super) enum Prior {
-    /// No update waits.
+    /// No update is buffered.
     Unknown,
     Row(Text),
 }
@@ -61,7 +61,7 @@ impl Buffer {
         let message = m.clone();
         self.waiting.insert(slot, Update { message, prior });
     }
-    /// What leaves next, if something does.
+    /// Returns the next update to emit, if any.
     fn leaving(&self) -> Option<(i64, Vec<u8>)> {
         let (slot, _) = self.waiting.first_key_value()?;
         let is_due = slot.0 <= self.now - self.wait;
@@ -82,11 +82,11 @@ impl World {
         while let Some(slot) = self.buffers[buffer].leaving() {
             let this = &self.buffers[buffer];
             let message = this.waiting[&slot].message.clone();
-            // Nobody has heard of a window before it closes, so it need not be deleted.
+            // A window is not emitted before it closes, so it needs no tombstone.
             if !this.windows || message.new.is_some() {
                 self.forward(node, &message);
             }
-            // While it is on its way, readers still see the row from before it.
+            // While an update is being forwarded, readers still see the previous value.
             self.buffers[buffer].waiting.remove(&slot);
         }
     }

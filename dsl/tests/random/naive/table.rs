@@ -1,4 +1,4 @@
-//! Tables: rows and their history, views of rows, who knows old values; aggregations, groupings, joins of tables.
+//! Tables: rows, versions, views and old values, and table aggregations, groupings and joins.
 use std::collections::BTreeMap;
 
 use super::{
@@ -8,12 +8,12 @@ use super::{
     windows::Input,
 };
 
-/// Where the rows of a table come from.
+/// The source of a table's rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
-    /// A topic or a stream: stored by wish, or once somebody looks rows up or wants old values.
+    /// A topic or a stream. It is materialized on request, or if an operator looks up rows or needs old values.
     Source,
-    /// Always stored.
+    /// Always materialized.
     Aggregate,
     Filter {
         of: usize,
@@ -28,19 +28,19 @@ pub(super) enum Origin {
         right: usize,
         kind: Kind,
     },
-    /// Updates wait in a buffer.
+    /// Updates are buffered by `suppress`.
     Suppressed {
         of: usize,
         buffer: usize,
     },
 }
 
-/// What a table with history remembers.
+/// The history of a versioned table.
 #[derive(Debug)]
 pub(super) struct History {
     kept: i64,
     latest: i64,
-    /// What a row was, or that there was none, from a time on.
+    /// A value or a tombstone, and the time from which it is valid.
     versions: BTreeMap<Text, BTreeMap<i64, Text>>,
 }
 impl History {
@@ -63,7 +63,7 @@ impl History {
         let (from, value) = self.versions.get(key)?.range(..=time).next_back()?;
         Some((value.clone()?, *from))
     }
-    /// None: too old to be remembered. Else whether nothing newer is known of the row.
+    /// Returns whether this is the latest version of the row, or `None` if it is older than the history retention.
     fn put(&mut self, key: &Text, value: &Text, time: i64) -> Option<bool> {
         if time < self.latest - self.kept {
             return None;
@@ -80,7 +80,7 @@ pub(super) struct Table {
     pub(super) origin: Origin,
     pub(super) stored: bool,
     pub(super) tells_old: bool,
-    /// Node whose children take the updates.
+    /// The node whose children receive the updates.
     pub(super) node: usize,
     pub(super) rows: BTreeMap<Text, (String, i64)>,
     pub(super) history: Option<History>,
@@ -89,7 +89,7 @@ pub(super) struct Table {
 type Row = Option<(String, i64)>;
 
 impl World {
-    /// Somebody wants old values. Unless it insists, a source that is not stored stays so.
+    /// Enables old values. An unmaterialized source table is materialized only if that is forced.
     pub(super) fn want_old(&mut self, table: usize, insist: bool) -> bool {
         let (origin, stored) = (self.tables[table].origin, self.tables[table].stored);
         let told = match origin {
@@ -109,7 +109,7 @@ impl World {
         self.tables[table].tells_old |= told;
         self.tables[table].tells_old
     }
-    /// Somebody looks rows up.
+    /// Prepares the table for lookups.
     pub(super) fn want_rows(&mut self, table: usize) {
         match self.tables[table].origin {
             _ if self.tables[table].stored => {}
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// Whether readers see the rows of a time.
+    /// Returns whether readers can look up rows by time.
     pub(super) fn has_history(&self, table: usize) -> bool {
         let this = &self.tables[table];
         match this.origin {
@@ -148,7 +148,7 @@ impl World {
             Origin::Source | Origin::Aggregate => None,
             Origin::Filter { of, letter } => self.look(of, key, time).filter(|(value, _)| value.contains(letter)),
             Origin::Map { of, by } => self.look(of, key, time).and_then(|(v, time)| Some((by.row(&v)?, time))),
-            // While an update waits, the row from before it stands; its time is not known.
+            // While an update is buffered, readers see the previous value, whose timestamp is unknown.
             Origin::Suppressed { of, buffer } => match self.buffers[buffer].prior(key) {
                 Prior::Row(row) => row.map(|value| (value, -1)),
                 Prior::Unknown => self.row(of, key),
@@ -166,7 +166,7 @@ impl World {
             }
         }
     }
-    /// Sets or deletes. None: the table refuses it as too old. Else whether nothing newer is known.
+    /// Writes or deletes a row. Returns whether it is the latest version, or `None` if the table rejects it as too old.
     fn put(&mut self, table: usize, key: &Text, value: &Text, time: i64) -> Option<bool> {
         let Table { rows, history, .. } = &mut self.tables[table];
         match (history, value) {
@@ -177,7 +177,7 @@ impl World {
         Some(true)
     }
 
-    /// An update reaches the node of a table.
+    /// Handles an update at the node of a table.
     pub(super) fn update(&mut self, node: usize, table: usize, m: &Message) {
         let (origin, stored, tells) = {
             let t = &self.tables[table];
@@ -209,7 +209,7 @@ impl World {
         if !tells {
             old = None;
         }
-        // What was not there is not deleted, where that is known; a history is told all the same.
+        // A tombstone for a row that is known to be absent is dropped, except in a versioned table.
         let filters = matches!(origin, Origin::Filter { of, .. } if !self.has_history(of));
         if filters && tells && new.is_none() && old.is_none() {
             return;
@@ -250,7 +250,7 @@ impl World {
         };
         let time = before.map_or(m.time, |(_, time)| time.max(m.time));
         self.put(table, &m.key, &new, time);
-        // Where there was no row, Kafka Streams tells the initial value as the old one.
+        // For a new row, Kafka Streams sends the initial value as the old value.
         let initial = match fold {
             Fold::Count => Some("0".to_owned()),
             Fold::Text => Some(String::new()),
@@ -268,7 +268,8 @@ impl World {
         );
     }
 
-    /// A row goes to other groups: out of the old one, then into the new one; in one record if that is the same.
+    /// Regroups a row: subtracts it from its old group, then adds it to the new one. If both are equal, one record does
+    /// both.
     pub(super) fn group(&mut self, by: Key, topic: usize, of: usize, m: &Message) {
         if m.outdated && self.has_history(of) {
             return;
@@ -328,7 +329,7 @@ impl World {
         );
     }
 
-    /// An update of one side of a join of tables.
+    /// Handles an update of one side of a table-table join.
     pub(super) fn join_rows(&mut self, table: usize, from_left: bool, m: &Message) {
         let Origin::Join { left, right, kind } = self.tables[table].origin else {
             return;
@@ -339,7 +340,7 @@ impl World {
             return;
         }
         let other = self.row(other, &m.key);
-        // Whether this side, and the other, must be there for a row.
+        // Whether a result requires this side and the other side.
         let (own_needed, other_needed) = match (kind, from_left) {
             (Kind::Inner, _) => (true, true),
             (Kind::Left, true) => (true, false),
@@ -376,7 +377,7 @@ impl World {
         self.update(node, table, &update);
     }
 
-    /// Adds a table whose updates pass the node made for it.
+    /// Adds a table and the node that its updates pass through.
     pub(super) fn add_table(&mut self, origin: Origin, kept: Rows) -> usize {
         self.nodes.push(super::Node {
             does: Does::Pass,

@@ -1,4 +1,4 @@
-//! Aggregations in windows: what a record is added to, and which windows have closed.
+//! Windowed aggregations: assigns records to windows, and emits closed windows.
 use std::collections::BTreeMap;
 
 use super::{
@@ -6,7 +6,7 @@ use super::{
     Message, World,
 };
 
-/// A row of a windowed table: its key, and its window.
+/// The key and window of a row of a windowed table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) key: Text,
@@ -15,7 +15,7 @@ pub(super) struct Place {
     session: bool,
 }
 impl Place {
-    /// Its bytes as a key of a store, which is what waiting updates are sorted by.
+    /// Returns its store key, by which suppressed updates are sorted.
     pub(super) fn order(&self) -> Vec<u8> {
         let times = if self.session {
             vec![self.end, self.start]
@@ -28,16 +28,16 @@ impl Place {
     }
 }
 
-/// Which of the streams of an aggregation a record comes from.
+/// The input stream of an aggregation that a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// There is one: its value `2` deletes the row.
+    /// The only input. The value `2` deletes the row.
     Only,
     First,
     Second,
 }
 impl Input {
-    /// What the record makes of the row.
+    /// Applies the record to the aggregate.
     pub(super) fn add(self, row: &str, value: &Text) -> Text {
         match self {
             Self::Only if text(value) == "2" => None,
@@ -47,20 +47,20 @@ impl Input {
     }
 }
 
-/// Rows of windows.
+/// The store of a windowed aggregation.
 #[derive(Debug)]
 pub(super) struct Windows {
     cut: Cut,
     grace: i64,
     on_close: bool,
     rows: BTreeMap<Place, (String, i64)>,
-    /// The latest start (of sessions: end) of a row that was ever written.
+    /// The highest window start, or session end, that has been written.
     latest: i64,
-    /// Until when windows have been emitted on close.
+    /// The time up to which closed windows have been emitted.
     emitted: Option<i64>,
 }
 
-/// What comes of a record: results in order, and how often it was dropped.
+/// The results of a record in order, and the number of windows that dropped it.
 #[derive(Default)]
 pub(super) struct Added {
     pub(super) results: Vec<Message>,
@@ -86,7 +86,7 @@ impl Windows {
             session: matches!(self.cut, Cut::Session { .. }),
         }
     }
-    /// How long rows are kept, by default.
+    /// Returns the default retention.
     fn retention(&self) -> i64 {
         match self.cut {
             Cut::Aligned { size, .. } => size + self.grace,
@@ -95,14 +95,14 @@ impl Windows {
             Cut::Unlimited { .. } => i64::MAX,
         }
     }
-    /// Whether readers still see a row.
+    /// Returns whether a row is within the retention.
     fn shows(&self, place: &Place) -> bool {
         let at = if place.session { place.end } else { place.start };
-        // The store of windows that are emitted on close is sorted by time, and shows one millisecond more.
+        // With emit on close, the store is ordered by time and retains rows one millisecond longer.
         let oldest = if self.on_close && !place.session { 0 } else { 1 };
         at >= self.latest.saturating_sub(self.retention()) + oldest
     }
-    /// Rows of a key that can be seen, earliest first.
+    /// Returns the retained rows of a key, earliest first.
     pub(super) fn seen(&self, key: &Text) -> Vec<(Place, (String, i64))> {
         let rows = self
             .rows
@@ -116,7 +116,7 @@ impl Windows {
         let at = if place.session { place.end } else { place.start };
         at / segment >= (self.latest.saturating_sub(self.retention())).max(0) / segment
     }
-    /// False: it is so old that its segment is gone.
+    /// Returns `false` if the row's segment has expired.
     pub(super) fn set(&mut self, place: &Place, row: Option<(String, i64)>) -> bool {
         self.latest = self.latest.max(if place.session { place.end } else { place.start });
         match row {
@@ -126,7 +126,7 @@ impl Windows {
         self.keeps(place)
     }
 
-    /// Adds the record to what is in the window so far.
+    /// Adds the record to the window's aggregate.
     pub(super) fn fold(
         &mut self,
         place: Place,
@@ -143,7 +143,7 @@ impl Windows {
         }
         self.tell(place, new, time, m, added);
     }
-    /// A result, unless results wait until the window closes.
+    /// Emits a result, unless results are emitted on close.
     pub(super) fn tell(&self, place: Place, new: Text, time: i64, m: &Message, added: &mut Added) {
         if !self.on_close {
             added.results.push(Self::result(place, new, time, m));
@@ -188,7 +188,7 @@ impl Windows {
         let all = near
             .iter()
             .fold(String::new(), |all, (_, (value, _))| all + "&" + value);
-        // What a session tells has no headers.
+        // Session results have no headers.
         let bare = Message {
             header: None,
             ..m.clone()
@@ -207,7 +207,7 @@ impl Windows {
         added
     }
 
-    /// Windows that have closed since the last time, in the order of their time.
+    /// Emits the windows that have closed since the last call, in time order.
     pub(super) fn closing(&mut self, closed: i64, m: &Message) -> Vec<Message> {
         if self.emitted.is_some_and(|last| last >= closed) {
             return Vec::new();
@@ -242,7 +242,7 @@ impl Windows {
     }
 }
 
-/// Windows of a time, by trying every start there may be instead of a formula for the first.
+/// Finds the windows of a timestamp by trying every possible start, to stay independent of the operator's formula.
 fn starts(cut: Cut, time: i64) -> Vec<(i64, i64)> {
     match cut {
         Cut::Aligned { size, advance } => {

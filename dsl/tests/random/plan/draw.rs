@@ -1,9 +1,9 @@
-//! How a plan and its events are drawn.
+//! Generates random plans and events.
 use proptest::{option, prelude::*};
 
 use super::{Cut, Emit, Event, Fold, Key, Kind, Mapping, Plan, Rows, Step};
 
-/// A place in a list of streams, tables or global tables.
+/// An index into the streams, tables or global tables.
 const PLACES: std::ops::Range<usize> = 0..8;
 
 fn letters() -> impl Strategy<Value = char> {
@@ -160,7 +160,7 @@ pub(crate) fn plans() -> impl Strategy<Value = Plan> {
     })
 }
 
-/// Records with null keys and values, out of order and late; now and then time jumps.
+/// Generates out-of-order and late records, null keys and values, and occasional jumps in time.
 pub(crate) fn events() -> impl Strategy<Value = Vec<Event>> {
     let key = prop_oneof![
         4 => Just(Some("a".to_owned())),

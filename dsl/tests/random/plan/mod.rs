@@ -1,5 +1,5 @@
-//! What a random topology is made of. Every reference is taken modulo what is there, so that each plan has a meaning and
-//! a failing one shrinks.
+//! The steps of a random topology. Every reference is taken modulo the number of candidates, so that each plan is valid
+//! and a failing one can be shrunk.
 mod draw;
 
 pub(crate) use draw::{events, plans};
@@ -25,14 +25,14 @@ impl Plan {
     }
 }
 
-/// How a table of a topic is kept.
+/// The materialization of a source table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rows {
-    /// As the steps behind it need.
+    /// Materialized only if a downstream step needs it.
     Asked,
-    /// Stored by wish.
+    /// Explicitly materialized.
     Stored,
-    /// With a history of so many milliseconds.
+    /// Versioned, with this history retention in milliseconds.
     History(i64),
 }
 
@@ -58,7 +58,7 @@ impl Mapping {
             (Self::NoneIfA, v) => v.clone().filter(|v| v != "a"),
         }
     }
-    /// On the row of a table; None: there is no row.
+    /// Applies it to a table row. `None` is an absent row.
     pub(crate) fn row(self, value: &str) -> Text {
         self.apply(&Some(value.to_owned()))
     }
@@ -94,12 +94,12 @@ pub(crate) fn joined(left: Option<&str>, right: Option<&str>) -> String {
 pub(crate) fn text(value: &Text) -> &str {
     value.as_deref().unwrap_or("~")
 }
-/// The foreign key in a row: its first letter, but no digit.
+/// Extracts the foreign key of a row: its first character, unless that is a digit.
 pub(crate) fn foreign_key(value: &str) -> Text {
     let first = value.chars().next().filter(|c| !c.is_ascii_digit());
     first.map(|c| c.to_lowercase().to_string())
 }
-/// A key of a windowed result, as a text.
+/// Formats the key of a windowed result.
 pub(crate) fn windowed(key: &Text, start: i64, end: i64) -> Text {
     Some(format!("{}@{start}/{end}", text(key)))
 }
@@ -126,7 +126,7 @@ impl Cut {
     }
 }
 
-/// When the result of a window leaves. Windows that never close show every update.
+/// The emit strategy. Windows that never close emit every update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Emit {
     Update,
@@ -167,14 +167,14 @@ pub(crate) enum Step {
     Repartition {
         from: usize,
     },
-    /// A processor that counts the records of a key, and tells all counts every so many milliseconds of stream time, or
-    /// of the wall clock.
+    /// A processor that counts the records of each key, and emits all counts at this interval of stream time or
+    /// wall-clock time.
     Process {
         from: usize,
         every: i64,
         wall: bool,
     },
-    /// The same without telling.
+    /// Counts without a punctuation.
     ProcessValues {
         from: usize,
     },
@@ -187,7 +187,7 @@ pub(crate) enum Step {
         by: Option<Key>,
         fold: Fold,
     },
-    /// Two streams into one table.
+    /// Cogroups two streams.
     Cogroup {
         from: usize,
         with: usize,
@@ -198,7 +198,7 @@ pub(crate) enum Step {
         grace: i64,
         emit: Emit,
     },
-    /// Two streams into one windowed table; `Close` is not offered for it, so it shows updates.
+    /// Cogroups two streams in windows. The DSL has no emit on close for it, so it emits every update.
     CogroupWindowed {
         from: usize,
         with: usize,
@@ -214,7 +214,7 @@ pub(crate) enum Step {
         after: i64,
         grace: i64,
     },
-    /// With grace only where the table has a history.
+    /// The grace period applies only to a versioned table.
     JoinTable {
         from: usize,
         table: usize,
@@ -253,7 +253,7 @@ pub(crate) enum Step {
         from: usize,
         by: Key,
     },
-    /// Until a time limit; `most`: so many keys wait at most. Not for tables with a history.
+    /// Suppresses until a time limit, with at most `most` buffered keys. Does not apply to versioned tables.
     Suppress {
         from: usize,
         wait: i64,
@@ -274,6 +274,6 @@ pub(crate) struct Event {
     pub time: i64,
     /// Value of its header `h`.
     pub header: Text,
-    /// How far the wall clock moves before it.
+    /// The wall-clock time that passes before it.
     pub advance: i64,
 }

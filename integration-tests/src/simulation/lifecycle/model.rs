@@ -152,8 +152,8 @@ impl Model {
         self.logs.iter().map(position).collect()
     }
 
-    /// Returns whether only the committed offset remembers the start that a reset chose. Without it, the partition cannot be told
-    /// from that of a new application.
+    /// Returns whether only the committed offset records the start that a reset chose. Without it, the partition is
+    /// indistinguishable from that of a new application.
     pub(super) fn looks_new(&self, partition: &TopicPartition) -> bool {
         let is_untouched = |log: &Log| self.first_missing(log).unwrap_or(log.records.len()) == log.start;
         self.logs

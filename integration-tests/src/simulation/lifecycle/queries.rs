@@ -1,7 +1,7 @@
-//! Checks that an interactive query is right or an error.
+//! Checks that an interactive query returns a correct result or an error.
 //!
-//! An instance that has been replaced may not know it yet, so an answer may be old. It must be a committed row, and at least as
-//! new as the row was when the instance's process started.
+//! A replaced instance may not have noticed yet, so a result may be stale. It must still be a committed row, and at
+//! least as new as the row was when the instance's process started.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use super::{Check, LOOKUP_CHECKED, QUERY_REJECTED, SCAN_CHECKED, SOURCES};
 pub(super) struct QueryChecker {
     /// By instance: the committed rows when it was last seen to be down.
     oldest: Vec<Rows>,
-    /// Answers newer than the results read so far: another task's open transaction holds committed results back.
+    /// Query results that are newer than the output read so far, because another task's open transaction holds back
+    /// committed output.
     unconfirmed: Vec<(String, Vec<u64>)>,
 }
 

@@ -17,7 +17,7 @@ use super::processes::{Broker, Peer};
 use crate::prerequisites::{self, Need};
 use crate::run::{Result, program};
 
-/// What `bench peer` takes. Without a suite, it runs the workloads with small records.
+/// Options of `bench peer`. Without a suite, it runs the workloads with small records.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
@@ -35,7 +35,7 @@ pub(crate) struct Options {
     /// Records of each workload (default: 3 to 8 million).
     #[arg(long)]
     records: Option<u64>,
-    /// Different keys (default: what the workload is made for).
+    /// The number of distinct keys (default: depends on the workload).
     #[arg(long)]
     keys: Option<u64>,
     /// Partitions of each topic.
