@@ -33,7 +33,7 @@ pub(crate) struct Running {
     pub(crate) commit_interval: Duration,
     pub(crate) progress: Arc<Progress>,
     pub(crate) queries: Arc<Queries>,
-    pub(crate) reins: ThreadControls,
+    pub(crate) controls: ThreadControls,
 }
 
 /// A non-owning handle to an instance, for interactive queries, health probes and waiting. Cheap to clone.
@@ -219,7 +219,7 @@ impl StreamsHandle {
                 };
                 return Err(Error::new(ErrorKind::Timeout, message));
             }
-            self.running()?.reins.request_commit();
+            self.running()?.controls.request_commit();
             tokio::time::sleep(BETWEEN_LOOKS).await;
         }
     }
@@ -240,7 +240,7 @@ impl StreamsHandle {
         let asked = progress.clone();
         let results = Arc::new(blocking(move || asked.results()).await?);
         // The end offsets may include uncommitted results of newer records.
-        self.running()?.reins.request_commit();
+        self.running()?.controls.request_commit();
         loop {
             let (asked, results) = (progress.clone(), results.clone());
             let Some(hidden) = blocking(move || asked.hidden(&results)).await? else {
@@ -270,7 +270,7 @@ impl StreamsHandle {
     /// # Errors
     /// `Retry` before start-up.
     pub fn pause(&self) -> Result<()> {
-        self.running()?.reins.pause(true);
+        self.running()?.controls.pause(true);
         Ok(())
     }
 
@@ -279,7 +279,7 @@ impl StreamsHandle {
     /// # Errors
     /// `Retry` before start-up.
     pub fn resume(&self) -> Result<()> {
-        self.running()?.reins.pause(false);
+        self.running()?.controls.pause(false);
         Ok(())
     }
 
@@ -296,14 +296,14 @@ impl StreamsHandle {
             let what = format!("an instance has 1 to 1,024 stream threads, not {threads}");
             return Err(Error::new(ErrorKind::Configuration, what).advised("pause() stops processing"));
         }
-        self.running()?.reins.want_threads(threads);
+        self.running()?.controls.want_threads(threads);
         Ok(())
     }
 
     /// Returns whether [`pause`](Self::pause) is in effect.
     #[doc(alias = "isPaused")]
     pub fn is_paused(&self) -> bool {
-        self.0.get().is_some_and(|running| running.reins.is_paused())
+        self.0.get().is_some_and(|running| running.controls.is_paused())
     }
 
     /// See [`KafkaStreams::local`](crate::KafkaStreams::local).

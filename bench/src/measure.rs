@@ -74,9 +74,9 @@ pub fn status_mib(field: &str) -> Result<f64, BoxError> {
 
 /// The results that a program prints as one JSON line.
 #[derive(Debug, Default)]
-pub struct Figures(Map<String, Value>);
+pub struct Results(Map<String, Value>);
 
-impl Figures {
+impl Results {
     /// Adds a field.
     pub fn put(&mut self, name: &str, value: impl Into<Value>) {
         self.0.insert(name.to_owned(), value.into());
@@ -152,7 +152,7 @@ impl Restoration {
     }
 
     /// Adds the results under the peer's field names.
-    pub fn put(&self, results: &mut Figures) {
+    pub fn put(&self, results: &mut Results) {
         results.put("restored_records", self.records);
         if let Some(after) = &self.after {
             results.phase("restore", self.records, &self.before, after);
@@ -183,7 +183,7 @@ impl Stopwatch {
     }
 
     /// Reports the number of processed records. Returns `false` once all are processed.
-    pub fn goes_on(&mut self, done: u64) -> Result<bool, BoxError> {
+    pub fn record_progress(&mut self, done: u64) -> Result<bool, BoxError> {
         if self.first.is_none() && done > 0 {
             self.first = Some((done, Reading::take()?));
         }
@@ -197,7 +197,7 @@ impl Stopwatch {
     }
 
     /// Adds the results, after the final commit and close.
-    pub fn finish(&self, results: &mut Figures) -> Result<(), BoxError> {
+    pub fn finish(&self, results: &mut Results) -> Result<(), BoxError> {
         let closed = Reading::take()?;
         let (Some((first, at_first)), Some((half, at_half)), Some((last, at_last))) =
             (&self.first, &self.half, &self.last)
@@ -232,9 +232,11 @@ mod tests {
     #[test]
     fn half_and_last_are_taken_once() {
         let mut watch = Stopwatch::start(10).unwrap();
-        assert!(watch.goes_on(0).unwrap() && watch.goes_on(4).unwrap() && watch.goes_on(6).unwrap());
-        assert!(!watch.goes_on(10).unwrap());
-        let mut results = Figures::default();
+        assert!(
+            watch.record_progress(0).unwrap() && watch.record_progress(4).unwrap() && watch.record_progress(6).unwrap()
+        );
+        assert!(!watch.record_progress(10).unwrap());
+        let mut results = Results::default();
         watch.finish(&mut results).unwrap();
         let line: Value = serde_json::from_str(&results.line()).unwrap();
         assert_eq!(line["processed"], 10);
@@ -247,12 +249,12 @@ mod tests {
         for records in [0, 0, 5, 9, 9] {
             watch.see(records).unwrap();
         }
-        let mut results = Figures::default();
+        let mut results = Results::default();
         watch.put(&mut results);
         let line: Value = serde_json::from_str(&results.line()).unwrap();
         assert_eq!(line["restored_records"], 9);
         assert!(line["restore_s"].is_number());
-        let mut nothing = Figures::default();
+        let mut nothing = Results::default();
         Restoration::start().unwrap().put(&mut nothing);
         assert_eq!(nothing.line(), r#"{"restored_records":0}"#);
     }
@@ -260,7 +262,7 @@ mod tests {
     #[test]
     fn unfinished_run_has_no_results() {
         let mut watch = Stopwatch::start(10).unwrap();
-        assert!(watch.goes_on(5).unwrap());
-        assert!(watch.finish(&mut Figures::default()).is_err());
+        assert!(watch.record_progress(5).unwrap());
+        assert!(watch.finish(&mut Results::default()).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Bugs that mutation tests inject to verify that the simulator detects them.
 //!
-//! Only bugs of the runtime itself are injected in place. Client bugs come from `testing::mistakes`, which sits between
+//! Only bugs of the runtime itself are injected in place. Client bugs come from `testing::client_bugs`, which sits between
 //! the runtime and the cluster, and serde bugs from a test serde. Without the `mutants` feature no bug can be active,
 //! and the checks compile to nothing.
 

@@ -2,6 +2,6 @@
 //! Regenerate them with `TRYBUILD=overwrite cargo test -p millstream-dsl --test messages`.
 
 #[test]
-fn wrong_topologies_do_not_compile_and_say_why() {
+fn invalid_topologies_have_helpful_compile_errors() {
     trybuild::TestCases::new().compile_fail("tests/messages/*.rs");
 }

@@ -331,8 +331,8 @@ impl Clients {
         let start = Instant::now();
         while start.elapsed() < TIMEOUT {
             match self.group.poll() {
-                Some((id, answer)) if id == request => {
-                    return match answer? {
+                Some((id, response)) if id == request => {
+                    return match response? {
                         GroupResponse::FetchOffsets(offsets) => Ok(offsets),
                         _ => Ok(Vec::new()),
                     };

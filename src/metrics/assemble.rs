@@ -57,7 +57,7 @@ impl Metrics {
             .threads()
             .into_iter()
             .flat_map(|(_, thread)| thread.tasks.into_values());
-        tasks.filter_map(|task| task.holdup).collect()
+        tasks.filter_map(|task| task.blocked).collect()
     }
 
     pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
@@ -98,7 +98,7 @@ fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> Task
         thread,
         is_running: note.is_running,
         stream_time_ms: note.stream_time_ms,
-        holdup: note.holdup.clone(),
+        holdup: note.blocked.clone(),
         dropped: note.dropped,
         uncommitted_bytes: note.uncommitted_bytes,
         partitions: note

@@ -48,7 +48,7 @@ pub(crate) struct TaskNote {
     pub(super) dropped: DroppedRecords,
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputNote>,
-    pub(super) holdup: Option<super::BlockedTask>,
+    pub(super) blocked: Option<super::BlockedTask>,
 }
 
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ impl Notes {
         for (id, task) in tasks {
             let mut known = before.remove(&id).unwrap_or_default();
             known.see(task, consumer, now.wall_ms);
-            known.holdup = task.and_then(|task| task.describe_blocked(now.elapsed));
+            known.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
             note.tasks.insert(id, known);
         }
     }

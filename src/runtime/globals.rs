@@ -230,7 +230,7 @@ impl GlobalRunner {
         let b = &self.maker.b;
         tracing::error!(error = %error, "the global thread has failed");
         add(&b.metrics.failed_threads, 1);
-        let damaged = error.state_error().is_some_and(StateError::is_corruption);
+        let is_corrupt = error.state_error().is_some_and(StateError::is_corruption);
         if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
             b.stop.request_of_all();
         }
@@ -238,18 +238,18 @@ impl GlobalRunner {
             Stage::Filling(filler, ..) | Stage::Following(filler, ..) => Some(filler),
             _ => None,
         };
-        self.stage = Stage::Failed(filler, damaged);
+        self.stage = Stage::Failed(filler, is_corrupt);
         b.state.fail(error);
         b.stop.request();
     }
 
     fn close(&mut self) {
-        let (filler, damaged) = match std::mem::replace(&mut self.stage, Stage::Over) {
+        let (filler, is_corrupt) = match std::mem::replace(&mut self.stage, Stage::Over) {
             Stage::Filling(filler, ..) | Stage::Following(filler, ..) => (Some(filler), false),
-            Stage::Failed(filler, damaged) => (filler, damaged),
+            Stage::Failed(filler, is_corrupt) => (filler, is_corrupt),
             Stage::Making | Stage::Opening(..) | Stage::Over => (None, false),
         };
-        if let Some(Err(e)) = filler.map(|filler| filler.close(damaged)) {
+        if let Some(Err(e)) = filler.map(|filler| filler.close(is_corrupt)) {
             tracing::warn!(error = %e, "the global stores were not closed cleanly; the next start reads what is missing");
         }
     }

@@ -53,16 +53,19 @@ impl Stall {
     }
 
     /// Adds the waits for ordered writers that have lasted too long.
-    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut holdups: Vec<BlockedTask>) -> Option<Self> {
-        holdups.retain(|wait| wait.lasting > STALL_THRESHOLD);
-        holdups.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
+    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
+        blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
+        blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         Some(match other {
-            Some(other) => Self { holdups, ..other },
+            Some(other) => Self {
+                holdups: blocked,
+                ..other
+            },
             None => Self {
-                lasting: holdups.first()?.lasting,
+                lasting: blocked.first()?.lasting,
                 waits_for: WRITER,
                 unreadable: Vec::new(),
-                holdups,
+                holdups: blocked,
             },
         })
     }

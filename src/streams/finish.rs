@@ -30,7 +30,7 @@ impl KafkaStreams {
     /// The error that stopped the application, or `Timeout`.
     pub async fn finish(&self, timeout: Duration) -> Result<()> {
         let (start, running) = (Instant::now(), self.handle.running()?);
-        let finishing = Finishing(&running.reins);
+        let finishing = Finishing(&running.controls);
         let mut before = None;
         loop {
             self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;

@@ -149,7 +149,7 @@ impl KafkaStreamsBuilder {
             commit_interval,
             progress,
             queries,
-            reins: instance.controls().clone(),
+            controls: instance.controls().clone(),
         });
         Ok(KafkaStreams {
             instance,
@@ -191,7 +191,7 @@ impl KafkaStreams {
             }
             None if in_time => Ok(self),
             None => {
-                let trouble = self
+                let cause = self
                     .state
                     .coordinator_error()
                     .map(|t| format!(": {t}"))
@@ -201,7 +201,7 @@ impl KafkaStreams {
                     .ok();
                 Err(Error::new(
                     ErrorKind::BrokerUnavailable,
-                    format!("the group coordinator did not answer within {limit:?}{trouble}"),
+                    format!("the group coordinator did not answer within {limit:?}{cause}"),
                 ))
             }
         }

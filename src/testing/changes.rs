@@ -14,24 +14,24 @@ pub(super) enum Change {
     /// The topic grows to this partition count.
     Grow { topic: String, partitions: i32 },
     /// The permission is denied to all clients until this time.
-    Deny { right: Right, until_us: u64 },
+    Deny { permission: Permission, until_us: u64 },
     /// The instance becomes unreachable for this long at its next commit.
     CutOffCommit { instance: usize, for_us: u64 },
 }
 
 /// A permission that an authorizer can deny.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Right {
+pub(super) enum Permission {
     Group,
     Topics,
     Transactions,
 }
 
-impl Right {
+impl Permission {
     const ALL: [Self; 3] = [Self::Group, Self::Topics, Self::Transactions];
 
     /// Returns the error code for a request that needs this permission.
-    pub(super) fn refusal(self, kind: RequestKind) -> Option<i32> {
+    pub(super) fn error_code(self, kind: RequestKind) -> Option<i32> {
         use RequestKind as R;
         match (self, kind) {
             (Self::Group, R::Heartbeat | R::CommitOffsets | R::FetchOffsets | R::DescribeMember) => {
@@ -88,9 +88,9 @@ impl Changes {
         }
         for _ in 0..if plan.denials { random.between(1, 2) } else { 0 } {
             let at = random.between(0, lasting);
-            if let Some(right) = random.pick(&Right::ALL).copied() {
+            if let Some(permission) = random.pick(&Permission::ALL).copied() {
                 let until_us = at + random.spread(20 * MS, 10 * SECOND);
-                ahead.push((at, Change::Deny { right, until_us }));
+                ahead.push((at, Change::Deny { permission, until_us }));
             }
         }
         if plan.cut_off_commits {

@@ -14,9 +14,9 @@ use crate::{
 };
 
 /// A waker for clients that never wait.
-pub(super) struct Awake;
+pub(super) struct NoopWaker;
 
-impl Waker for Awake {
+impl Waker for NoopWaker {
     fn wake(&self) {}
 }
 
@@ -41,10 +41,10 @@ impl Feed {
             transactional_id: transactional_id.map(str::to_owned),
             transaction_timeout: std::time::Duration::from_secs(60),
         };
-        let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(Awake))?;
-        let _at_once: Step<()> = aborting.poll_init_transactions()?;
+        let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(NoopWaker))?;
+        let _done: Step<()> = aborting.poll_init_transactions()?;
         let mut input = plan.input.clone();
-        let mut times = when(input.len(), lasting_us, random);
+        let mut times = send_times(input.len(), lasting_us, random);
         times.sort_unstable();
         if plan.sorted {
             input.sort_by_key(|record| record.timestamp);
@@ -58,7 +58,7 @@ impl Feed {
         ahead.sort_by_key(|(time, _)| *time);
         ahead.reverse();
         Ok(Self {
-            plain: cluster.producer(&config(None), Arc::new(Awake))?,
+            plain: cluster.producer(&config(None), Arc::new(NoopWaker))?,
             aborting,
             ahead,
             aborts_per_mille,
@@ -86,8 +86,8 @@ impl Feed {
             if random.chance(self.aborts_per_mille) {
                 self.aborting.begin_transaction()?;
                 send(self.aborting.as_mut(), &input)?;
-                let _at_once: Step<()> = self.aborting.poll_flush()?;
-                let _at_once: Step<()> = self.aborting.poll_abort()?;
+                let _done: Step<()> = self.aborting.poll_flush()?;
+                let _done: Step<()> = self.aborting.poll_abort()?;
                 aborted += 1;
             }
             let partition = send(self.plain.as_mut(), &input)?;
@@ -107,7 +107,7 @@ impl Feed {
 
 /// Draws the send times, either uniformly or in bursts. With bursts, a task's new owner reaches the same offsets as its
 /// previous one.
-fn when(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
+fn send_times(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
     if random.chance(667) {
         return (0..records).map(|_| random.between(0, lasting_us)).collect();
     }

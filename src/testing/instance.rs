@@ -376,7 +376,7 @@ impl Instance {
 /// Returns the simulated cluster's clients, with the injected bug if there is one.
 fn clients(cluster: &MemoryCluster) -> Arc<dyn Cluster> {
     #[cfg(feature = "mutants")]
-    return Arc::new(super::mistakes::Mistaken::new(cluster.clone()));
+    return Arc::new(super::client_bugs::Mistaken::new(cluster.clone()));
     #[cfg(not(feature = "mutants"))]
     Arc::new(cluster.clone())
 }

@@ -36,27 +36,24 @@
 mod actor;
 mod calls;
 mod changes;
-mod check;
-mod copy;
+mod checks;
+#[cfg(feature = "mutants")]
+mod client_bugs;
 mod faults;
 mod feed;
 mod instance;
-#[cfg(feature = "mutants")]
-mod mistakes;
 mod network;
 mod observation;
 mod pace;
 mod random;
 mod report;
-mod rest;
 mod run;
 mod simulator;
 mod sorted;
-mod strike;
 mod world;
 
 #[cfg(feature = "mutants")]
-pub use self::mistakes::Mistaken;
+pub use self::client_bugs::Mistaken;
 #[doc(hidden)]
 pub use self::run::Stage;
 pub use self::{

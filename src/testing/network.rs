@@ -45,15 +45,15 @@ impl InstanceNetwork {
         if let Some((event, code)) = self.refuses(world, kind) {
             world.happens(event);
             let response_us = world.return_(connection, arrival, back);
-            return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Answer)];
+            return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Respond)];
         }
-        let storm = now < world.weather.storm_until_us;
-        let per_mille = world.weather.trouble_per_mille * if storm { 20 } else { 1 };
+        let storm = now < world.network.storm_until_us;
+        let per_mille = world.network.failure_per_mille * if storm { 20 } else { 1 };
         if world.random.chance(per_mille.min(700)) {
             return request_failure(world, kind, arrival, back);
         }
         let response_us = world.return_(connection, arrival, back);
-        vec![(arrival, Leg::Arrive), (response_us, Leg::Answer)]
+        vec![(arrival, Leg::Arrive), (response_us, Leg::Respond)]
     }
 
     /// Returns the reason and error code if the broker rejects the request.
@@ -64,7 +64,7 @@ impl InstanceNetwork {
         if let Some(code) = world.denial(self.instance, kind) {
             return Some(("refused: no right", code));
         }
-        let per_mille = world.weather.fenced_per_mille;
+        let per_mille = world.network.fenced_per_mille;
         if per_mille == 0 {
             return None;
         }
@@ -167,7 +167,7 @@ impl Network for InstanceNetwork {
             world.blocked_us += world.latency_us();
         }
         let unreachable = world.is_cut_off(self.instance) || world.is_away(kind);
-        let per_mille = world.weather.trouble_per_mille;
+        let per_mille = world.network.failure_per_mille;
         if !unreachable && !world.random.chance(per_mille) {
             return Delivery::Answered;
         }
@@ -185,12 +185,12 @@ impl Network for InstanceNetwork {
     fn clients_ask_again(&self, kind: RequestKind) -> bool {
         let mistaken = is_injected(Mutant::ReuseProducer)
             || kind == RequestKind::AddOffsets && is_injected(Mutant::OffsetsAskedAgain);
-        mistaken || lock(&self.world).clients_ask_again
+        mistaken || lock(&self.world).clients_retry
     }
 
     fn fetch_limit(&self, max_records: usize) -> usize {
         let mut world = lock(&self.world);
-        if !world.weather.small_fetches {
+        if !world.network.small_fetches {
             return max_records;
         }
         1 + world.random.below(max_records.min(20))
@@ -198,7 +198,7 @@ impl Network for InstanceNetwork {
 
     fn fetches_former_end(&self) -> bool {
         let mut world = lock(&self.world);
-        let former = world.weather.former_ends && world.random.chance(500);
+        let former = world.network.former_ends && world.random.chance(500);
         if former {
             world.happens("former end fetched");
         }

@@ -8,8 +8,11 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     changes::{Change, Changes, is_denial},
-    check::Checker,
-    faults::Faults,
+    checks::Checker,
+    faults::{
+        Faults,
+        schedule::{Consequence, FaultKind, inject_fault, kinds},
+    },
     feed::Feed,
     instance::{EPOCH_MS, Instance, Stepped},
     network::refused,
@@ -17,7 +20,6 @@ use super::{
     random::Random,
     report::{Failure, Records, Run},
     simulator::Plan,
-    strike::{Consequence, Strike, kinds, strike},
     world::{Leg, Parcel, SharedWorld, World, lock},
 };
 use crate::cluster::memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind};
@@ -25,11 +27,11 @@ use crate::cluster::memory::{ManualClock, MemoryCluster, MemoryClusterConfig, Re
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 pub(super) const SESSION_TIMEOUT_MS: i64 = 6_000;
-const LOOK_EVERY_US: u64 = 250 * MS;
+const CHECK_INTERVAL_US: u64 = 250 * MS;
 /// The timeout for a clean shutdown.
-const STOP_WITHIN_US: u64 = 60 * SECOND;
+const STOP_TIMEOUT_US: u64 = 60 * SECOND;
 /// More steps than this within one simulated millisecond indicate a livelock.
-const MOST_STEPS_PER_MS: u64 = 20_000;
+const MAX_STEPS_PER_MS: u64 = 20_000;
 
 type Step<T = ()> = Result<T, String>;
 
@@ -42,10 +44,10 @@ pub(super) struct Simulation<'a> {
     instances: Vec<Instance>,
     feed: Feed,
     checker: Checker,
-    strikes: Vec<Strike>,
-    next_strike_us: u64,
+    fault_kinds: Vec<FaultKind>,
+    next_fault_us: u64,
     changes: Changes,
-    next_look_us: u64,
+    next_check_us: u64,
     /// Whether instances restart after a clean shutdown.
     restarting: bool,
     /// Whether compaction may have removed overwritten records.
@@ -75,10 +77,10 @@ impl<'a> Simulation<'a> {
         let aborts = if plan.config.exactly_once() { 50 } else { 0 };
         let feed = Feed::new(&cluster, plan, micros(plan.lasting), aborts, &mut random);
         let feed = feed.map_err(|e| e.to_string())?;
-        let strikes = kinds(faults);
+        let fault_kinds = kinds(faults);
         let mut world = World::new(random, plan.instances, keep_trace);
-        set_weather(&mut world, faults);
-        world.weather.slow_functions.fill((u64::MAX, micros(plan.record_cost)));
+        draw_network_conditions(&mut world, faults);
+        world.network.slow_functions.fill((u64::MAX, micros(plan.record_cost)));
         let first = world.random.spread(100 * MS, 4 * SECOND);
         let starts: Vec<u64> = (0..plan.instances)
             .map(|_| world.random.spread(1, 10 * SECOND) - 1)
@@ -106,10 +108,10 @@ impl<'a> Simulation<'a> {
             instances,
             feed,
             checker,
-            strikes,
-            next_strike_us: first,
+            fault_kinds,
+            next_fault_us: first,
             changes: Changes::draw(plan, seed),
-            next_look_us: 0,
+            next_check_us: 0,
             restarting: true,
             compacted: false,
             script_errors: None,
@@ -155,13 +157,13 @@ impl<'a> Simulation<'a> {
     fn phases(&mut self) -> Step<(Records, u64)> {
         let lasting = micros(self.plan.lasting);
         self.advance(lasting, |_| Ok(false))?;
-        let calm_at = self.calm();
-        let within = calm_at + self.plan.recovery_bound_us();
+        let faults_ended_at = self.end_faults();
+        let within = faults_ended_at + self.plan.recovery_bound_us();
         let (mut left, mut idle_since) = (None, None);
         let recovered = self.advance(within, |sim| {
-            left = sim.checker.left_over(sim.plan, true)?;
+            left = sim.checker.unfinished_work(sim.plan, true)?;
             // A killed instance's write is not fenced, and may add records to a repartition topic.
-            if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_under_way() {
+            if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_in_flight() {
                 left = Some("a produce request has not arrived".into());
             }
             let is_idle = left.is_none() && sim.feed.next_us() == u64::MAX;
@@ -170,20 +172,23 @@ impl<'a> Simulation<'a> {
         })?;
         if !recovered {
             let left = left.unwrap_or_else(|| "not all instances are running".into());
-            let bound = (within - calm_at) / SECOND;
+            let bound = (within - faults_ended_at) / SECOND;
             return Err(format!("{left}, {bound} s after the last fault"));
         }
-        let recovery_ms = (self.now() - calm_at) / MS;
+        let recovery_ms = (self.now() - faults_ended_at) / MS;
         lock(&self.world).observe(Observation::Recovered);
         self.restarting = false;
         self.instances
             .iter_mut()
             .for_each(|instance| instance.request_stop(false));
-        let stopped = self.advance(self.now() + STOP_WITHIN_US, |sim| {
+        let stopped = self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
             Ok(sim.instances.iter().all(Instance::is_down))
         })?;
         if !stopped {
-            return Err(format!("an instance did not stop within {} s", STOP_WITHIN_US / SECOND));
+            return Err(format!(
+                "an instance did not stop within {} s",
+                STOP_TIMEOUT_US / SECOND
+            ));
         }
         self.drain()?;
         let disks = self.instances.iter().map(|i| (i.index, &i.disk));
@@ -213,14 +218,14 @@ impl<'a> Simulation<'a> {
     }
 
     /// Ends all faults.
-    fn calm(&mut self) -> u64 {
+    fn end_faults(&mut self) -> u64 {
         let mut world = lock(&self.world);
-        world.calm();
+        world.end_faults();
         let now = world.now_us;
         world.note("world", "calm", String::new);
         world.observe(Observation::Cleared);
         drop(world);
-        self.strikes.clear();
+        self.fault_kinds.clear();
         self.changes.end();
         for instance in &mut self.instances {
             instance.paused_until_us = 0;
@@ -247,13 +252,13 @@ impl<'a> Simulation<'a> {
                 (ms, steps) if ms == now / MS => (ms, steps + 1),
                 _ => (now / MS, 0),
             };
-            if in_this_ms.1 > MOST_STEPS_PER_MS {
+            if in_this_ms.1 > MAX_STEPS_PER_MS {
                 return Err("livelock: steps are executed, but simulated time does not advance".into());
             }
-            if now >= self.next_look_us {
-                self.next_look_us = now + LOOK_EVERY_US;
+            if now >= self.next_check_us {
+                self.next_check_us = now + CHECK_INTERVAL_US;
                 if self.script_errors.is_none() {
-                    self.checker.look()?;
+                    self.checker.check_progress()?;
                 }
                 if done(self)? {
                     return Ok(true);
@@ -265,9 +270,9 @@ impl<'a> Simulation<'a> {
             if let Some(change) = self.changes.take_due(now) {
                 self.change(change)?;
             }
-            if !self.strikes.is_empty() && now >= self.next_strike_us {
-                self.strike();
-            } else if !self.deliver()? && !self.step_somebody(now)? {
+            if !self.fault_kinds.is_empty() && now >= self.next_fault_us {
+                self.inject_fault();
+            } else if !self.deliver()? && !self.step_any_actor(now)? {
                 self.sleep(until_us);
             }
         }
@@ -289,10 +294,10 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    fn strike(&mut self) {
+    fn inject_fault(&mut self) {
         let mut world = lock(&self.world);
-        let consequence = strike(&mut world, &mut self.instances, &self.cluster, &self.strikes);
-        self.next_strike_us = world.now_us + world.random.spread(20 * MS, 8 * SECOND);
+        let consequence = inject_fault(&mut world, &mut self.instances, &self.cluster, &self.fault_kinds);
+        self.next_fault_us = world.now_us + world.random.spread(20 * MS, 8 * SECOND);
         drop(world);
         match consequence {
             Consequence::None => {}
@@ -309,17 +314,17 @@ impl<'a> Simulation<'a> {
         let mut world = lock(&self.world);
         world.note("world", "change", || format!("{change:?}"));
         match change {
-            Change::Deny { right, until_us } => {
-                world.befalls(None, "a right was taken away");
-                world.weather.denied = Some((right, until_us));
+            Change::Deny { permission, until_us } => {
+                world.record_fault(None, "a right was taken away");
+                world.network.denied = Some((permission, until_us));
             }
             Change::CutOffCommit { instance, for_us } => {
-                if let Some(slot) = world.weather.cut_off_commits.get_mut(instance) {
+                if let Some(slot) = world.network.cut_off_commits.get_mut(instance) {
                     *slot = Some(for_us);
                 }
             }
             Change::Grow { topic, partitions } => {
-                world.befalls(None, "partitions added");
+                world.record_fault(None, "partitions added");
                 drop(world);
                 let grown = self.cluster.add_partitions(&topic, partitions);
                 grown
@@ -337,36 +342,36 @@ impl<'a> Simulation<'a> {
             return Ok(false);
         };
         // The world must be unlocked here, because the cluster wakes clients when a message arrives.
-        let refusal = match leg {
+        let rejection = match leg {
             Leg::Arrive => parcel.message.arrive().err(),
             Leg::Refuse(code) => {
                 parcel.message.refuse(refused(code));
                 None
             }
-            Leg::Answer => {
+            Leg::Respond => {
                 parcel.message.answer();
                 None
             }
-            Leg::Lose(trouble) => {
-                parcel.message.lose(trouble);
+            Leg::Lose(failure) => {
+                parcel.message.lose(failure);
                 parcel.given_up = true;
                 None
             }
         };
         let mut world = lock(&self.world);
-        note_leg(&mut world, &parcel, leg, refusal.as_ref());
+        note_leg(&mut world, &parcel, leg, rejection.as_ref());
         let committed = parcel.message.kind() == RequestKind::CommitOffsets && matches!(leg, Leg::Arrive);
         world.put_back(parcel);
         drop(world);
         if committed && self.script_errors.is_none() {
-            self.checker.offsets_only_grow()?;
+            self.checker.check_committed_offsets()?;
         }
         self.pass(20);
         Ok(true)
     }
 
     /// Steps a random ready actor. Returns `false` if none is ready.
-    fn step_somebody(&mut self, now: u64) -> Step<bool> {
+    fn step_any_actor(&mut self, now: u64) -> Step<bool> {
         let ready: Vec<usize> = self.instances.iter().map(|i| i.count_ready(now)).collect();
         let all: usize = ready.iter().sum();
         if all == 0 {
@@ -391,7 +396,7 @@ impl<'a> Simulation<'a> {
             return Ok(());
         };
         if instance.wakes_as_zombie(now) {
-            lock(&self.world).befalls(Some(index), "zombie woke up");
+            lock(&self.world).record_fault(Some(index), "zombie woke up");
         }
         let was_up = instance.is_up();
         let (what, part, stepped) = instance.step(nth, now, self.plan);
@@ -425,11 +430,11 @@ impl<'a> Simulation<'a> {
                 if was_up || !is_outage {
                     errors.push((index, error.clone()));
                 }
-            } else if !begins_anew_after(self.plan, &error, world.has_just_been_denied(index)) {
+            } else if !restarts_after(self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }
             world.note(&name, "failed", || error.to_string());
-            world.befalls(Some(index), "failed and was started again");
+            world.record_fault(Some(index), "failed and was started again");
             let again = now + world.random.spread(10 * MS, 5 * SECOND);
             instance.kill(if self.restarting { again } else { u64::MAX });
         }
@@ -443,18 +448,18 @@ impl<'a> Simulation<'a> {
         let now = self.now();
         let timer_ms = self.cluster.next_timer_ms().saturating_sub_unsigned(EPOCH_MS);
         let timer = u64::try_from(timer_ms).unwrap_or(0).saturating_mul(MS);
-        let strike = if self.strikes.is_empty() {
+        let fault_us = if self.fault_kinds.is_empty() {
             u64::MAX
         } else {
-            self.next_strike_us
+            self.next_fault_us
         };
         let instances = self.instances.iter().map(Instance::ready_us);
         let next = instances
             .chain([
                 lock(&self.world).next_parcel_us(),
                 self.feed.next_us(),
-                self.next_look_us,
-                strike,
+                self.next_check_us,
+                fault_us,
                 self.changes.next_us(),
                 until_us,
                 timer.max(now + MS),
@@ -519,7 +524,7 @@ impl<'a> Simulation<'a> {
 
 /// Returns whether a supervisor restarts an instance after this error. `denied` means that it was recently denied an
 /// ACL.
-fn begins_anew_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
+fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
     (plan.restart_after)(error)
         || plan.denials && (denied || is_denial(error))
         || !plan.growing.is_empty() && has_grown(error)
@@ -531,24 +536,24 @@ fn has_grown(error: &crate::Error) -> bool {
     matches!(error.kind(), PartitionsAdded | TopologyChanged)
 }
 
-fn set_weather(world: &mut World, faults: Faults) {
+fn draw_network_conditions(world: &mut World, faults: Faults) {
     if faults.losses {
-        world.weather.trouble_per_mille = u32::try_from(world.random.spread(1, 30)).unwrap_or(1);
+        world.network.failure_per_mille = u32::try_from(world.random.spread(1, 30)).unwrap_or(1);
     }
     if world.random.chance(300) {
-        world.weather.slow_per_mille = u32::try_from(world.random.spread(2, 100)).unwrap_or(2);
+        world.network.slow_per_mille = u32::try_from(world.random.spread(2, 100)).unwrap_or(2);
     }
-    world.weather.small_fetches = world.random.chance(500);
-    world.weather.former_ends = world.random.chance(500);
-    world.clients_ask_again = faults.losses && world.random.chance(500);
+    world.network.small_fetches = world.random.chance(500);
+    world.network.former_ends = world.random.chance(500);
+    world.clients_retry = faults.losses && world.random.chance(500);
     if faults.refusals {
-        world.weather.fenced_per_mille = u32::try_from(world.random.spread(1, 10)).unwrap_or(1);
+        world.network.fenced_per_mille = u32::try_from(world.random.spread(1, 10)).unwrap_or(1);
     }
 }
 
-fn note_leg(world: &mut World, parcel: &Parcel, leg: Leg, refusal: Option<&crate::cluster::ClusterError>) {
+fn note_leg(world: &mut World, parcel: &Parcel, leg: Leg, rejection: Option<&crate::cluster::ClusterError>) {
     let kind = parcel.message.kind();
-    if let (Leg::Arrive, Some(error)) = (leg, refusal) {
+    if let (Leg::Arrive, Some(error)) = (leg, rejection) {
         world.happens(match error.code {
             47 | 49 | 90 => "producer fenced",
             22 | 25 | 110 | 113 => "member fenced",
@@ -561,14 +566,14 @@ fn note_leg(world: &mut World, parcel: &Parcel, leg: Leg, refusal: Option<&crate
             _ => {}
         }
     }
-    if matches!(leg, Leg::Arrive) && refusal.is_none() && kind == RequestKind::Heartbeat && parcel.given_up {
+    if matches!(leg, Leg::Arrive) && rejection.is_none() && kind == RequestKind::Heartbeat && parcel.given_up {
         world.happens("answer to a heartbeat that nobody waited for");
     }
     let name = format!("{}", parcel.instance);
     world.note(&name, "net", || {
         let client = parcel.connection.client;
         let number = parcel.connection.number;
-        let outcome = refusal
+        let outcome = rejection
             .map(|e| format!(" -> {} {}", e.code, e.message))
             .unwrap_or_default();
         format!(

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{check::Check, report::Records, simulator::Plan};
+use super::{checks::Check, report::Records, simulator::Plan};
 use crate::{
     dsl::{driver::TopologyTestDriver, engine::Subtopology},
     state::Headers,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    changes::Right,
+    changes::Permission,
     observation::{Observation, Observed},
     random::Random,
 };
@@ -24,7 +24,7 @@ pub(super) type Happened = BTreeMap<&'static str, u64>;
 pub(super) enum Leg {
     Arrive,
     Refuse(i32),
-    Answer,
+    Respond,
     Lose(NetworkError),
 }
 
@@ -46,9 +46,9 @@ impl Parcel {
 
 /// The state of the network.
 #[derive(Debug, Default)]
-pub(super) struct Weather {
+pub(super) struct NetworkConditions {
     /// The probability that a request fails, per mille.
-    pub(super) trouble_per_mille: u32,
+    pub(super) failure_per_mille: u32,
     /// Fault rates are elevated until this time.
     pub(super) storm_until_us: u64,
     /// The probability that a message is slow, per mille.
@@ -66,7 +66,7 @@ pub(super) struct Weather {
     /// The probability of a spurious fencing error, per mille.
     pub(super) fenced_per_mille: u32,
     /// A permission that is denied to all clients, and until when.
-    pub(super) denied: Option<(Right, u64)>,
+    pub(super) denied: Option<(Permission, u64)>,
     /// Whether fetches return only a few records.
     pub(super) small_fetches: bool,
     /// Whether fetches see a stale end offset.
@@ -77,7 +77,7 @@ pub(super) struct World {
     pub(super) now_us: u64,
     pub(super) random: Random,
     pub(super) happened: Happened,
-    pub(super) weather: Weather,
+    pub(super) network: NetworkConditions,
     pub(super) trace: Trace,
     pub(super) observed: Vec<Observed>,
     /// The time of each instance's last authorization failure.
@@ -85,7 +85,7 @@ pub(super) struct World {
     /// The time spent on the current blocking request.
     pub(super) blocked_us: u64,
     /// Whether producers retry EndTxn internally, as librdkafka does.
-    pub(super) clients_ask_again: bool,
+    pub(super) clients_retry: bool,
     parcels: BTreeMap<(u64, u64), Parcel>,
     sent: u64,
     /// The arrival times of each connection's last request and last response, which keep messages in order.
@@ -104,17 +104,17 @@ impl World {
             now_us: 0,
             random,
             happened: Happened::new(),
-            weather: Weather {
+            network: NetworkConditions {
                 cut_off_until_us: vec![0; instances],
                 cut_off_commits: vec![None; instances],
                 slow_functions: vec![(0, 0); instances],
-                ..Weather::default()
+                ..NetworkConditions::default()
             },
             trace: Trace::new(keep_trace),
             observed: Vec::new(),
             denied_at_us: vec![None; instances],
             blocked_us: 0,
-            clients_ask_again: false,
+            clients_retry: false,
             parcels: BTreeMap::new(),
             sent: 0,
             order: BTreeMap::new(),
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Counts and records a fault.
-    pub(super) fn befalls(&mut self, instance: Option<usize>, what: &'static str) {
+    pub(super) fn record_fault(&mut self, instance: Option<usize>, what: &'static str) {
         self.happens(what);
         self.observe(Observation::Fault { instance, what });
     }
@@ -137,7 +137,7 @@ impl World {
     }
 
     pub(super) fn is_cut_off(&self, instance: usize) -> bool {
-        self.weather
+        self.network
             .cut_off_until_us
             .get(instance)
             .is_some_and(|until| self.now_us < *until)
@@ -145,7 +145,7 @@ impl World {
 
     /// Returns the microseconds that user functions take per record, or 0 if that is negligible.
     pub(super) fn cost_of_a_record(&self, instance: usize) -> u64 {
-        let slow = self.weather.slow_functions.get(instance);
+        let slow = self.network.slow_functions.get(instance);
         slow.map_or(
             0,
             |(until_us, cost_us)| if self.now_us < *until_us { *cost_us } else { 0 },
@@ -158,7 +158,7 @@ impl World {
     }
 
     /// Whether a produce request has yet to reach its broker.
-    pub(super) fn has_writes_under_way(&self) -> bool {
+    pub(super) fn has_writes_in_flight(&self) -> bool {
         self.parcels.values().any(Parcel::is_write_in_flight)
     }
 
@@ -198,7 +198,7 @@ impl World {
     }
 
     pub(super) fn latency_us(&mut self) -> u64 {
-        let slow = self.weather.slow_per_mille;
+        let slow = self.network.slow_per_mille;
         if self.random.chance(slow) {
             self.happens("slow message");
             self.random.spread(5_000, 1_000_000)
@@ -209,17 +209,17 @@ impl World {
 
     /// Returns whether the coordinator or leader for this kind of request is unavailable.
     pub(super) fn is_away(&self, kind: RequestKind) -> bool {
-        let weather = &self.weather;
+        let network = &self.network;
         let until = match kind {
             RequestKind::Heartbeat
             | RequestKind::CommitOffsets
             | RequestKind::FetchOffsets
-            | RequestKind::DescribeMember => weather.group_away_until_us,
+            | RequestKind::DescribeMember => network.group_away_until_us,
             RequestKind::InitProducerId
             | RequestKind::AddPartition
             | RequestKind::AddOffsets
-            | RequestKind::EndTransaction => weather.transactions_away_until_us,
-            RequestKind::Produce | RequestKind::Fetch => weather.leaders_away_until_us,
+            | RequestKind::EndTransaction => network.transactions_away_until_us,
+            RequestKind::Produce | RequestKind::Fetch => network.leaders_away_until_us,
             _ => 0,
         };
         self.now_us < until
@@ -227,8 +227,8 @@ impl World {
 
     /// Returns the error code if the request needs a denied permission.
     pub(super) fn denial(&mut self, instance: usize, kind: RequestKind) -> Option<i32> {
-        let (right, until_us) = self.weather.denied?;
-        let code = right.refusal(kind).filter(|_| self.now_us < until_us)?;
+        let (permission, until_us) = self.network.denied?;
+        let code = permission.error_code(kind).filter(|_| self.now_us < until_us)?;
         if let Some(slot) = self.denied_at_us.get_mut(instance) {
             *slot = Some(self.now_us);
         }
@@ -244,21 +244,21 @@ impl World {
 
     /// Called when the instance ends a transaction, which may trigger a scheduled network partition.
     pub(super) fn is_committing(&mut self, instance: usize) {
-        let planned = self.weather.cut_off_commits.get_mut(instance).and_then(Option::take);
-        if let (Some(for_us), Some(slot)) = (planned, self.weather.cut_off_until_us.get_mut(instance)) {
+        let planned = self.network.cut_off_commits.get_mut(instance).and_then(Option::take);
+        if let (Some(for_us), Some(slot)) = (planned, self.network.cut_off_until_us.get_mut(instance)) {
             *slot = self.now_us + for_us;
-            self.befalls(Some(instance), "cut off in the middle of a commit");
+            self.record_fault(Some(instance), "cut off in the middle of a commit");
         }
     }
 
     /// Ends all network faults. In-flight messages are unaffected.
-    pub(super) fn calm(&mut self) {
-        let instances = self.weather.cut_off_until_us.len();
-        self.weather = Weather {
+    pub(super) fn end_faults(&mut self) {
+        let instances = self.network.cut_off_until_us.len();
+        self.network = NetworkConditions {
             cut_off_until_us: vec![0; instances],
             cut_off_commits: vec![None; instances],
             slow_functions: vec![(0, 0); instances],
-            ..Weather::default()
+            ..NetworkConditions::default()
         };
     }
 

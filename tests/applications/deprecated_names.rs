@@ -21,7 +21,7 @@ async fn deprecated_names_refer_to_the_renamed_items() -> Result<(), Box<dyn std
     writer.flush()?;
     let builder = StreamsBuilder::new();
     let words = builder.stream::<String, String>("words");
-    words.group_by_key().count_with(Materialized::named("counts"));
+    let _table = words.group_by_key().count_with("counts");
     let app = KafkaStreams::builder("deprecated").state_dir(dir.path());
     let app = app.start_on(cluster, builder.build()?).await?;
     app.until_caught_up(TIMEOUT).await?;

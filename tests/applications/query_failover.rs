@@ -104,9 +104,9 @@ impl Node {
     }
 
     fn read(&self, bound: Duration) -> Result<(Option<i64>, Freshness), ErrorKind> {
-        let answer = self.counts.clone().max_staleness(bound).get(&"k".to_owned());
-        answer
-            .map(|answer| (answer.value, answer.freshness))
+        let result = self.counts.clone().max_staleness(bound).get(&"k".to_owned());
+        result
+            .map(|result| (result.value, result.freshness))
             .map_err(|error| error.kind())
     }
 }

@@ -95,7 +95,7 @@ async fn run(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counts_go_on_whatever_is_added_beside_named_operators() {
+async fn named_operators_keep_their_state_when_others_are_added() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     for more in [More::Nothing, More::Filter, More::Store, More::Nothing, More::Count] {
@@ -106,7 +106,7 @@ async fn counts_go_on_whatever_is_added_beside_named_operators() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_that_would_begin_with_empty_state_is_refused_and_says_what_would_be_lost() {
+async fn version_that_would_lose_state_is_rejected_and_names_it() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     run(cluster.clone(), dir.path(), unnamed(false), &mut lines)
@@ -335,7 +335,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_failed_before_the_first_commit_starts_again_at_any_time() {
+async fn application_that_failed_before_its_first_commit_can_restart() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let topology = support::word_count_failing(1);
     let app = || {

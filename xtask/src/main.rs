@@ -29,11 +29,11 @@ use clap::{Parser, Subcommand};
 #[command(name = "cargo xtask", about = "Development commands for Millstream")]
 struct Arguments {
     #[command(subcommand)]
-    chore: Chore,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Chore {
+enum Task {
     /// Run an example, by default fraud detection on the in-process cluster.
     Demo(demo::Options),
     /// Run lints, unit tests, conformance, simulation and tests against real Kafka; `--all` adds the slow checks.
@@ -62,18 +62,18 @@ enum Chore {
 }
 
 fn main() -> ExitCode {
-    let done = match Arguments::parse().chore {
-        Chore::Demo(options) => demo::run(&options),
-        Chore::Test(options) => test::run(&options),
-        Chore::Bench(options) => bench::run(&options),
-        Chore::Tidy => tidy::run(),
-        Chore::Simulate(options) => simulate::run(&options),
-        Chore::Chaos(options) => chaos::run(&options),
-        Chore::Teeth(options) => simulate::teeth(&options),
-        Chore::Broker(options) => broker::run(&options),
-        Chore::Topologies(options) => topologies::run(&options),
-        Chore::Conformance(options) => conformance::run(&options),
-        Chore::Baseline { release } => api::record(&release),
+    let done = match Arguments::parse().task {
+        Task::Demo(options) => demo::run(&options),
+        Task::Test(options) => test::run(&options),
+        Task::Bench(options) => bench::run(&options),
+        Task::Tidy => tidy::run(),
+        Task::Simulate(options) => simulate::run(&options),
+        Task::Chaos(options) => chaos::run(&options),
+        Task::Teeth(options) => simulate::teeth(&options),
+        Task::Broker(options) => broker::run(&options),
+        Task::Topologies(options) => topologies::run(&options),
+        Task::Conformance(options) => conformance::run(&options),
+        Task::Baseline { release } => api::record(&release),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -9,7 +9,7 @@ use millstream::prelude::*;
 use millstream_bench::BoxError;
 use millstream_bench::input::{Choice, extent};
 use millstream_bench::measure::{
-    Figures, Reading, Restoration, Stopwatch, own_cpu_s, since_process_start_ms, status_mib,
+    Reading, Restoration, Results, Stopwatch, own_cpu_s, since_process_start_ms, status_mib,
 };
 use millstream_bench::workload::{DataSet, Workload};
 
@@ -89,7 +89,7 @@ async fn main() -> Result<(), BoxError> {
         .state_dir(arguments.state_dir.as_deref().unwrap_or(scratch.path()))
         .start(data.topology()?)
         .await?;
-    let mut results = Figures::default();
+    let mut results = Results::default();
     results.put("command", "app");
     results.put("workload", arguments.workload.name());
     results.put("name", data.name());
@@ -144,7 +144,7 @@ fn builder(arguments: &Arguments, data: &DataSet) -> KafkaStreamsBuilder {
 }
 
 /// Measures start-up and restoration.
-async fn until_running(app: &KafkaStreams, results: &mut Figures) -> Result<(), BoxError> {
+async fn until_running(app: &KafkaStreams, results: &mut Results) -> Result<(), BoxError> {
     let mut restoration = Restoration::start()?;
     let running = app.until_running(PHASE_TIMEOUT);
     tokio::pin!(running);
@@ -171,7 +171,7 @@ async fn process(
     app: KafkaStreams,
     total: u64,
     progress: Option<&Path>,
-    results: &mut Figures,
+    results: &mut Results,
 ) -> Result<(), BoxError> {
     let mut stopwatch = Stopwatch::start(total)?;
     loop {
@@ -179,7 +179,7 @@ async fn process(
         if let Some(file) = progress {
             fs::write(file, format!("{done}\n"))?;
         }
-        if !stopwatch.goes_on(done)? {
+        if !stopwatch.record_progress(done)? {
             break;
         }
         if let Some(error) = app.error() {

@@ -11,7 +11,7 @@ use millstream::cluster::{
 };
 use millstream_bench::BoxError;
 use millstream_bench::input::extent;
-use millstream_bench::measure::{Figures, Stopwatch, since_process_start_ms};
+use millstream_bench::measure::{Results, Stopwatch, since_process_start_ms};
 use millstream_bench::transform::{passes, triple};
 
 #[derive(Parser)]
@@ -60,7 +60,7 @@ fn main() -> Result<(), BoxError> {
     let mut relay = Relay::connect(&arguments)?;
     let cluster = KafkaCluster::connect(&arguments.bootstrap, &[])?;
     let (_, total) = extent(&cluster, &[relay.source.topic.to_string()])?;
-    let mut results = Figures::default();
+    let mut results = Results::default();
     results.put("command", "bare");
     results.number("startup_ms", since_process_start_ms()?);
     let mut stopwatch = Stopwatch::start(total)?;
@@ -111,7 +111,7 @@ impl Relay {
     fn run(&mut self, stopwatch: &mut Stopwatch) -> Result<(), BoxError> {
         let mut done = 0;
         let mut committed = Instant::now();
-        while stopwatch.goes_on(done)? {
+        while stopwatch.record_progress(done)? {
             self.consumer.serve()?;
             match self.consumer.fetch(&self.source, BATCH)? {
                 Fetched::Records(batch) => {

@@ -10,7 +10,7 @@ use millstream::cluster::{
 };
 use millstream_bench::BoxError;
 use millstream_bench::input::{Choice, extent};
-use millstream_bench::measure::{Figures, Stopwatch};
+use millstream_bench::measure::{Results, Stopwatch};
 
 #[derive(Parser)]
 #[command(about = "Reads a topic to its end, with either client")]
@@ -69,7 +69,7 @@ fn main() -> Result<(), BoxError> {
     }
     let digest = read(consumer.as_mut(), &partitions, &bell, &mut stopwatch)?;
     drop(consumer);
-    let mut results = Figures::default();
+    let mut results = Results::default();
     stopwatch.finish(&mut results)?;
     results.put("digest", format!("{:016x}", digest.0));
     results.print()
@@ -83,7 +83,7 @@ fn read(
 ) -> Result<Digest, BoxError> {
     let mut digest = Digest::default();
     let mut done = 0;
-    while stopwatch.goes_on(done)? {
+    while stopwatch.record_progress(done)? {
         let before = done;
         for partition in partitions {
             if let Fetched::Records(batch) = consumer.fetch(partition, BATCH)? {

@@ -23,8 +23,8 @@ struct Arguments {
     #[arg(long, default_value_t = 4_000_000)]
     records: u64,
     /// Queries per second in the second round, half of them to the other instance.
-    #[arg(long, default_value_t = 1_000)]
-    questions: u32,
+    #[arg(long, alias = "questions", default_value_t = 1_000)]
+    query_rate: u32,
 }
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -92,7 +92,7 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
 }
 
 /// Sends queries at a constant rate until aborted.
-async fn ask(remote: Remote<String, i64>, keys: u64, a_second: u32) -> Result<Times, Error> {
+async fn send_queries(remote: Remote<String, i64>, keys: u64, a_second: u32) -> Result<Times, Error> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / a_second.max(1));
     let mut times = Times::default();
     for n in 0.. {
@@ -146,14 +146,14 @@ async fn main() -> Result<(), BoxError> {
     there.print("at the other instance");
 
     let alone = round(&app, &cluster, &arguments).await?;
-    let asking = tokio::spawn(ask(remote, arguments.keys, arguments.questions));
-    let asked = round(&app, &cluster, &arguments).await?;
-    asking.await??.print("while both process");
+    let querying = tokio::spawn(send_queries(remote, arguments.keys, arguments.query_rate));
+    let with_queries = round(&app, &cluster, &arguments).await?;
+    querying.await??.print("while both process");
     println!(
-        "records a second: {alone:.0} alone, {asked:.0} with {} questions a second",
-        arguments.questions
+        "records a second: {alone:.0} alone, {with_queries:.0} with {} queries a second",
+        arguments.query_rate
     );
-    println!("ratio {:.2}", asked / alone);
+    println!("ratio {:.2}", with_queries / alone);
     for app in [app, other] {
         app.close(CloseOptions::default()).await?;
     }

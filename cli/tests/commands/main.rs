@@ -1,7 +1,7 @@
 //! Tests of each command on the in-memory cluster.
 
 mod dead_letters;
-mod looking;
+mod inspect;
 mod replay_safety;
 mod reset;
 #[path = "../support/mod.rs"]

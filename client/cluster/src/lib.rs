@@ -14,11 +14,18 @@ pub mod failpoint;
 mod group_admin;
 #[doc(hidden)]
 pub mod layout;
+#[doc(hidden)]
+pub mod log_throttle;
 mod read_failures;
 mod record_size;
 mod rejected;
+
+/// The former name of [`log_throttle`].
 #[doc(hidden)]
-pub mod repeated;
+#[deprecated(note = "renamed to `log_throttle`")]
+pub mod repeated {
+    pub use crate::log_throttle::*;
+}
 
 use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
 

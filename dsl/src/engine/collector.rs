@@ -59,21 +59,21 @@ pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
 /// The error of a record that cannot be written while others can.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Refusal(BoxError);
+struct RecordRejection(BoxError);
 
 impl CollectorError {
     /// Creates an error that affects only this record, such as one that is too large. The production handler decides
     /// whether to skip it. Any other error means that nothing can be written, and stops the task.
     pub fn refused(error: impl Into<BoxError>) -> Self {
-        Self(Box::new(Refusal(error.into())))
+        Self(Box::new(RecordRejection(error.into())))
     }
-    pub(crate) fn is_refusal(&self) -> bool {
-        self.0.is::<Refusal>()
+    pub(crate) fn is_rejection(&self) -> bool {
+        self.0.is::<RecordRejection>()
     }
     /// Returns the error, and whether it affects only its own record.
-    pub(crate) fn sorted(self) -> (BoxError, bool) {
-        match self.0.downcast::<Refusal>() {
-            Ok(refusal) => (refusal.0, true),
+    pub(crate) fn into_parts(self) -> (BoxError, bool) {
+        match self.0.downcast::<RecordRejection>() {
+            Ok(rejection) => (rejection.0, true),
             Err(error) => (error, false),
         }
     }

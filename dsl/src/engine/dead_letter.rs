@@ -22,14 +22,14 @@ pub(super) fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Res
     };
     let mut result = send(letter.key, letter.value, letter.headers);
     if let Err(error) = &result
-        && error.is_refusal()
+        && error.is_rejection()
     {
         tracing::warn!(%error, "a dead letter was rejected; writing it without its payload");
         let headers = letter.headers.clone();
         headers.add(OMITTED, Some(b"value"));
         result = send(letter.key, None, &headers);
     }
-    if result.as_ref().is_err_and(CollectorError::is_refusal) {
+    if result.as_ref().is_err_and(CollectorError::is_rejection) {
         let headers = shortened(letter.headers);
         headers.add(OMITTED, Some(b"key,value,headers"));
         // A compacted topic needs a key.

@@ -198,8 +198,8 @@ pub(crate) struct Connected<K, V> {
     pub(crate) this: RefCell<Weak<dyn Punctuate>>,
 }
 
-struct Nobody;
-impl Punctuate for Nobody {
+struct NoPunctuator;
+impl Punctuate for NoPunctuator {
     fn punctuate(&self, _: &TaskContext, _: Punctuation) -> ProcessResult {
         Ok(())
     }
@@ -215,14 +215,14 @@ impl<K: 'static, V: 'static> Connected<K, V> {
     }
     /// Like [`new`](Self::new), for a transformer, which does not forward.
     pub(crate) fn without_children(scope: &NodeScope<'_>) -> Self {
-        let nobody: Weak<dyn Punctuate> = Weak::<Nobody>::new();
+        let unset: Weak<dyn Punctuate> = Weak::<NoPunctuator>::new();
         Self {
             name: scope.name().clone(),
             children: Vec::new(),
             stores: scope.store_access(),
             timers: None,
             next_schedule: Cell::new(0),
-            this: RefCell::new(nobody),
+            this: RefCell::new(unset),
         }
     }
     /// Returns whether any store needs the record's headers, to keep them with cached updates or to log them with

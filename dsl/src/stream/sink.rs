@@ -302,11 +302,11 @@ impl<K, V> Sink<K, V> {
         error: CollectorError,
         record: &Record<'_, K, V>,
     ) -> ProcessResult {
-        let (error, is_refusal) = error.sorted();
+        let (error, is_rejection) = error.into_parts();
         let mut error = ProcessError::caused(ProcessErrorKind::Production, &self.name, error);
         error.message = format!("record for topic {topic}: {}", error.message);
         error.asked = Asked::Yes;
-        if is_refusal {
+        if is_rejection {
             return cx.production_failed(error, record.timestamp, record.headers);
         }
         Err(error)

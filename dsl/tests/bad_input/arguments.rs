@@ -41,9 +41,9 @@ fn refused(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Erro
     build(&builder);
     let topology = builder.build()?;
     let error = Runner::new(&topology)?.pipe("in", text("k"), text("v")).err();
-    let going_on = Runner::with(&topology, continuing(), 0)?;
-    going_on.pipe("in", text("k"), text("v"))?;
-    assert!(going_on.written().is_empty());
+    let lenient = Runner::with(&topology, continuing(), 0)?;
+    lenient.pipe("in", text("k"), text("v"))?;
+    assert!(lenient.written().is_empty());
     Ok(*error.ok_or("it was accepted")?)
 }
 
@@ -77,7 +77,7 @@ fn sliding_windows_without_length_are_an_error_of_the_first_record() -> TestResu
 }
 
 #[test]
-fn windows_that_do_not_fit_into_their_retention_are_refused() -> TestResult {
+fn windows_longer_than_their_retention_are_rejected() -> TestResult {
     for duplicates in [false, true] {
         let built = |retention| {
             let builder = StreamsBuilder::new();

@@ -32,7 +32,7 @@ fn count(s: &KStream<String, String>, windows: TimeWindows) {
 }
 
 #[test]
-fn windows_of_impossible_sizes() {
+fn invalid_window_sizes_are_rejected() {
     check_all(&[
         ("zero", Argument, "store", "at least one millisecond", |_, s| {
             count(s, TimeWindows::of(millis(0)))
@@ -118,7 +118,7 @@ fn windows_that_never_end_or_begin_too_early() {
 }
 
 #[test]
-fn results_that_could_never_leave_or_stay() {
+fn invalid_emit_and_buffer_options_are_rejected() {
     check_all(&[
         (
             "grace longer than retention",
@@ -173,7 +173,7 @@ fn results_that_could_never_leave_or_stay() {
 }
 
 #[test]
-fn names_twice_and_names_that_are_none() {
+fn duplicate_and_invalid_names_are_rejected() {
     check_all(&[
         ("two operators", Shape, "same", "", |_, s| {
             s.filter_with(|_, _| true, "same")
@@ -220,7 +220,7 @@ impl Processor<String, String, String, String> for Nothing {
 }
 
 #[test]
-fn stores_that_nobody_has_added() {
+fn undefined_stores_are_rejected() {
     check_all(&[("a store of a processor", Shape, "it", "unknown", |_, s| {
         s.process_with(|| Nothing, Processing::new().named("it").store("unknown"))
             .to("out");
@@ -228,7 +228,7 @@ fn stores_that_nobody_has_added() {
 }
 
 #[test]
-fn options_that_a_store_does_not_have() {
+fn unsupported_store_options_are_rejected() {
     let none = "at least one millisecond";
     check_all(&[
         (
@@ -258,7 +258,7 @@ fn options_that_a_store_does_not_have() {
 }
 
 #[test]
-fn parts_without_a_source() {
+fn nodes_without_a_source_are_rejected() {
     let mut low = millstream_dsl::topology::TopologyBuilder::new();
     low.add_processor("lonely", || Nothing, &["nobody"]);
     let error = low.build().err().map(|e| e.to_string()).unwrap_or_default();

@@ -100,7 +100,7 @@ pub(super) fn check_key(way: Way, value: &str) -> Result<String, String> {
 }
 
 #[test]
-fn in_operators_without_state() -> TestResult {
+fn failure_in_a_stateless_operator_names_it() -> TestResult {
     run_all(&[
         case("filter", |_, s, way| {
             s.try_filter_with(move |_, v| check(way, v).map(|()| true), "it")
@@ -223,7 +223,7 @@ impl Processor<String, String, String, String> for Ticking {
 }
 
 #[test]
-fn in_processors() -> TestResult {
+fn failure_in_a_processor_names_it() -> TestResult {
     run_all(&[
         case("process", |_, s, way| {
             s.process_with(move || Touchy(way), Processing::new().named("it"))
@@ -260,7 +260,7 @@ impl Processor<String, String, String, String> for Edges {
 }
 
 #[test]
-fn in_processors_that_start_or_stop() -> TestResult {
+fn failure_in_init_or_close_names_the_processor() -> TestResult {
     for way in [Failing, Panicking] {
         let topology = |start, stop| {
             let builder = StreamsBuilder::new();
@@ -289,7 +289,7 @@ impl Partitioner<String, String> for TouchyPartitioner {
 }
 
 #[test]
-fn in_sources_and_sinks() -> TestResult {
+fn failure_in_a_source_or_sink_names_it() -> TestResult {
     run_all(&[
         infallible("to_dynamic", |_, s, _| {
             let topic = |_: &String, v: &String| {
@@ -312,7 +312,7 @@ fn in_sources_and_sinks() -> TestResult {
 }
 
 #[test]
-fn in_a_sink_right_behind_a_source_it_stops_the_task() -> TestResult {
+fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
     stream.to(Produced::topic("out").partitioner(TouchyPartitioner).named("it"));
@@ -323,7 +323,7 @@ fn in_a_sink_right_behind_a_source_it_stops_the_task() -> TestResult {
 }
 
 #[test]
-fn of_a_sink_the_operator_in_front_goes_on_with_the_next_record() -> TestResult {
+fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
     let builder = StreamsBuilder::new();
     let words = builder
         .stream::<String, String>("in")
@@ -345,7 +345,7 @@ fn of_a_sink_the_operator_in_front_goes_on_with_the_next_record() -> TestResult 
 }
 
 #[test]
-fn in_a_timestamp_extractor_it_stops_the_task() -> TestResult {
+fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
     let builder = StreamsBuilder::new();
     let extractor = TimestampExtractor::custom(|input: ExtractInput<'_, String, String>| {
         check_or_panic(input.value);
@@ -410,7 +410,7 @@ impl Windows for TouchyWindows {
 }
 
 #[test]
-fn in_aggregations() -> TestResult {
+fn failure_in_an_aggregation_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("reduce", |_, s, way| {
@@ -482,7 +482,7 @@ pub(super) fn touchy_initial() -> String {
 }
 
 #[test]
-fn in_cogrouped_streams() -> TestResult {
+fn failure_in_a_cogroup_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("cogroup", |b, s, way| {
@@ -529,7 +529,7 @@ fn outer_joined<'a>(
 }
 
 #[test]
-fn in_joins_of_streams() -> TestResult {
+fn failure_in_a_stream_join_names_it() -> TestResult {
     run_all(&[
         case("join, from the left", |b, s, way| {
             let named = StreamJoined::named("it");
@@ -571,7 +571,7 @@ fn in_joins_of_streams() -> TestResult {
 }
 
 #[test]
-fn in_a_result_of_an_outer_join_that_has_waited() -> TestResult {
+fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
     for way in [Failing, Panicking] {
         let builder = StreamsBuilder::new();
         let (one, two) = (builder.stream::<String, String>("in"), builder.stream("other"));
@@ -600,7 +600,7 @@ fn in_a_result_of_an_outer_join_that_has_waited() -> TestResult {
 }
 
 #[test]
-fn in_joins_of_streams_and_tables() -> TestResult {
+fn failure_in_a_stream_table_join_names_it() -> TestResult {
     let rows = &[("rows", "row", 0)];
     run_all(&[
         case("join with a table", |b, s, way| {

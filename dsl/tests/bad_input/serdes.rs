@@ -73,7 +73,7 @@ where
 }
 
 #[test]
-fn at_a_repartition_topic() -> TestResult {
+fn serde_failure_at_a_repartition_topic() -> TestResult {
     let through: Make = |_, s| {
         s.repartition_with(Repartitioned::named("r").with(StringSerde, Picky))
             .to("out")
@@ -83,7 +83,7 @@ fn at_a_repartition_topic() -> TestResult {
 }
 
 #[test]
-fn at_the_row_of_an_aggregation() -> TestResult {
+fn serde_failure_in_an_aggregation_store() -> TestResult {
     let reduce: Make = |_, s| {
         let _ = s.group_by_key().reduce_with(|_, v| v.clone(), named());
     };
@@ -104,7 +104,7 @@ fn at_the_row_of_an_aggregation() -> TestResult {
 }
 
 #[test]
-fn at_the_row_of_a_table() -> TestResult {
+fn serde_failure_in_a_table_store() -> TestResult {
     let table: Make = |_, s| {
         s.to_table_with(named()).to_stream().to("out");
     };
@@ -118,7 +118,7 @@ fn at_the_row_of_a_table() -> TestResult {
 }
 
 #[test]
-fn at_the_rows_of_a_join_of_streams() -> TestResult {
+fn serde_failure_in_a_stream_join_store() -> TestResult {
     let join: Make = |b, s| {
         let other = b.stream::<String, String>("other");
         let joined = StreamJoined::named("it").with(StringSerde, Picky, Picky);
@@ -130,7 +130,7 @@ fn at_the_rows_of_a_join_of_streams() -> TestResult {
 }
 
 #[test]
-fn at_a_record_that_waits_for_its_table() -> TestResult {
+fn serde_failure_in_a_grace_buffer() -> TestResult {
     let join: Make = |b, s| {
         let rows = b.table_with(
             "rows",
@@ -144,7 +144,7 @@ fn at_a_record_that_waits_for_its_table() -> TestResult {
 }
 
 #[test]
-fn in_a_processor_with_a_store() -> TestResult {
+fn serde_failure_in_a_processor_store() -> TestResult {
     struct Keep(Option<KeyValueStore<String, String>>);
     impl Processor<String, String, String, String> for Keep {
         fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {

@@ -21,7 +21,7 @@ fn named() -> Materialized<String, String> {
 }
 
 #[test]
-fn in_operators_on_one_table() -> TestResult {
+fn failure_in_a_table_operator_names_it() -> TestResult {
     run_all(&[
         case("filter", |b, _, way| {
             let _ = table(b).try_filter_with(move |_, v| check(way, v).map(|()| true), Some(named()));
@@ -66,7 +66,7 @@ fn keep(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
 }
 
 #[test]
-fn in_grouped_tables() -> TestResult {
+fn failure_in_a_table_aggregation_names_it() -> TestResult {
     run_all(&[
         case("group_by", |b, _, way| {
             let selector = move |k: &String, v: &String| Ok::<_, String>((k.clone(), check_key(way, v)?));
@@ -110,7 +110,7 @@ fn outer_joined<'a>(
 }
 
 #[test]
-fn in_joins_of_tables() -> TestResult {
+fn failure_in_a_table_join_names_it() -> TestResult {
     run_all(&[
         case("join, from the left", |b, _, way| {
             let _ = table(b).try_join_with(&b.table("others"), joined(way), Some(named()));

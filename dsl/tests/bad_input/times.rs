@@ -166,7 +166,7 @@ fn out(table: &KTable<Windowed<String>, i64>) {
 }
 
 #[test]
-fn the_edges_of_time_overflow_nowhere() -> TestResult {
+fn extreme_timestamps_do_not_overflow() -> TestResult {
     for kind in 0..12 {
         for in_memory in [false, true] {
             let topology = topology(kind, in_memory).map_err(|e| format!("{kind}: {e}"))?;
@@ -190,7 +190,7 @@ fn the_edges_of_time_overflow_nowhere() -> TestResult {
 }
 
 #[test]
-fn the_last_window_of_time_has_its_results() -> TestResult {
+fn window_at_the_maximum_timestamp_has_results() -> TestResult {
     let builder = StreamsBuilder::new();
     let groups = builder.stream::<String, String>("in").group_by_key();
     let windows = TimeWindows::of(millis(10));
@@ -242,7 +242,7 @@ fn a_punctuation_at_the_end_of_time_runs_once() -> TestResult {
 }
 
 #[test]
-fn a_negative_timestamp_stops_at_the_source_whatever_is_behind_it() -> TestResult {
+fn negative_timestamp_fails_at_the_source_in_every_topology() -> TestResult {
     let topology = topology(0, false)?;
     for time in [-1, -2, i64::MIN] {
         let runner = Runner::with(&topology, continuing(), 0)?;

@@ -32,7 +32,7 @@ proptest! {
     #![proptest_config(Config { cases: count(), failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() })]
 
     #[test]
-    fn random_topologies_do_what_the_semantics_say(plan in plan::plans(), events in plan::events()) {
+    fn random_topologies_match_the_reference_interpreter(plan in plan::plans(), events in plan::events()) {
         let expected = naive::run(&plan, &events);
         let actual = build::run(&plan, &events).map_err(|e| TestCaseError::fail(e.to_string()))?;
         prop_assert_eq!(expected, actual);

@@ -24,7 +24,7 @@ fn agree(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::e
 
 /// As in Kafka Streams, a count sends zero as the old value of a new row. The interpreter did not.
 #[test]
-fn a_new_row_of_a_count_takes_its_initial_value_out_of_a_group() -> TestResult {
+fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
     let plan = Plan {
         streams: 1,
         steps: vec![
@@ -51,7 +51,7 @@ fn a_new_row_of_a_count_takes_its_initial_value_out_of_a_group() -> TestResult {
 
 /// A record with a null value advanced the time of its side's store, which expired rows that should have matched.
 #[test]
-fn a_null_value_moves_no_time_of_a_join() -> TestResult {
+fn null_value_does_not_advance_join_time() -> TestResult {
     let plan = Plan {
         streams: 2,
         steps: vec![Step::JoinStream {
@@ -112,11 +112,11 @@ fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
         ..Plan::default()
     };
     let outcome = agree(&plan, &[event(0, "a", Some("x"), 0), event(0, "a", Some("x"), 5)])?;
-    let told: Vec<_> = outcome.outputs["of-stream-2"]
+    let output: Vec<_> = outcome.outputs["of-stream-2"]
         .iter()
         .filter_map(|o| o.1.clone())
         .collect();
     // The second processor punctuates after the first in the first round, and before it in the next.
-    assert_eq!(told, ["x#1#1", "=1#2", "=2", "x#2#3", "=3", "=2#4"]);
+    assert_eq!(output, ["x#1#1", "=1#2", "=2", "x#2#3", "=3", "=2#4"]);
     Ok(())
 }

@@ -24,7 +24,7 @@ fn upper() -> Topology {
 }
 
 #[test]
-fn a_record_comes_out_with_its_time_and_headers() {
+fn output_keeps_timestamp_and_headers() {
     let driver = TopologyTestDriver::new(&upper()).unwrap();
     let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
     let output = driver
@@ -46,7 +46,7 @@ fn a_record_comes_out_with_its_time_and_headers() {
 }
 
 #[test]
-fn times_advance_by_themselves_when_asked() {
+fn auto_advance_increments_timestamps() {
     let driver = TopologyTestDriver::builder(&upper())
         .initial_wall_clock_ms(7)
         .build()
@@ -177,7 +177,7 @@ fn a_callback_cannot_use_the_driver_it_runs_in() {
 }
 
 #[test]
-fn what_a_failing_step_wrote_is_dropped_and_the_driver_goes_on() {
+fn failed_step_is_rolled_back_and_the_driver_continues() {
     let topology = topology(|b| {
         let stream = text(b, "in");
         stream.to("before");

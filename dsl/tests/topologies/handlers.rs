@@ -48,7 +48,7 @@ fn a_failing_branch_is_dropped_and_its_siblings_still_run() -> TestResult {
 }
 
 #[test]
-fn the_rest_of_a_flat_map_goes_on_after_a_failure_below() -> TestResult {
+fn flat_map_continues_after_a_downstream_failure() -> TestResult {
     let builder = StreamsBuilder::new();
     let words = builder
         .stream::<String, String>("in")
@@ -139,7 +139,7 @@ fn a_dead_letter_has_the_source_bytes_and_where_they_came_from() -> TestResult {
 }
 
 #[test]
-fn a_dead_letter_behind_a_repartition_topic_comes_from_there() -> TestResult {
+fn dead_letter_after_a_repartition_names_the_repartition_topic() -> TestResult {
     let builder = StreamsBuilder::new();
     let moved = builder
         .stream::<String, String>("in")
@@ -160,7 +160,7 @@ fn a_dead_letter_behind_a_repartition_topic_comes_from_there() -> TestResult {
 }
 
 #[test]
-fn null_meets_only_option() -> TestResult {
+fn null_requires_an_option_type() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("strict").to("out");
     builder.stream::<Option<String>, Option<String>>("nullable").to("out");
@@ -272,7 +272,7 @@ impl Collector for LosesOne {
     }
 }
 #[test]
-fn a_dead_letter_that_cannot_be_sent_stops_the_task_whatever_the_handler_says() -> TestResult {
+fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
     struct Refuses;
     impl Serde<String> for Refuses {
         fn serialize(&self, _: &String, _: &mut Vec<u8>) -> Result<(), SerdeError> {
@@ -373,7 +373,7 @@ impl Serde<i64> for SmallSerde {
 }
 
 #[test]
-fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says() -> TestResult {
+fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResult {
     let builder = StreamsBuilder::new();
     builder
         .stream::<String, i64>("in")
@@ -405,7 +405,7 @@ impl Serde<i64> for AwaySerde {
 }
 
 #[test]
-fn no_handler_gives_up_a_record_for_what_its_serde_lacks() -> TestResult {
+fn unavailable_serde_never_skips_a_record() -> TestResult {
     let read = StreamsBuilder::new();
     read.stream(Consumed::topic("in").with(StringSerde, AwaySerde))
         .to("out");

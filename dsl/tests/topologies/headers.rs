@@ -54,7 +54,7 @@ fn a_sibling_that_gets_the_same_record_later_sees_the_header() -> TestResult {
 }
 
 #[test]
-fn a_changed_record_has_headers_of_its_own_that_its_holders_share() -> TestResult {
+fn derived_record_has_its_own_shared_headers() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     let doubled = numbers.map_values(|n| n * 2);
@@ -95,7 +95,7 @@ fn trace(record: &OutputRecord<String, i64>) -> String {
 /// A result has the trace of the last record that contributed to it, even after passing through a store, a cache or a
 /// buffer.
 #[test]
-fn traces_go_through_state() -> TestResult {
+fn trace_headers_survive_stateful_operators() -> TestResult {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, i64>("in").group_by_key();
     input.count().to_stream().to("counts");

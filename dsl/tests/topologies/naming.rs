@@ -45,7 +45,7 @@ Topologies:
 }
 
 #[test]
-fn neighbours_stand_in_the_order_of_java_sets() -> TestResult {
+fn adjacent_nodes_are_listed_in_java_set_order() -> TestResult {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
     for topic in ["o0", "out", "o2"] {
@@ -58,7 +58,7 @@ fn neighbours_stand_in_the_order_of_java_sets() -> TestResult {
 }
 
 #[test]
-fn topics_of_a_source_stand_in_the_order_of_a_java_set() -> TestResult {
+fn source_topics_are_listed_in_java_set_order() -> TestResult {
     let builder = StreamsBuilder::new();
     let stream = builder.stream(Consumed::<String, String>::topics(["z", "a", "m"]));
     stream.to_dynamic_with(|_, v| v.clone(), Produced::options().named("dyn"));

@@ -37,7 +37,7 @@ impl Serde<String> for Backwards {
 }
 
 #[test]
-fn aggregations_behind_a_shared_topic_keep_their_own_key_serdes() -> TestResult {
+fn aggregations_after_a_shared_topic_keep_their_key_serdes() -> TestResult {
     let builder = optimized();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, v| v.clone());
     let forwards = Grouped::new().with(StringSerde, StringSerde);
@@ -109,7 +109,7 @@ fn a_self_join_sees_the_types_of_both_sides() -> TestResult {
 }
 
 #[test]
-fn stores_live_where_the_application_says_unless_they_say_otherwise() -> TestResult {
+fn stores_use_the_default_backend_unless_overridden() -> TestResult {
     let builder = StreamsBuilder::with_config(TopologyConfig {
         default_backend: StoreBackend::InMemory,
         store_format: StoreFormat::Headers,
@@ -139,7 +139,7 @@ fn versions_are_major_and_minor() {
 }
 
 #[test]
-fn an_optimization_that_nobody_knows_is_named() {
+fn unknown_optimization_is_named_in_the_error() {
     let error = Optimizations::parse("all,merge.repartition.topics").unwrap_err();
     assert_eq!(error, "`all` cannot stand beside other topology optimizations");
     assert_eq!(Optimizations::parse("none"), Ok(Optimizations::NONE));

@@ -49,7 +49,7 @@ fn a_processor_counts_in_its_store() -> TestResult {
 }
 
 #[test]
-fn a_store_that_is_not_connected_or_of_other_types_is_refused_at_the_start() -> TestResult {
+fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.add_state_store(Store::<String, i64>::key_value("counts"));
     builder.stream::<String, String>("in").process(Count::default).to("out");
@@ -98,7 +98,7 @@ fn opened<S: Handle + 'static>(store: Store<String, i64>) -> Result<(), Box<dyn 
 }
 
 #[test]
-fn a_handle_fits_only_what_the_rows_keep() -> TestResult {
+fn store_handle_must_match_the_row_format() -> TestResult {
     type Windows = TimestampedWindowStore<String, i64>;
     type WindowsAndHeaders = TimestampedWindowStoreWithHeaders<String, i64>;
     let second = std::time::Duration::from_secs(1);

@@ -45,7 +45,7 @@ where
 }
 
 #[test]
-fn rows_of_keys() -> TestResult {
+fn key_value_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::key_value("rows"), |ctx| {
         let rows = ctx.store::<KeyValueStore<String, i64>>("rows")?;
         let (a, ab, b, c) = (text("a"), text("ab"), text("b"), text("c"));
@@ -74,7 +74,7 @@ fn rows_of_keys() -> TestResult {
 }
 
 #[test]
-fn windows_of_keys() -> TestResult {
+fn window_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::window("windows", hours(1), millis(10), false), |ctx| {
         let windows = ctx.store::<WindowStore<String, i64>>("windows")?;
         let (a, b) = (text("a"), text("b"));
@@ -105,7 +105,7 @@ fn windows_of_keys() -> TestResult {
 }
 
 #[test]
-fn sessions_of_keys() -> TestResult {
+fn session_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::session("sessions", hours(1)), |ctx| {
         let sessions = ctx.store::<SessionStore<String, i64>>("sessions")?;
         let (a, b) = (text("a"), text("b"));
@@ -149,7 +149,7 @@ fn sessions_of_keys() -> TestResult {
 
 /// A rejected deletion used to return the newest row, although that row remained.
 #[test]
-fn what_is_too_old_to_be_deleted_is_not_told() -> TestResult {
+fn deletion_older_than_the_history_returns_no_row() -> TestResult {
     let found = looked_up(Store::versioned("versions", millis(10)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let (a, b) = (text("a"), text("b"));
@@ -165,7 +165,7 @@ fn what_is_too_old_to_be_deleted_is_not_told() -> TestResult {
 }
 
 #[test]
-fn versions_of_keys() -> TestResult {
+fn versioned_store_lookups() -> TestResult {
     let found = looked_up(Store::versioned("versions", hours(1)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let key = text("a");

@@ -31,7 +31,7 @@ fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestRes
 }
 
 #[test]
-fn a_handler_may_go_on_with_a_full_buffer_and_the_update_still_waits() -> TestResult {
+fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResult {
     let builder = StreamsBuilder::new();
     limited(&builder, BufferConfig::max_records(1).shut_down_when_full());
     let handlers = Handlers {
@@ -76,7 +76,7 @@ fn while_updates_wait_a_join_sees_the_value_from_before_them() -> TestResult {
 }
 
 #[test]
-fn an_abort_forgets_what_came_since_the_commit() -> TestResult {
+fn abort_discards_uncommitted_updates() -> TestResult {
     let builder = StreamsBuilder::new();
     limited(&builder, BufferConfig::max_records(2));
     let runner = Runner::new(&builder.build()?)?;
@@ -92,7 +92,7 @@ fn an_abort_forgets_what_came_since_the_commit() -> TestResult {
 }
 
 #[test]
-fn what_leaves_has_time_and_headers_of_its_last_update_not_of_the_record_that_moved_time() -> TestResult {
+fn emitted_update_keeps_its_own_timestamp_and_headers() -> TestResult {
     let builder = StreamsBuilder::new();
     limited(&builder, BufferConfig::unbounded());
     let runner = Runner::new(&builder.build()?)?;
@@ -110,7 +110,7 @@ fn what_leaves_has_time_and_headers_of_its_last_update_not_of_the_record_that_mo
 }
 
 #[test]
-fn until_a_window_closes_needs_a_windowed_aggregation_above() -> TestResult {
+fn until_window_closes_needs_an_upstream_windowed_aggregation() -> TestResult {
     let builder = StreamsBuilder::new();
     let key = TimeWindowedSerde::new(StringSerde, 10);
     let table = builder.table(Consumed::topic("in").with(key, I64Serde));

@@ -18,7 +18,7 @@ fn to_topic(runner: &Runner, part: &str) -> Vec<Written> {
 }
 
 #[test]
-fn a_global_table_is_no_task_and_moves_no_stream_time() -> Outcome {
+fn global_table_has_no_task_and_does_not_advance_stream_time() -> Outcome {
     let builder = StreamsBuilder::new();
     let table = builder.global_table::<String, String>("table");
     builder
@@ -86,7 +86,7 @@ fn joined(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>>
 }
 
 #[test]
-fn answers_go_back_to_the_partition_that_asked() -> Outcome {
+fn responses_return_to_the_subscribing_partition() -> Outcome {
     let runner = joined(TableJoined::new())?;
     runner.pipe("right", text("p"), Some(text("P")))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
@@ -130,7 +130,7 @@ fn partitioners_of_both_sides_see_their_own_keys() -> Outcome {
 }
 
 #[test]
-fn a_foreign_key_that_begins_like_another_does_not_hear_of_it() -> Outcome {
+fn foreign_key_does_not_match_its_prefix() -> Outcome {
     let runner = joined(TableJoined::new())?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("b"), Some(text("pp,2")))?;
@@ -143,7 +143,7 @@ fn a_foreign_key_that_begins_like_another_does_not_hear_of_it() -> Outcome {
 }
 
 #[test]
-fn an_answer_to_an_older_value_is_dropped() -> Outcome {
+fn response_to_an_older_value_is_dropped() -> Outcome {
     let runner = joined(TableJoined::named("j"))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("a"), Some(text("p,2")))?;

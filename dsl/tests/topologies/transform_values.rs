@@ -46,7 +46,7 @@ fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestRes
 }
 
 #[test]
-fn whoever_reads_the_table_has_a_transformer_of_its_own_that_sees_missing_rows_too() -> TestResult {
+fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, String>("table").transform_values(|| Show);
     builder
@@ -116,7 +116,7 @@ fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String
 }
 
 #[test]
-fn with_a_store_of_the_result_old_values_come_from_there_and_not_from_another_call() -> TestResult {
+fn materialized_result_supplies_old_values_without_a_second_call() -> TestResult {
     assert_eq!(
         added_and_taken(Materialized::named("result"))?,
         ["+1", "+1-1+2", "+1-1+2-2+3"]
@@ -127,7 +127,7 @@ fn with_a_store_of_the_result_old_values_come_from_there_and_not_from_another_ca
 }
 
 #[test]
-fn a_transformer_that_fails_is_a_matter_of_the_processing_handler() -> TestResult {
+fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
     let build = || -> Result<Topology, BuildError> {
         let builder = StreamsBuilder::new();
         builder

@@ -59,7 +59,7 @@ fn orders(records: &[i64]) -> Vec<Vec<i64>> {
 }
 
 #[test]
-fn sliding_windows_are_those_of_the_definition_in_whatever_order_records_come() -> TestResult {
+fn sliding_windows_match_the_definition_in_any_record_order() -> TestResult {
     // Covers the boundaries: gaps of exactly the difference, one less and one more, and equal timestamps.
     let sets: [&[i64]; 4] = [
         &[100, 110, 111, 120, 121],
@@ -76,7 +76,7 @@ fn sliding_windows_are_those_of_the_definition_in_whatever_order_records_come() 
 }
 
 #[test]
-fn early_records_share_the_first_window_in_whatever_order_they_come() -> TestResult {
+fn early_records_share_the_first_window_in_any_order() -> TestResult {
     for order in orders(&[0, 3, 9, 14]) {
         assert_eq!(counted(&order, 10)?, defined(&order, 10), "in the order {order:?}");
     }

@@ -12,7 +12,7 @@ const BURST: u64 = USUAL_COUNT + 4;
 
 /// The amount of injected fraud.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Planted {
+pub struct InjectedFraud {
     /// Payments that do not match the customer's profile.
     pub profile: u64,
     /// Minutes with too many payments.
@@ -37,7 +37,7 @@ pub struct Generator {
     cards: u64,
     next_payment: u64,
     payments: u64,
-    planted: Planted,
+    injected: InjectedFraud,
 }
 
 impl Generator {
@@ -49,7 +49,7 @@ impl Generator {
             cards: cards.max(1),
             next_payment: 0,
             payments,
-            planted: Planted::default(),
+            injected: InjectedFraud::default(),
         }
     }
 
@@ -64,8 +64,8 @@ impl Generator {
     }
 
     /// Returns the fraud injected so far.
-    pub fn planted(&self) -> Planted {
-        self.planted
+    pub fn injected(&self) -> InjectedFraud {
+        self.injected
     }
 
     /// Returns the profile of every card, timestamped a minute before the first payment.
@@ -125,7 +125,7 @@ impl Generator {
     }
 
     fn unlike_the_customer(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
-        self.planted.profile += 1;
+        self.injected.profile += 1;
         let profile = profile_of(card);
         let country = self.abroad(&profile.home_country);
         let (name, payment) = self.payment(card, profile.limit_cents * 2, country);
@@ -133,7 +133,7 @@ impl Generator {
     }
 
     fn elsewhere(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
-        self.planted.elsewhere += 1;
+        self.injected.elsewhere += 1;
         let profile = profile_of(card);
         let country = self.abroad(&profile.home_country);
         let present = CardPresent {
@@ -149,7 +149,7 @@ impl Generator {
 
     /// Generates small payments, one per step, early enough in a minute to share one window.
     fn burst(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
-        self.planted.burst += 1;
+        self.injected.burst += 1;
         let home = profile_of(card).home_country;
         let count = BURST.min(self.payments - self.next_payment);
         let each = (0..).take(usize::try_from(count).unwrap_or(0));
@@ -186,10 +186,10 @@ impl Iterator for Generator {
 mod tests {
     use super::*;
 
-    fn all(seed: u64) -> (Vec<(String, Event, i64)>, Planted) {
+    fn all(seed: u64) -> (Vec<(String, Event, i64)>, InjectedFraud) {
         let mut generator = Generator::new(seed, 500, 20_000);
         let events = generator.by_ref().flatten().collect();
-        (events, generator.planted())
+        (events, generator.injected())
     }
 
     #[test]
@@ -200,12 +200,12 @@ mod tests {
 
     #[test]
     fn generates_requested_payments_with_every_kind_of_fraud() {
-        let (events, planted) = all(1);
+        let (events, injected) = all(1);
         let payments = events.iter().filter(|(_, e, _)| matches!(e, Event::Payment(_))).count();
         assert_eq!(payments, 20_000);
         assert!(
-            planted.profile > 0 && planted.burst > 0 && planted.elsewhere > 0,
-            "{planted:?}"
+            injected.profile > 0 && injected.burst > 0 && injected.elsewhere > 0,
+            "{injected:?}"
         );
     }
 
@@ -213,7 +213,7 @@ mod tests {
     fn shifted_input_is_recent_and_has_the_same_fraud() {
         let mut moved = Generator::new(1, 500, 20_000).ending_at(2_000_000_012_345);
         let last = moved.by_ref().flatten().map(|(_, _, at_ms)| at_ms).max().unwrap_or(0);
-        assert_eq!(moved.planted(), all(1).1);
+        assert_eq!(moved.injected(), all(1).1);
         assert!(
             (2_000_000_012_345 - 2 * MINUTE_MS..=2_000_000_012_345).contains(&last),
             "{last}"

@@ -19,7 +19,7 @@ pub mod rules;
 mod summary;
 mod topology;
 
-pub use generator::{Event, Generator, Planted};
+pub use generator::{Event, Generator, InjectedFraud};
 pub use model::{Alert, CardPresent, Kind, Minute, Payment, Profile};
 pub use program::{Arguments, run};
 pub use summary::Summary;

@@ -7,7 +7,7 @@ use millstream::client::Reader;
 use millstream::cluster::{Cluster, StartOffset};
 use millstream::prelude::*;
 
-use super::generator::{Event, Generator, Planted};
+use super::generator::{Event, Generator, InjectedFraud};
 use super::model::{Alert, CardPresent, Payment, Profile};
 use super::summary::Summary;
 use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
@@ -62,7 +62,7 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
 }
 
 /// Writes all input, and returns the record count and the injected fraud.
-fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, Planted), BoxError> {
+fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, InjectedFraud), BoxError> {
     let mut profiles = cluster.writer(PROFILES, StringSerde, json::<Profile>())?;
     let mut payments = cluster.writer(PAYMENTS, StringSerde, json::<Payment>())?;
     let mut presents = cluster.writer(CARD_PRESENTS, StringSerde, json::<CardPresent>())?;
@@ -81,7 +81,7 @@ fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, P
     }
     payments.flush()?;
     presents.flush()?;
-    Ok((records, generator.planted()))
+    Ok((records, generator.injected()))
 }
 
 /// Prints alerts until all input is written and processed.
@@ -120,7 +120,7 @@ fn show(summary: &Summary, lag: u64) {
 }
 
 #[expect(clippy::print_stdout, reason = "the totals are the program's output")]
-fn report(records: u64, summary: &Summary, injected: &Planted, took: Duration) {
+fn report(records: u64, summary: &Summary, injected: &InjectedFraud, took: Duration) {
     let seconds = took.as_secs_f64();
     println!("\n");
     println!("records   {records} in {seconds:.1} s");

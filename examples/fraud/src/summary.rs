@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
-use super::generator::Planted;
+use super::generator::InjectedFraud;
 use super::model::{Alert, Kind};
 
 /// Counts alerts.
@@ -46,7 +46,7 @@ impl Summary {
 
     /// Returns whether all injected fraud was detected. Extra alerts are allowed: some ordinary payments are suspicious
     /// by chance, and the number of alerts per burst depends on the record cache.
-    pub fn covers(&self, injected: &Planted) -> bool {
+    pub fn covers(&self, injected: &InjectedFraud) -> bool {
         self.payments(Kind::Profile) >= injected.profile
             && self.payments(Kind::Elsewhere) >= injected.elsewhere
             && (injected.burst == 0 || self.of(Kind::Burst) > 0)
@@ -85,9 +85,9 @@ mod tests {
         let mut summary = Summary::default();
         summary.add("card", alert(Kind::Profile, 1));
         summary.add("card", alert(Kind::Profile, 1));
-        let injected = |profile| Planted {
+        let injected = |profile| InjectedFraud {
             profile,
-            ..Planted::default()
+            ..InjectedFraud::default()
         };
         assert!(summary.covers(&injected(1)) && !summary.covers(&injected(2)));
         assert_eq!(summary.alerts(), 2);

@@ -26,7 +26,7 @@ mod topology;
 
 pub use generator::{Event, Generator};
 pub use model::{Chargeback, Customer, Decision, Evidence, Payment, Verdict};
-pub use program::{Arguments, Figures, run};
+pub use program::{Arguments, Quality, run};
 pub use topology::{topology, topology_with};
 
 /// `application.id` of the example.

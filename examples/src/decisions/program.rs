@@ -47,7 +47,7 @@ pub struct Arguments {
 
 /// The quality of the decisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct Quality {
     /// Payments with a decision.
     pub decided: usize,
     /// Payments with several decisions. Must be zero with `--exactly-once`.
@@ -64,7 +64,7 @@ pub struct Figures {
 ///
 /// # Errors
 /// Fails if the application stops with an error.
-pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
+pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let common = common(arguments);
     let cluster = connect(&common)?;
     cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], PARTITIONS)?;
@@ -75,7 +75,7 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     let (topology, ordered) = topology_for(&*cluster, Scorer::at(service.address()))?;
     if !common.generates() {
         serve(APPLICATION, topology, &cluster, &common, &state).await?;
-        return Ok(Figures::default());
+        return Ok(Quality::default());
     }
     let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
     #[cfg(feature = "rocksdb")]
@@ -93,7 +93,7 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     #[cfg(feature = "rocksdb")]
     let step_ms = if arguments.chaos { HOURS_MS } else { step_ms };
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
-    let mut figures = Figures::default();
+    let mut quality = Quality::default();
     for hours in generator
         .events()
         .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
@@ -104,8 +104,8 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
             let payment = decision.key.parse().unwrap_or(u64::MAX);
             decided.entry(payment).or_default().push(decision.value.verdict);
         })?;
-        figures = Figures::of(&decided, generator.fraud());
-        say(&figures.to_string());
+        quality = Quality::of(&decided, generator.fraud());
+        say(&quality.to_string());
     }
     #[cfg(feature = "rocksdb")]
     if let Some(chaos) = chaos {
@@ -113,12 +113,12 @@ pub async fn run(arguments: &Arguments) -> Result<Figures, BoxError> {
     }
     let seconds = begin.elapsed().as_secs_f64();
     say(&format!(
-        "\n{} payments decided in {seconds:.1} s, with {} scoring requests from this instance\n{figures}",
-        figures.decided,
+        "\n{} payments decided in {seconds:.1} s, with {} scoring requests from this instance\n{quality}",
+        quality.decided,
         service.requests()
     ));
     finish(app, &common).await?;
-    Ok(figures)
+    Ok(quality)
 }
 
 /// Returns the topology that can read the application's existing state, and whether it is the current one.
@@ -199,23 +199,23 @@ impl Feed {
     }
 }
 
-impl Figures {
+impl Quality {
     fn of(decided: &BTreeMap<u64, Vec<Verdict>>, fraud: &BTreeSet<u64>) -> Self {
-        let mut figures = Self {
+        let mut quality = Self {
             decided: decided.len(),
             ..Self::default()
         };
         for (payment, verdicts) in decided {
-            figures.repeated += usize::from(verdicts.len() > 1);
+            quality.repeated += usize::from(verdicts.len() > 1);
             let passed = verdicts.last() == Some(&Verdict::Approve);
             match (fraud.contains(payment), passed) {
-                (true, false) => figures.caught += 1,
-                (true, true) => figures.missed += 1,
-                (false, false) => figures.disturbed += 1,
+                (true, false) => quality.caught += 1,
+                (true, true) => quality.missed += 1,
+                (false, false) => quality.disturbed += 1,
                 (false, true) => {}
             }
         }
-        figures
+        quality
     }
 
     /// Returns the share of challenged or declined payments that were fraudulent.
@@ -234,7 +234,7 @@ fn share(part: usize, whole: usize) -> f64 {
     if whole == 0 { 1.0 } else { part as f64 / whole as f64 }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Quality {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

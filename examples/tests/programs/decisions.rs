@@ -15,11 +15,11 @@ async fn most_fraud_is_stopped_and_few_customers_are_disturbed() {
         "1500",
         "--exactly-once",
     ];
-    let figures = decisions::run(&decisions::Arguments::parse_from(arguments))
+    let quality = decisions::run(&decisions::Arguments::parse_from(arguments))
         .await
         .unwrap();
-    assert_eq!(figures.repeated, 0, "{figures}");
-    assert!(figures.precision() > 0.9 && figures.recall() > 0.6, "{figures}");
+    assert_eq!(quality.repeated, 0, "{quality}");
+    assert!(quality.precision() > 0.9 && quality.recall() > 0.6, "{quality}");
 }
 
 fn payment(id: u64, device: &str) -> Payment {

@@ -105,12 +105,12 @@ impl Application {
     }
 
     /// Returns whether the at-least-once results stay valid while a zombie process keeps running.
-    pub fn stands_zombies(self) -> bool {
+    pub fn tolerates_zombies(self) -> bool {
         matches!(self, Self::Relay | Self::StreamJoin)
     }
 
     /// Returns whether duplicates can be distinguished from bugs, which at-least-once checks require.
-    pub fn tells_repetitions(self) -> bool {
+    pub fn detects_duplicates(self) -> bool {
         matches!(
             self,
             Self::Relay | Self::Count | Self::CachedCount | Self::RekeyedCount | Self::WindowedCount | Self::StreamJoin

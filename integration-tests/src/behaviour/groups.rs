@@ -118,7 +118,7 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
 }
 
 /// The first member determines the group's topology, which persists after all members have left.
-pub fn another_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("u"), 1)])?;
     let mut first = joined(cluster, names, "a", &reading(&[names.topic("t")]), 1)?;
     let mut second = Member::new(cluster, names, "b", &reading(&[names.topic("t"), names.topic("u")]))?;
@@ -138,7 +138,7 @@ pub fn another_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> 
 
 /// A topology upgrade reads the offsets, deletes the group and writes the offsets back. This is rejected while the
 /// group has members.
-pub fn an_empty_group_is_made_anew_for_another_topology_and_keeps_its_offsets(
+pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     cluster: &dyn Cluster,
     names: &TestNames,
 ) -> Outcome {
@@ -202,7 +202,7 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
 }
 
 /// A shutdown request of one member is reported to all members, and none of them loses tasks.
-pub fn a_shutdown_is_told_to_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 2)?;
@@ -220,7 +220,7 @@ pub fn a_shutdown_is_told_to_every_member(cluster: &dyn Cluster, names: &TestNam
 }
 
 /// A join request must be complete. A missing field is a caller error.
-pub fn a_join_without_topology_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let mut member = Member::new(cluster, names, "m", &reading(&[names.topic("t")]))?;
     let mut requests = [member.join_request(), member.join_request(), member.join_request()];
@@ -246,7 +246,7 @@ pub fn a_join_without_topology_is_refused(cluster: &dyn Cluster, names: &TestNam
 }
 
 /// An unknown member must drop its tasks and rejoin.
-pub fn a_heartbeat_of_a_stranger_is_refused(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn a_heartbeat_of_an_unknown_member_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let topology = reading(&[names.topic("t")]);
     let member = joined(cluster, names, "a", &topology, 1)?;

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// A task is assigned to the second member only after the first has acknowledged its revocation.
-pub fn a_second_member_takes_half_after_the_first_gave_it_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 4)?;
@@ -39,7 +39,7 @@ pub fn a_second_member_takes_half_after_the_first_gave_it_back(cluster: &dyn Clu
 }
 
 /// After a member leaves, the others receive its tasks with their next heartbeats.
-pub fn a_member_that_leaves_gives_its_tasks_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 4)?;
@@ -147,10 +147,7 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
 
 /// A delayed heartbeat of an earlier incarnation consumes the new assignment. No later heartbeat, even a full one,
 /// repeats it: the member can learn it only by describing the group or by rejoining.
-pub fn an_answer_that_nobody_heard_is_described_but_never_repeated(
-    cluster: &dyn Cluster,
-    names: &TestNames,
-) -> Outcome {
+pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "a", &topology, 4)?;

@@ -188,7 +188,7 @@ fn drain_to(
 
 /// A caller sleeps after an end of partition until it is woken. If a backlog were split at every former end offset, the
 /// caller would never catch up.
-pub fn what_piled_up_is_not_cut_at_former_ends(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     const PIECES: usize = 20;
     create(cluster, &[(names.topic("t"), 2)])?;
     let (partition, other) = (names.partition("t", 0), names.partition("t", 1));

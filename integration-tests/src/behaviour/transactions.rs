@@ -179,7 +179,7 @@ pub fn an_empty_transaction_commits(cluster: &dyn Cluster, names: &TestNames) ->
 }
 
 /// Of two interleaved transactions, one commits and one aborts. Then the roles are swapped.
-pub fn interleaved_transactions_are_told_apart(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn interleaved_transactions_are_isolated(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut left = transactional(cluster, &names.transactional_id("left"), LIMIT)?;

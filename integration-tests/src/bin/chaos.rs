@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use millstream_integration_tests::chaos::{
-    Attempt, Outcome, Row, RunFacts, World, document, share_that_fits, table, write_between,
+    Attempt, Outcome, RunFacts, Scenario, World, document, share_that_fits, table, write_between,
 };
 use millstream_integration_tests::kafka::KAFKA_VERSION;
 
@@ -119,8 +119,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn chosen(names: &[String]) -> Attempt<Vec<Row>> {
-    let all = Row::all();
+fn chosen(names: &[String]) -> Attempt<Vec<Scenario>> {
+    let all = Scenario::all();
     if names.is_empty() {
         return Ok(all);
     }
@@ -129,7 +129,7 @@ fn chosen(names: &[String]) -> Attempt<Vec<Row>> {
         let ids: Vec<_> = all.iter().map(|r| r.id).collect();
         return Err(format!("there is no row {unknown}; there are {}", ids.join(", ")).into());
     }
-    let wanted = |row: &Row| names.iter().any(|n| row.id.eq_ignore_ascii_case(n));
+    let wanted = |row: &Scenario| names.iter().any(|n| row.id.eq_ignore_ascii_case(n));
     Ok(all.into_iter().filter(wanted).collect())
 }
 
@@ -143,7 +143,7 @@ fn run(arguments: &Arguments) -> Attempt<bool> {
     let rows = chosen(&arguments.rows)?;
     let limit = Duration::from_secs(60 * arguments.minutes);
     let share = share_that_fits(&rows, limit);
-    let planned = |row: &Row| arguments.count.unwrap_or_else(|| row.count_at(share)).max(1);
+    let planned = |row: &Scenario| arguments.count.unwrap_or_else(|| row.count_at(share)).max(1);
     let estimate: Duration = rows.iter().map(|row| row.estimate(planned(row))).sum();
     println!("{} rows, about {:.0} minutes", rows.len(), minutes(estimate));
     for row in &rows {
@@ -272,7 +272,7 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
 /// Runs the scenarios in order, redistributing the remaining time before each.
 fn run_all(
     world: &mut World,
-    rows: &[Row],
+    rows: &[Scenario],
     arguments: &Arguments,
     begin: Instant,
     limit: Duration,

@@ -101,7 +101,7 @@ fn main() -> ExitCode {
     #[cfg(feature = "mutants")]
     if arguments.teeth {
         let seeds = arguments.from..arguments.from + arguments.seeds;
-        return code(millstream_integration_tests::simulation::teeth::all_are_found(&seeds));
+        return code(millstream_integration_tests::simulation::mutants::detects_all(&seeds));
     }
     code(run(&arguments))
 }

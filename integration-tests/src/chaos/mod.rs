@@ -1,19 +1,19 @@
 //! Chaos tests, which check the processing guarantees on Kafka under process, broker and network faults.
 //!
-//! A [`World`] is three JVM brokers on loopback behind a proxy. A [`Row`] is a scenario that repeatedly injects one
+//! A [`World`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one
 //! kind of fault into a [`Scene`]. A scene consists of application processes that count records through a repartition
 //! topic, a feeder that writes continuously, and a checker that validates committed results during the faults. At the
 //! end, `verify` compares input, results, changelog, offsets and open transactions with the reference fold. A scenario
 //! that injected nothing or compared nothing fails.
 
+mod broker_log;
+mod checker;
 mod feeder;
-mod mending;
-mod patience;
+mod polling;
 mod report;
-mod rows;
+mod scenarios;
 mod scene;
 mod verify;
-mod witness;
 mod world;
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A chaos scenario, which injects one kind of fault.
 #[derive(Clone, Copy)]
-pub struct Row {
+pub struct Scenario {
     /// The scenario ID, such as `R01`.
     pub id: &'static str,
     /// A description of the fault.
@@ -46,11 +46,11 @@ pub struct Row {
     pub seconds_each: f64,
     /// The estimated duration of setup and teardown.
     pub seconds_around: f64,
-    run: fn(&mut Scenario<'_>) -> Attempt,
+    run: fn(&mut Execution<'_>) -> Attempt,
 }
 
 /// The state of a running scenario.
-pub struct Scenario<'w> {
+pub struct Execution<'w> {
     /// Brokers and proxy.
     pub world: &'w mut World,
     /// The number of faults to inject.
@@ -61,10 +61,10 @@ pub struct Scenario<'w> {
     pub outcome: Outcome,
 }
 
-impl Row {
+impl Scenario {
     /// Returns all scenarios in execution order.
     pub fn all() -> Vec<Self> {
-        rows::all()
+        scenarios::all()
     }
 
     /// Runs the scenario and records failures in the outcome. Starts at a random variant.
@@ -76,7 +76,7 @@ impl Row {
     /// Like [`run`](Self::run), starting at variant `first`.
     pub fn run_from(&self, world: &mut World, first: u64, count: u64) -> Outcome {
         let started = std::time::Instant::now();
-        let mut scenario = Scenario {
+        let mut scenario = Execution {
             world,
             count,
             first,
@@ -104,7 +104,7 @@ impl Row {
 }
 
 /// Returns the fraction of a full run that fits into `time`. Every scenario keeps at least one injection.
-pub fn share_that_fits(rows: &[Row], time: Duration) -> f64 {
+pub fn share_that_fits(rows: &[Scenario], time: Duration) -> f64 {
     let total = |share: f64| -> f64 { rows.iter().map(|r| r.estimate(r.count_at(share)).as_secs_f64()).sum() };
     let (mut low, mut high) = (0.0, 1.0);
     if total(high) <= time.as_secs_f64() {
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn every_scenario_runs_at_least_once() {
-        let rows = Row::all();
+        let rows = Scenario::all();
         let share = share_that_fits(&rows, Duration::from_secs(1));
         assert!(rows.iter().all(|r| r.count_at(share) >= 1));
         assert!(rows.iter().all(|r| r.count_at(1.0) == r.full_count));
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn scaled_run_fills_the_time_budget() {
-        let rows = Row::all();
+        let rows = Scenario::all();
         let hour = Duration::from_secs(3_600);
         let share = share_that_fits(&rows, hour);
         let total: Duration = rows.iter().map(|r| r.estimate(r.count_at(share))).sum();
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn scenario_ids_are_unique() {
-        let mut ids: Vec<_> = Row::all().iter().map(|r| r.id).collect();
+        let mut ids: Vec<_> = Scenario::all().iter().map(|r| r.id).collect();
         let all = ids.len();
         ids.sort_unstable();
         ids.dedup();

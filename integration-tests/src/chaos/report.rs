@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Attempt, Row};
+use super::{Attempt, Scenario};
 
 /// The results of one scenario.
 #[derive(Clone, Debug, Serialize)]
@@ -39,7 +39,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(row: &Row) -> Self {
+    pub(super) fn new(row: &Scenario) -> Self {
         Self {
             id: row.id,
             fault: row.fault,
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     fn outcome(violations: &[&str]) -> Outcome {
-        let mut outcome = Outcome::new(&Row::all()[0]);
+        let mut outcome = Outcome::new(&Scenario::all()[0]);
         outcome.injected = 2;
         outcome.compared = 30;
         outcome.variant("a variant");
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn scenario_without_injections_fails() {
-        let mut nothing = Outcome::new(&Row::all()[0]);
+        let mut nothing = Outcome::new(&Scenario::all()[0]);
         nothing.sometimes("it rained", false);
         nothing.finish(Duration::ZERO);
         assert_eq!(nothing.violations.len(), 3);

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::checker::OutputChecker;
 use super::feeder::Feeder;
 use super::verify::{Expectation, verify, whereabouts};
-use super::witness::Witness;
 use super::world::World;
-use super::{Attempt, Outcome, RECOVERY_BOUND, Scenario};
+use super::{Attempt, Execution, Outcome, RECOVERY_BOUND};
 use crate::app::{AppEvent, AppOptions, AppProcess};
 use crate::applications::Application;
 use crate::history::{About, Event, History, Recorder, check};
@@ -64,14 +64,14 @@ pub struct Scene {
     root: PathBuf,
     instances: Vec<Option<AppProcess>>,
     feeder: Option<Feeder>,
-    witness: Witness,
+    checker: OutputChecker,
     history: Arc<Recorder>,
 }
 
-impl Scenario<'_> {
+impl Execution<'_> {
     /// Creates the topics and starts the feeder, the output checker and the instances.
     pub(super) fn scene(&mut self, options: SceneOptions) -> Attempt<Scene> {
-        self.mend_brokers()?;
+        self.restart_failed_brokers()?;
         let id = self.world.next_scene(self.outcome.id);
         let root = self.world.dir().join(&id);
         std::fs::create_dir_all(&root)?;
@@ -88,7 +88,7 @@ impl Scenario<'_> {
         let transactional_id = options.transactional_input.then_some(transactional_id.as_str());
         let mut scene = Scene {
             feeder: Some(Feeder::start(direct, &format!("{id}-in"), transactional_id)?),
-            witness: Witness::start(direct, &format!("{id}-out"), PARTITIONS, Arc::clone(&history))?,
+            checker: OutputChecker::start(direct, &format!("{id}-out"), PARTITIONS, Arc::clone(&history))?,
             history,
             access: self.world.access.clone(),
             app: self.world.app.clone(),
@@ -142,8 +142,8 @@ impl Scenario<'_> {
         if let Some(after) = self.results(scene, &wanted)? {
             self.outcome.recovered(after);
             scene.history.add(Event::Recovered)?;
-        } else if scene.witness.seen().violations.is_empty() {
-            let missing = scene.witness.seen().missing(&wanted);
+        } else if scene.checker.seen().violations.is_empty() {
+            let missing = scene.checker.seen().missing(&wanted);
             let where_to = whereabouts(&self.world.observer, &scene.id);
             let bound = self.world.recovery_bound;
             self.outcome.violation(format!(
@@ -154,7 +154,7 @@ impl Scenario<'_> {
             self.outcome
                 .violation(format!("instance {index} ended by itself: {error}"));
         }
-        let seen = std::mem::take(&mut scene.witness.seen().violations);
+        let seen = std::mem::take(&mut scene.checker.seen().violations);
         self.outcome.violations.extend(seen);
         Ok(self.outcome.violations.is_empty())
     }
@@ -166,13 +166,13 @@ impl Scenario<'_> {
         let (mut since, mut restarts) = (Instant::now(), 0);
         loop {
             let left = bound.saturating_sub(since.elapsed());
-            if scene.witness.wait_for(wanted, left.min(LOG_CHECK_INTERVAL)) {
+            if scene.checker.wait_for(wanted, left.min(LOG_CHECK_INTERVAL)) {
                 return Ok(Some(since.elapsed()));
             }
-            if left.is_zero() || !scene.witness.seen().violations.is_empty() {
+            if left.is_zero() || !scene.checker.seen().violations.is_empty() {
                 return Ok(None);
             }
-            if restarts < MAX_BROKER_RESTARTS && self.mend_brokers()? {
+            if restarts < MAX_BROKER_RESTARTS && self.restart_failed_brokers()? {
                 restarts += 1;
                 since = Instant::now();
             }
@@ -180,8 +180,8 @@ impl Scenario<'_> {
     }
 
     /// Restarts brokers whose group coordinator has failed, and records that in the report.
-    fn mend_brokers(&mut self) -> Attempt<bool> {
-        let restarts = self.world.mend_brokers()?;
+    fn restart_failed_brokers(&mut self) -> Attempt<bool> {
+        let restarts = self.world.restart_failed_brokers()?;
         for _ in 0..restarts {
             self.outcome.sometimes(BROKER_RESTARTED, true);
         }
@@ -196,14 +196,14 @@ impl Scenario<'_> {
             Some(feeder) => feeder.finish()?,
             None => return Err("the scene has no feeder any more".into()),
         };
-        if self.results(&scene, &sent)?.is_none() && scene.witness.seen().violations.is_empty() {
-            let missing = scene.witness.seen().missing(&sent);
+        if self.results(&scene, &sent)?.is_none() && scene.checker.seen().violations.is_empty() {
+            let missing = scene.checker.seen().missing(&sent);
             self.outcome
                 .violation(format!("results are missing at the end: {missing}"));
         }
-        let seen = std::mem::take(&mut scene.witness.seen().violations);
+        let seen = std::mem::take(&mut scene.checker.seen().violations);
         self.outcome.violations.extend(seen);
-        let seen = scene.witness.finish();
+        let seen = scene.checker.finish();
         let expectation = Expectation {
             application_id: &scene.id,
             sent: &sent,
@@ -393,10 +393,10 @@ impl Scene {
     /// Waits until each key has this many committed results, so that there is state to restore.
     pub(super) fn wait_for_results(&self, of_each_key: u64) -> Attempt {
         let wanted = vec![of_each_key; self.sent().len()];
-        if self.witness.wait_for(&wanted, Duration::from_secs(30)) {
+        if self.checker.wait_for(&wanted, Duration::from_secs(30)) {
             return Ok(());
         }
-        Err(format!("no results: {}", self.witness.seen().missing(&wanted)).into())
+        Err(format!("no results: {}", self.checker.seen().missing(&wanted)).into())
     }
 
     /// Restarts and returns the instances that exited without being killed.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::feeder::key_index;
-use super::patience::becomes;
+use super::polling::becomes;
 use super::{Attempt, Outcome};
 use crate::applications::OUTPUT;
 use crate::fold::{PerKey, compare, running_counts};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::mending::LogPosition;
-use super::patience::{becomes, within};
+use super::broker_log::LogPosition;
+use super::polling::{becomes, within};
 use super::{Attempt, RECOVERY_BOUND};
 use crate::kafka::{Access, KafkaServer, Observer, Security, ServerConfig, free_ports};
 use crate::proxy::{Proxy, Route};
@@ -175,8 +175,8 @@ impl World {
         self.leader("__transaction_state", coordinator_partition(id))
     }
 
-    /// Restarts brokers that [failed to load](super::mending) a group partition. Returns their number.
-    pub(super) fn mend_brokers(&mut self) -> Attempt<u64> {
+    /// Restarts brokers that [failed to load](super::broker_log) a group partition. Returns their number.
+    pub(super) fn restart_failed_brokers(&mut self) -> Attempt<u64> {
         let logs = self.server.logs();
         let mut restarts = 0;
         for (broker, (log, position)) in logs.iter().zip(&mut self.logs_read).enumerate() {

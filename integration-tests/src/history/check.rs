@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::event::{Event, Record};
 use super::file::History;
 use super::report::{Invariant, Report};
-use super::{compare, rest};
+use super::{compare, end_state};
 use crate::applications::{self, Inputs, OUTPUT};
 
 type Partitions<'a> = BTreeMap<(&'a str, i32), Vec<&'a Record>>;
@@ -49,9 +49,9 @@ pub fn check(history: &History) -> Report {
     nothing_acknowledged_is_lost(&produced, &found, &mut report);
     what_was_seen_stays(&seen, &found, &mut report);
     replaced_producers_commit_nothing(&found, &mut report);
-    rest::offsets(history, &mut report);
-    rest::recovery(history, &mut report);
-    rest::stores(history, &expected, &mut report);
+    end_state::offsets(history, &mut report);
+    end_state::recovery(history, &mut report);
+    end_state::stores(history, &expected, &mut report);
     report
 }
 

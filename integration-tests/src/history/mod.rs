@@ -28,10 +28,10 @@
 //! ```
 mod check;
 mod compare;
+mod end_state;
 mod event;
 mod file;
 mod report;
-mod rest;
 mod tamper;
 
 pub use check::check;

@@ -83,7 +83,7 @@ impl Held {
         let mut from_broker = from_broker.lock().await;
         let response = tokio::time::timeout(LATE_RESPONSE_TIMEOUT, frame::read(&mut *from_broker)).await;
         if let Ok(Ok(response)) = response {
-            self.rule.answered_late(response);
+            self.rule.set_late_response(response);
         }
     }
 }
@@ -200,8 +200,8 @@ impl Link {
             let mut response = frame::read(from).await.ok()?;
             let head = frame::correlation_at(&response, 0).and_then(|c| self.pending().remove(&c));
             if let Some(head) = head {
-                self.pass_walls(Side::Answer, &head.client_id).await;
-                let (action, rule) = self.verdict(Side::Answer, &head).unzip();
+                self.pass_walls(Side::Response, &head.client_id).await;
+                let (action, rule) = self.verdict(Side::Response, &head).unzip();
                 match action {
                     Some(Action::Drop) => continue,
                     Some(Action::Cut | Action::Hold) => return None,
@@ -220,7 +220,7 @@ impl Link {
                     },
                     None => {}
                 }
-                self.shared.spy(|spy| spy.answer(&head));
+                self.shared.spy(|spy| spy.record_response(&head));
             }
             frame::write(&mut to, &response, None).await.ok()?;
         }

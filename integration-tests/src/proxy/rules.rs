@@ -15,7 +15,7 @@ pub enum Side {
     /// The request, which the broker then applies late or never.
     Request,
     /// The response, after the broker has applied the request.
-    Answer,
+    Response,
 }
 
 /// The fault to apply to a frame.
@@ -145,7 +145,7 @@ pub(super) struct ActiveRule {
     matched: AtomicU64,
     pub(super) released: Notify,
     /// The broker's response to a held request after its release.
-    late_answer: Mutex<Option<Vec<u8>>>,
+    late_response: Mutex<Option<Vec<u8>>>,
 }
 
 impl ActiveRule {
@@ -155,7 +155,7 @@ impl ActiveRule {
             met: AtomicU64::new(0),
             matched: AtomicU64::new(0),
             released: Notify::new(),
-            late_answer: Mutex::default(),
+            late_response: Mutex::default(),
         }
     }
 
@@ -185,8 +185,8 @@ impl ActiveRule {
         }
     }
 
-    pub(super) fn answered_late(&self, response: Vec<u8>) {
-        *self.late_answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+    pub(super) fn set_late_response(&self, response: Vec<u8>) {
+        *self.late_response.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
     }
 }
 
@@ -218,10 +218,10 @@ impl Armed {
     }
 
     /// Waits for the broker's response to a released request. The frame starts with the correlation ID.
-    pub fn late_answer(&self, limit: Duration) -> Option<Vec<u8>> {
+    pub fn late_response(&self, limit: Duration) -> Option<Vec<u8>> {
         let taken = || {
             self.active
-                .late_answer
+                .late_response
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .clone()
@@ -307,16 +307,16 @@ mod tests {
         let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
         assert!(gaps.max() < Some(10), "{times:?}");
         assert!(times[0] == 50 && times[99] < 450);
-        let every = ActiveRule::new(Rule::every(Side::Answer, Action::Slow(line)).client("a"));
-        assert!(every.action_on(Side::Answer, 2, &head(1, "a1")).is_some());
-        assert!(every.action_on(Side::Answer, 0, &head(26, "b")).is_none());
+        let every = ActiveRule::new(Rule::every(Side::Response, Action::Slow(line)).client("a"));
+        assert!(every.action_on(Side::Response, 2, &head(1, "a1")).is_some());
+        assert!(every.action_on(Side::Response, 0, &head(26, "b")).is_none());
         assert!(every.action_on(Side::Request, 0, &head(1, "a1")).is_none());
         assert_eq!(every.delay(1_000).as_secs(), 1);
     }
 
     #[test]
     fn rule_distinguishes_commits_from_aborts() {
-        let aborts = ActiveRule::new(Rule::new(26, Side::Answer, Action::Cut).commits(false));
-        assert_eq!(aborts.action_on(Side::Answer, 0, &head(26, "a")), None);
+        let aborts = ActiveRule::new(Rule::new(26, Side::Response, Action::Cut).commits(false));
+        assert_eq!(aborts.action_on(Side::Response, 0, &head(26, "a")), None);
     }
 }

@@ -18,7 +18,7 @@ impl Spy {
 
     /// Records a response delivered to the client. AddPartitionsToTxn opens a transaction; in versions without that
     /// request, the first records or offsets do. EndTxn or a new epoch closes it.
-    pub(super) fn answer(&mut self, head: &RequestHead) {
+    pub(super) fn record_response(&mut self, head: &RequestHead) {
         let opens = match head.api_key {
             api::ADD_PARTITIONS_TO_TXN => true,
             api::PRODUCE => head.version >= 12,

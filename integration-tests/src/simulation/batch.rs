@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millstream::testing::{Failure, Run};
 
 use super::combinations::{self, Combination, Mode, Pairs};
-use super::{MUST_HAPPEN, Scenario, history, lifecycle, operators, orderly, scenario};
+use super::{MUST_HAPPEN, Scenario, clean_shutdown, history, lifecycle, operators, scenario};
 use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
@@ -63,7 +63,7 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Rep
             let report = check(&history(&scenario.about, run.observed(), &BTreeMap::new()));
             let outcome = report
                 .verdict()
-                .and_then(|_| orderly::nothing_was_repeated(scenario, &run))
+                .and_then(|_| clean_shutdown::nothing_was_repeated(scenario, &run))
                 .map(|()| report);
             (run.happened().clone(), outcome)
         }

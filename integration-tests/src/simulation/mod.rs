@@ -2,17 +2,17 @@
 //! form a [history](crate::history), which passes through the same checkers as one from real Kafka.
 
 mod batch;
+mod clean_shutdown;
 pub mod combinations;
 mod events;
 mod input;
 pub mod lifecycle;
+#[cfg(feature = "mutants")]
+pub mod mutants;
 mod mutation;
 mod observed;
 pub mod operators;
-mod orderly;
 mod scenarios;
-#[cfg(feature = "mutants")]
-pub mod teeth;
 mod watch;
 
 pub use batch::{Batch, Tally, run_batch, run_seed};

@@ -78,7 +78,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     };
     let mut draw = Draw::new(seed % CLASSIC_SEEDS);
     let application = pick(&mut draw, &Application::ALL);
-    let exactly_once = !(application.tells_repetitions() && draw.below(6) == 0);
+    let exactly_once = !(application.detects_duplicates() && draw.below(6) == 0);
     let partitions = 1 + draw.below(4) as i32;
     let instances = 1 + draw.below(4) as usize;
     let threads = 1 + draw.below(2) as usize;
@@ -119,14 +119,14 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
             input::of(application, topic, records),
         );
     }
-    if !exactly_once && !application.stands_zombies() {
-        simulator = simulator.faults(nobody_is_left_behind());
+    if !exactly_once && !application.tolerates_zombies() {
+        simulator = simulator.faults(faults_without_zombies());
     }
     if application == Application::GlobalTableJoin {
         // A global store that cannot be read or written stops the instance, and a supervisor restarts it.
         simulator = simulator.restart_after(|error| error.kind() == ErrorKind::State);
     }
-    let changing = changes(seed) && (exactly_once || application.stands_zombies());
+    let changing = changes(seed) && (exactly_once || application.tolerates_zombies());
     if changing {
         simulator = changed(simulator, application);
     }
@@ -171,7 +171,7 @@ pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys:
 
 /// Returns the faults that create no zombies. Under at-least-once, as in Kafka Streams, a zombie may write older counts
 /// after newer ones. Without zombies, every record is counted at least once.
-fn nobody_is_left_behind() -> Faults {
+fn faults_without_zombies() -> Faults {
     Faults {
         restarts: true,
         moves: true,

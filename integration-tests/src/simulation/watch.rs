@@ -13,27 +13,25 @@ pub(super) fn watched(simulator: Simulator, application: Application, exactly_on
     }
     match application {
         Application::Count | Application::RekeyedCount | Application::WindowedCount => {
-            simulator.watch(OUTPUT, || counts_go_up(|by| by == 1))
+            simulator.watch(OUTPUT, || counts_increase(|by| by == 1))
         }
-        Application::CachedCount => simulator.watch(OUTPUT, || counts_go_up(|by| by >= 1)),
+        Application::CachedCount => simulator.watch(OUTPUT, || counts_increase(|by| by >= 1)),
         // Repetitions are valid here: a table row can return to an earlier value, every merged session counts zero, and
         // null has no unique number.
         Application::TableJoin | Application::SessionCount | Application::Numbers => simulator,
-        Application::VersionedJoin => simulator
-            .watch(OUTPUT, nothing_twice)
-            .watch(OUTPUT, || no_row_of_the_future),
-        _ => simulator.watch(OUTPUT, nothing_twice),
+        Application::VersionedJoin => simulator.watch(OUTPUT, no_duplicates).watch(OUTPUT, || no_future_row),
+        _ => simulator.watch(OUTPUT, no_duplicates),
     }
 }
 
 /// Checks that each key's count increases by one, or by at least one with a record cache.
-fn counts_go_up(right: fn(i64) -> bool) -> impl FnMut(&SeenRecord) -> Result<(), String> {
+fn counts_increase(is_valid_step: fn(i64) -> bool) -> impl FnMut(&SeenRecord) -> Result<(), String> {
     let mut last: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
     move |record| {
         let value = record.value.as_deref().unwrap_or_default();
         let count = value.try_into().map(i64::from_be_bytes).map_err(|_| "not a count")?;
         let before = last.entry(record.key.clone().unwrap_or_default()).or_default();
-        if !right(count - *before) {
+        if !is_valid_step(count - *before) {
             let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default()).into_owned();
             return Err(format!("the count of {key} goes from {before} to {count}"));
         }
@@ -43,7 +41,7 @@ fn counts_go_up(right: fn(i64) -> bool) -> impl FnMut(&SeenRecord) -> Result<(),
 }
 
 /// Checks that no key has the same value twice.
-fn nothing_twice() -> impl FnMut(&SeenRecord) -> Result<(), String> {
+fn no_duplicates() -> impl FnMut(&SeenRecord) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     move |record| match seen.insert((record.key.clone(), record.value.clone())) {
         true => Ok(()),
@@ -52,7 +50,7 @@ fn nothing_twice() -> impl FnMut(&SeenRecord) -> Result<(), String> {
 }
 
 /// Checks that no record is joined with a later version of the row. The number in each value is its timestamp.
-fn no_row_of_the_future(record: &SeenRecord) -> Result<(), String> {
+fn no_future_row(record: &SeenRecord) -> Result<(), String> {
     let joined = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
     let number = |text: &str| {
         text.trim_start_matches(|c: char| !c.is_ascii_digit())

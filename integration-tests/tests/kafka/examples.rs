@@ -111,14 +111,14 @@ mod extended {
         let common = ["card_decisions", "--exactly-once", "--threads", "1"];
         let made = ["--generate", "--payments", "4000", "--cards", "1000"];
         let one = decisions::Arguments::parse_from(on(&server, &[&common, &made]));
-        let figures = among_three(decisions::run(&one), || {
+        let quality = among_three(decisions::run(&one), || {
             let another = decisions::Arguments::parse_from(on(&server, &[&common]));
             Box::pin(async move { drop(decisions::run(&another).await) })
         })
         .unwrap();
-        assert!(figures.decided >= 4_000, "{figures}");
-        assert_eq!(figures.repeated, 0, "{figures}");
-        assert!(figures.precision() > 0.9 && figures.recall() > 0.6, "{figures}");
+        assert!(quality.decided >= 4_000, "{quality}");
+        assert_eq!(quality.repeated, 0, "{quality}");
+        assert!(quality.precision() > 0.9 && quality.recall() > 0.6, "{quality}");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::*;
 
 /// Validates each reference fold against the application's output without faults.
 #[test]
-fn every_application_without_faults_is_what_its_fold_says() {
+fn every_application_matches_its_fold_without_faults() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..150 {
         let mut scenario = scenario(seed).unwrap();
@@ -30,7 +30,7 @@ fn survives(simulator: &Simulator, event: &str, at_least: u64) {
 /// A task kept restoring forever if its state could not be written, and a revocation was never acknowledged if its
 /// commit could not be applied.
 #[test]
-fn a_write_that_fails_while_restoring_or_giving_back_is_made_up_for() {
+fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
     let faults = Faults {
         disk_errors: true,
         restarts: true,
@@ -42,7 +42,7 @@ fn a_write_that_fails_while_restoring_or_giving_back_is_made_up_for() {
 /// After a heartbeat response from before a rejoin, the member owned no tasks while the coordinator had assigned it all
 /// of them.
 #[test]
-fn lost_answers_of_heartbeats_leave_no_task_behind() {
+fn lost_heartbeat_responses_leave_no_task_unassigned() {
     let faults = Faults {
         losses: true,
         ..Faults::none()
@@ -53,7 +53,7 @@ fn lost_answers_of_heartbeats_leave_no_task_behind() {
 /// A heartbeat that arrives after its sender has timed out may consume an assignment, which stalled seeds 3042133,
 /// 3044082, 3061553 and 3088206. The member therefore verifies its assignment with the coordinator.
 #[test]
-fn an_answer_that_nobody_hears_leaves_no_task_behind() {
+fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
     let faults = Faults {
         losses: true,
         kills: true,
@@ -71,7 +71,7 @@ fn an_answer_that_nobody_hears_leaves_no_task_behind() {
 /// A task that is promoted from a standby replica must restore only the replica's lag. The mutant `CopyIsNotUsed`
 /// violates this.
 #[test]
-fn a_task_is_not_restored_from_the_beginning_where_its_state_was_copied() {
+fn promoted_standby_restores_only_its_lag() {
     let faults = Faults {
         kills: true,
         pauses: true,
@@ -90,7 +90,7 @@ fn a_task_is_not_restored_from_the_beginning_where_its_state_was_copied() {
 
 /// A thread failed if a topic lookup did not succeed while it processed a record.
 #[test]
-fn a_cluster_out_of_reach_ends_no_thread() {
+fn unreachable_cluster_fails_no_thread() {
     let faults = Faults {
         cut_offs: true,
         ..Faults::none()
@@ -124,7 +124,7 @@ fn a_restoration_is_cancelled_only_by_its_own_thread() {
 
 /// After a clean shutdown, the next owner repeats no work.
 #[test]
-fn an_orderly_stop_commits_what_was_processed() {
+fn clean_shutdown_commits_all_processed_records() {
     let faults = Faults {
         restarts: true,
         ..Faults::none()

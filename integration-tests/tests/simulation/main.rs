@@ -119,7 +119,7 @@ fn a_start_does_not_wait_for_the_open_transaction_of_another_instance() {
 
 /// The histories of these simulations are valid, and each single tampering must invalidate them.
 #[test]
-fn whatever_is_wrong_in_a_history_is_found() {
+fn every_tampering_of_a_history_is_detected() {
     for tampering in Tampering::ALL {
         let mut tried = 0;
         for seed in 0..40 {
@@ -191,7 +191,7 @@ fn quiet_offsets_are_committed_once_a_minute() {
 /// Under at-least-once, an expired member may keep running briefly, and its last result may follow the new owner's in
 /// the changelog. The new owner's row is then older than the changelog, but correct.
 #[test]
-fn at_least_once_a_row_may_be_older_than_what_the_former_owner_wrote() {
+fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
     let seed = 10_081_840;
     let scenario = scenario(seed).unwrap();
     run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
@@ -200,7 +200,7 @@ fn at_least_once_a_row_may_be_older_than_what_the_former_owner_wrote() {
 /// A heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members then owned it,
 /// which caused duplicates under exactly-once.
 #[test]
-fn a_task_that_is_being_taken_is_not_given_away() {
+fn task_being_acquired_is_not_assigned_to_another_member() {
     [3_025_614, 3_028_578, 3_050_860, 3_072_812]
         .into_iter()
         .for_each(a_seed_survives);
@@ -221,12 +221,12 @@ fn results_are_committed_with_an_offset_although_the_next_one_is_gone() {
 /// Under at-least-once, counts that had waited for a broker were written after those of the new owner, long after their
 /// member had lost the task.
 #[test]
-fn what_waits_to_be_written_goes_with_a_lost_task() {
+fn lost_task_discards_its_pending_output() {
     a_seed_survives(152_561);
 }
 
 #[test]
-fn a_watch_ends_the_run_with_its_sentence() {
+fn failed_watch_ends_the_run_with_its_message() {
     let simulator = counting()
         .faults(Faults::none())
         .watch("out", || |_| Err("not this one".into()));
@@ -236,7 +236,7 @@ fn a_watch_ends_the_run_with_its_sentence() {
 }
 
 #[test]
-fn what_cannot_be_simulated_is_refused_with_a_sentence() {
+fn unsupported_settings_are_rejected_with_a_message() {
     let refused = |simulator: Simulator| simulator.run(0).unwrap_err().violation().to_owned();
     assert!(refused(counting().instances(0)).contains("at least one instance"));
     assert!(refused(counting().standbys(2)).contains("an instance of its own"));

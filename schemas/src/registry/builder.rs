@@ -27,7 +27,7 @@ pub struct RegistryBuilder {
     serializer: SerializerSettings,
     authorities: Option<Vec<u8>>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
-    patience: Duration,
+    retry_timeout: Duration,
     timeout: Duration,
 }
 
@@ -40,7 +40,7 @@ impl RegistryBuilder {
             serializer: SerializerSettings::default(),
             authorities: None,
             identity: None,
-            patience: Duration::from_secs(60),
+            retry_timeout: Duration::from_secs(60),
             timeout: Duration::from_secs(10),
         }
     }
@@ -101,8 +101,8 @@ impl RegistryBuilder {
     /// Sets how long to retry an unreachable registry, which blocks processing. After that, the task stops without
     /// calling a handler, so that a valid record is never skipped. Default: 1 min.
     #[must_use]
-    pub fn retry_timeout(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn retry_timeout(mut self, retry_timeout: Duration) -> Self {
+        self.retry_timeout = retry_timeout;
         self
     }
 
@@ -151,7 +151,7 @@ impl RegistryBuilder {
             headers: self.headers,
             current: AtomicUsize::new(0),
         };
-        Ok(SchemaRegistry::of(Box::new(rest), self.patience, self.serializer))
+        Ok(SchemaRegistry::of(Box::new(rest), self.retry_timeout, self.serializer))
     }
 
     fn tls(&self) -> Result<TlsConfig> {

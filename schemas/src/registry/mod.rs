@@ -52,7 +52,7 @@ pub struct SchemaRegistry(Arc<Inner>);
 
 struct Inner {
     backend: Box<dyn Backend>,
-    patience: Duration,
+    retry_timeout: Duration,
     settings: SerializerSettings,
     /// By ID and context.
     schemas: RwLock<HashMap<(SchemaId, String), Arc<Schema>>>,
@@ -121,10 +121,10 @@ impl SchemaRegistry {
         )
     }
 
-    fn of(backend: Box<dyn Backend>, patience: Duration, settings: SerializerSettings) -> Self {
+    fn of(backend: Box<dyn Backend>, retry_timeout: Duration, settings: SerializerSettings) -> Self {
         Self(Arc::new(Inner {
             backend,
-            patience,
+            retry_timeout,
             settings,
             schemas: RwLock::default(),
             missing: RwLock::default(),
@@ -211,8 +211,8 @@ impl SchemaRegistry {
                 continue;
             }
             let subject = in_context_of(subject, &reference.subject);
-            let answer = self.with_retries(|backend| backend.version(&subject, Some(reference.version)))?;
-            let referred = answer.schema.unwrap_or_default();
+            let response = self.with_retries(|backend| backend.version(&subject, Some(reference.version)))?;
+            let referred = response.schema.unwrap_or_default();
             self.add_references(&referred, &subject, found)?;
             found.push((reference.name.clone(), referred));
         }
@@ -225,8 +225,8 @@ impl SchemaRegistry {
         let (start, mut pause) = (Instant::now(), RETRY_BACKOFF.start);
         loop {
             match ask(&*self.0.backend) {
-                Err(error) if error.is_temporary() && start.elapsed() + pause < self.0.patience => {
-                    tracing::warn!(%error, patience = ?self.0.patience, "retrying a request to the schema registry");
+                Err(error) if error.is_temporary() && start.elapsed() + pause < self.0.retry_timeout => {
+                    tracing::warn!(%error, retry_timeout = ?self.0.retry_timeout, "retrying a request to the schema registry");
                     thread::sleep(pause);
                     pause = (pause * 2).min(RETRY_BACKOFF.end);
                 }

@@ -3,7 +3,6 @@
 
 mod avro_resolution;
 mod avro_types;
-mod away;
 mod changed;
 mod connect;
 mod connect_columns;
@@ -14,6 +13,7 @@ mod protobuf_enum;
 mod recorded;
 mod registry_settings;
 mod released;
+mod remote_registry;
 mod shop;
 mod state_subjects;
 mod support;

@@ -100,7 +100,7 @@ pub(super) struct Filler {
     inputs: Vec<Input>,
     task: Arc<str>,
     /// Whether the last round reached the end of a partition.
-    heard_of_end: bool,
+    has_seen_end: bool,
     dead_letters: Rc<DeadLetters>,
     /// Rows and positions are committed after their dead letters, so that a crash duplicates a dead letter instead of
     /// losing it.
@@ -186,7 +186,7 @@ impl Filler {
             state,
             inputs,
             task: TASK.into(),
-            heard_of_end: false,
+            has_seen_end: false,
             dead_letters,
             needs_commit: false,
             records: 0,
@@ -266,7 +266,7 @@ impl Filler {
             .advance_wall_clock(now.wall_ms)
             .map_err(|e| at_no_record(*e, &self.task))?;
         let mut moved = false;
-        self.heard_of_end = false;
+        self.has_seen_end = false;
         let readable = if self.needs_commit { 0 } else { self.inputs.len() };
         for index in 0..readable {
             moved |= self.read(index, clients, b.config.restore_batch_records)?;
@@ -276,7 +276,7 @@ impl Filler {
         {
             return Err(Error::from(e).task(self.task.clone()));
         }
-        let whole = self.heard_of_end && self.inputs.iter().all(|i| i.at_end);
+        let whole = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
         let noted = whole && self.state.state().is_whole_at_ms(now.wall_ms);
         self.needs_commit |= moved || noted;
         if self.needs_commit && self.dead_letters.poll_flush() {
@@ -312,7 +312,7 @@ impl Filler {
             // Control records may follow the last data record.
             Ok(Fetched::End { position }) => {
                 input.at_end = true;
-                self.heard_of_end = true;
+                self.has_seen_end = true;
                 input.position = input.position.max(position);
             }
             Err(e) if passes(e.class) => return Ok(false),
@@ -346,11 +346,11 @@ impl Filler {
     }
 
     /// Returns the error for a load that has made no progress within the timeout.
-    pub(super) fn stuck(&self, patience: Duration) -> Error {
+    pub(super) fn stuck(&self, timeout: Duration) -> Error {
         let waiting = self.inputs.iter().find(|i| i.position < i.target);
         let error = Error::new(
             ErrorKind::BrokerUnavailable,
-            format!("loading a global topic has made no progress for {patience:?}"),
+            format!("loading a global topic has made no progress for {timeout:?}"),
         );
         match waiting {
             Some(i) => error
@@ -361,14 +361,14 @@ impl Filler {
         }
     }
 
-    /// Closes the stores. If `damaged` is set, their contents are not reused.
-    pub(super) fn close(self, damaged: bool) -> Result<()> {
+    /// Closes the stores. If `is_corrupt` is set, their contents are not reused.
+    pub(super) fn close(self, is_corrupt: bool) -> Result<()> {
         let Self { graph, state, .. } = self;
         if let Err(e) = graph.close() {
             tracing::warn!(error = %e, "a processor of a global store could not be closed");
         }
         drop(graph);
-        state.close(damaged).map_err(|e| unusable(e, "closed"))
+        state.close(is_corrupt).map_err(|e| unusable(e, "closed"))
     }
 }
 

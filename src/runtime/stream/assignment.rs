@@ -28,8 +28,8 @@ pub(super) type Asking = Option<(RequestId, Vec<TaskId>)>;
 impl StreamThread {
     /// Handles group events. Returns true if the step must end because a commit began or the thread stopped.
     pub(super) fn handle_events(&mut self, now: Now) -> Result<bool> {
-        while let Some(news) = self.events.pop_front() {
-            match news {
+        while let Some(event) = self.events.pop_front() {
+            match event {
                 ToThread::Assign(lists) => self.take_over(lists, now),
                 ToThread::Revoke(lists) => {
                     fail_point("revoke.start");
@@ -182,7 +182,7 @@ impl StreamThread {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.become_(Slot::Created);
-            self.let_go(before, false);
+            self.release_slot(before, false);
         }
     }
 
@@ -190,11 +190,11 @@ impl StreamThread {
     pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.remove(&id) {
-            self.let_go(slot, clean);
+            self.release_slot(slot, clean);
         }
     }
 
-    fn let_go(&mut self, slot: Slot, clean: bool) {
+    fn release_slot(&mut self, slot: Slot, clean: bool) {
         match slot {
             Slot::Running(task) => {
                 self.key_migrations.remove(&task.id());
@@ -262,11 +262,11 @@ impl StreamThread {
 
     fn offsets_arrived(&mut self, now: Now) -> Result<()> {
         let Some((id, _)) = &self.asking else { return Ok(()) };
-        let Some(answer) = self.offsets.response(*id) else {
+        let Some(response) = self.offsets.response(*id) else {
             return Ok(());
         };
         let tasks = self.asking.take().map(|(_, tasks)| tasks).unwrap_or_default();
-        let committed = match answer {
+        let committed = match response {
             Ok(GroupResponse::FetchOffsets(committed)) => committed,
             Ok(_) => Vec::new(),
             Err(e) if e.class == ErrorClass::Fatal => return Err(e.into()),

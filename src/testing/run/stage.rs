@@ -44,7 +44,7 @@ impl Stage<'_> {
 
     /// Ends all faults.
     pub fn end_faults(&mut self) {
-        self.0.calm();
+        self.0.end_faults();
     }
 
     /// Counts an event and adds it to the trace.

@@ -7,7 +7,7 @@ use crate::format::keys::Suffix;
 use crate::rows::append_only::Appended;
 use crate::rows::row_list::RowList;
 use crate::rows::table::{Found, LendRow, Table, Times};
-use crate::rows::time_ordered::Passing;
+use crate::rows::time_ordered::TimeOrderedRows;
 
 /// The rows of a key in a segment, up to a suffix.
 pub(crate) struct Group<'a> {
@@ -215,7 +215,7 @@ impl HeldRows for Appended {
 }
 
 /// These stores have no retention, so nothing expires.
-impl HeldRows for Passing {
+impl HeldRows for TimeOrderedRows {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
         self.put(key, value);
     }
@@ -235,7 +235,7 @@ impl HeldRows for Passing {
         self.list(database, lo, max_rows, list)
     }
     fn write(&mut self, batch: &mut dyn BatchWriter, _: Option<&[u8]>) {
-        Passing::write(self, batch);
+        TimeOrderedRows::write(self, batch);
     }
     fn committed(&mut self, _: Option<&[u8]>) {
         self.committed();

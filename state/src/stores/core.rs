@@ -11,7 +11,7 @@ use crate::rows::row_headers::{split_headers, take_headers};
 use crate::rows::row_list::RowList;
 use crate::rows::segments::Segments;
 use crate::rows::table::{Found, LendRow, Table, Times};
-use crate::rows::time_ordered::Passing;
+use crate::rows::time_ordered::TimeOrderedRows;
 use crate::stores::lru::Recency;
 use crate::stores::segments::CachedSegments;
 use crate::stores::shared::DatabaseCell;
@@ -38,7 +38,7 @@ pub struct CachedUpdate<'a> {
 }
 
 /// Applies the rows that leave the record cache, in the way that a store type requires.
-pub(crate) trait Beneath {
+pub(crate) trait CacheFlushTarget {
     /// Returns the part of a row key that is the changelog key.
     fn logged<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key
@@ -61,27 +61,27 @@ pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) ->
 pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
 /// The row structure of a store with a specialized access pattern.
-enum OneUse {
+enum Specialized {
     /// The store uses the general-purpose table.
     No,
     AppendOnly(RefCell<Appended>),
-    TimeOrdered(RefCell<Passing>),
+    TimeOrdered(RefCell<TimeOrderedRows>),
 }
 
 /// Borrows the rows of a store, whichever structure holds them. It is a macro so that each call is dispatched
 /// statically and can be inlined: this is the per-record path.
 macro_rules! rows {
     ($core:expr, |$rows:ident| $use:expr) => {
-        match &$core.of_one_use {
-            OneUse::No => {
+        match &$core.specialized {
+            Specialized::No => {
                 let $rows = &mut *$core.table.borrow_mut();
                 $use
             }
-            OneUse::AppendOnly(rows) => {
+            Specialized::AppendOnly(rows) => {
                 let $rows = &mut *rows.borrow_mut();
                 $use
             }
-            OneUse::TimeOrdered(rows) => {
+            Specialized::TimeOrdered(rows) => {
                 let $rows = &mut *rows.borrow_mut();
                 $use
             }
@@ -94,7 +94,7 @@ macro_rules! read_rows {
     ($core:expr, |$database:ident, $rows:ident| $use:expr) => {{
         $core.refresh();
         let found = $core.database.with($core.index, |$database| rows!($core, |$rows| $use));
-        $core.told(found)
+        $core.report_error(found)
     }};
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct Core {
     /// The rows of a store with random reads and updates. Only such a store has a record cache.
     pub(crate) table: RefCell<Table>,
     /// The rows of any other store. [`rows`] selects the field.
-    of_one_use: OneUse,
+    specialized: Specialized,
     /// The highest timestamp written. Retention is measured from it.
     observed: Cell<i64>,
     /// Rows below this key have expired.
@@ -160,12 +160,12 @@ impl Core {
         let cached = spec.caching && cache_bytes > 0 && appended.is_none();
         let (timestamped, suffix_bytes) = (spec.kind.is_timestamped(), suffix_bytes(&spec.kind));
         let table = Table::new(family, timestamped, suffix_bytes, clean_budget_bytes);
-        let of_one_use = match appended {
-            Some(rows) => OneUse::AppendOnly(RefCell::new(rows)),
-            None if !cached && Passing::suits(&spec.kind) => {
-                OneUse::TimeOrdered(RefCell::new(Passing::new(family, clean_budget_bytes)))
+        let specialized = match appended {
+            Some(rows) => Specialized::AppendOnly(RefCell::new(rows)),
+            None if !cached && TimeOrderedRows::suits(&spec.kind) => {
+                Specialized::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
             }
-            None => OneUse::No,
+            None => Specialized::No,
         };
         let core = Self {
             row_sequence: Cell::new(sequence),
@@ -173,7 +173,7 @@ impl Core {
             committed_sequences: Cell::new((sequence, sequence)),
             staged_sequences: Cell::new((sequence, sequence)),
             table: RefCell::new(table),
-            of_one_use,
+            specialized,
             cached,
             cache_bytes: Cell::new(cache_bytes),
             clean_budget_bytes: Cell::new(clean_budget_bytes),
@@ -194,12 +194,12 @@ impl Core {
             database,
             logger,
         };
-        core.tell_new_segments();
+        core.mark_new_segments();
         core
     }
 
     /// Segments that began after the last commit have no rows in the database.
-    fn tell_new_segments(&self) {
+    fn mark_new_segments(&self) {
         let committed = self.committed_observed.get();
         // Rows that leave the record cache may have any timestamp.
         if self.cached {
@@ -214,7 +214,7 @@ impl Core {
     /// Makes this a read-only view of rows that are written elsewhere.
     pub(crate) fn only_read(mut self) -> Self {
         self.table.borrow_mut().set_new_from(None);
-        self.of_one_use = OneUse::No;
+        self.specialized = Specialized::No;
         self.read_only = true;
         self
     }
@@ -247,7 +247,7 @@ impl Core {
 
     /// Drops the cached rows if the writer has changed the store.
     fn refresh(&self) {
-        if let Some(observed) = self.watch.as_ref().and_then(Watch::news) {
+        if let Some(observed) = self.watch.as_ref().and_then(Watch::take_update) {
             self.table.borrow_mut().forget();
             self.observed.set(observed);
         }
@@ -259,11 +259,11 @@ impl Core {
         let found = self
             .database
             .with(self.index, |database| read(database, &mut self.table.borrow_mut()));
-        self.told(found)
+        self.report_error(found)
     }
 
     /// Reports a read error to the store's writer, if this is a view.
-    fn told<T>(&self, found: Result<T>) -> Result<T> {
+    fn report_error<T>(&self, found: Result<T>) -> Result<T> {
         match (&self.watch, found) {
             (Some(watch), Err(error)) => Err(watch.failed(&self.spec.name, error)),
             (_, found) => found,
@@ -272,7 +272,7 @@ impl Core {
 
     /// Writes a row, bypassing the record cache.
     pub(crate) fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
-        if let OneUse::AppendOnly(rows) = &self.of_one_use
+        if let Specialized::AppendOnly(rows) = &self.specialized
             && !rows.borrow().is_open()
         {
             self.database
@@ -358,8 +358,8 @@ impl Core {
     /// Sets the time back. Nothing may have expired since the store was opened.
     pub(crate) fn set_observed(&self, time: i64) -> Result<()> {
         self.observed.set(time);
-        match &self.of_one_use {
-            OneUse::AppendOnly(rows) => self
+        match &self.specialized {
+            Specialized::AppendOnly(rows) => self
                 .database
                 .with(self.index, |database| rows.borrow_mut().open_at(database, time)),
             _ => Ok(()),
@@ -368,7 +368,7 @@ impl Core {
 
     /// Announces the hashes of the next row keys, in order. Returns `false` if the store does not prefetch.
     pub(crate) fn expect(&self, hashes: impl Iterator<Item = u64>) -> bool {
-        let is_table = matches!(self.of_one_use, OneUse::No);
+        let is_table = matches!(self.specialized, Specialized::No);
         if is_table {
             self.table.borrow_mut().expect(hashes);
         }
@@ -392,7 +392,7 @@ impl Core {
     #[inline]
     pub(crate) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
         // Most reads find their row in memory.
-        if matches!(self.of_one_use, OneUse::No) && self.watch.is_none() && self.database.is_open() {
+        if matches!(self.specialized, Specialized::No) && self.watch.is_none() && self.database.is_open() {
             let held = self.table.borrow_mut().held(key, out);
             return match held {
                 Ok(found) => Ok(found),
@@ -615,7 +615,7 @@ impl Core {
         &self,
         mut f: Option<FlushTo<'_>>,
         mut refresh: Option<Refresh<'_>>,
-        beneath: &dyn Beneath,
+        beneath: &dyn CacheFlushTarget,
     ) -> Result<u64> {
         let mut expired = 0;
         let order = self.table.borrow().waiting_order();
@@ -725,7 +725,7 @@ impl Core {
         let uncounted = rows!(self, |rows| HeldRows::uncounted(rows));
         self.database.set_uncounted(self.index, uncounted);
         self.committed_observed.set(self.observed.get());
-        self.tell_new_segments();
+        self.mark_new_segments();
         if !self.has_pending() {
             self.logged_ahead.set(false);
             self.cached_segments.clear();

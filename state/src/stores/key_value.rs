@@ -5,7 +5,7 @@ use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
     format::keys::hash_of,
     rows::table::Found,
-    stores::core::{Beneath, CachedUpdate, Core, Refresh},
+    stores::core::{CacheFlushTarget, CachedUpdate, Core, Refresh},
 };
 
 /// An untyped key-value store, in unsigned byte order. Stores without timestamps report -1.
@@ -209,7 +209,7 @@ impl KeyValueStore {
     }
 }
 
-impl Beneath for KeyValueStore {
+impl CacheFlushTarget for KeyValueStore {
     fn take(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool> {
         if let Some(max) = self.max_entries {
             self.evict(max, row_key, present, context)?;

@@ -6,7 +6,7 @@ use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
-use crate::stores::core::{Beneath, Core, FlushTo, Refresh};
+use crate::stores::core::{CacheFlushTarget, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
 /// Receives a row's two times, value and timestamp. Returns `false` to stop.
@@ -146,7 +146,7 @@ impl InSegments<'_> {
     }
 }
 
-impl Beneath for InSegments<'_> {
+impl CacheFlushTarget for InSegments<'_> {
     fn logged<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key.get(PREFIX_BYTES..).unwrap_or_default()
     }

@@ -14,7 +14,7 @@ pub(crate) struct Published {
 pub(crate) struct Shared {
     pub(crate) stores: Vec<Published>,
     /// Set when a reader has found corrupt rows.
-    pub(crate) damaged: AtomicBool,
+    pub(crate) is_corrupt: AtomicBool,
 }
 
 /// A reader's view of the published state.
@@ -32,7 +32,7 @@ impl Watch {
     }
 
     /// Returns the store's highest time if it has been written since the last call.
-    pub(crate) fn news(&self) -> Option<i64> {
+    pub(crate) fn take_update(&self) -> Option<i64> {
         let published = self.shared.stores.get(self.store)?;
         // Acquire: a reader that sees the version also sees the rows and the time written before it. A row read between
         // the write and the version increment is newer than its version, and is invalidated with it.
@@ -43,7 +43,7 @@ impl Watch {
     /// Wraps an error that reopening the task cannot fix.
     pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
         if error.is_corruption() {
-            self.shared.damaged.store(true, Ordering::Relaxed);
+            self.shared.is_corrupt.store(true, Ordering::Relaxed);
         }
         StateError::Global {
             store: store.to_owned(),

@@ -87,8 +87,8 @@ impl GlobalState {
         });
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
-            Err(damage) if damage.is_corruption() => {
-                tracing::warn!(error = %damage, "reloading the global stores from their topics");
+            Err(error) if error.is_corruption() => {
+                tracing::warn!(%error, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
                 engine.open_task(NAME, &specs)?
             }
@@ -108,7 +108,7 @@ impl GlobalState {
             specs,
             shared: Arc::new(Shared {
                 stores: stores.iter().map(|_| Published::new()).collect(),
-                damaged: AtomicBool::new(false),
+                is_corrupt: AtomicBool::new(false),
             }),
         })
     }
@@ -211,12 +211,12 @@ impl GlobalState {
     ///
     /// # Errors
     /// Fails on a database error.
-    pub fn close(self, damaged: bool) -> Result<()> {
+    pub fn close(self, is_corrupt: bool) -> Result<()> {
         let Self {
             engine, state, shared, ..
         } = self;
         let closed = state.into_database().map_or(Ok(()), TaskDatabase::close);
-        if damaged || shared.damaged.load(Ordering::Relaxed) {
+        if is_corrupt || shared.is_corrupt.load(Ordering::Relaxed) {
             return engine.wipe_task(NAME);
         }
         closed

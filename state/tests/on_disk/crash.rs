@@ -36,7 +36,7 @@ fn write_and_die(dir: &Path, last: i64) -> ! {
 }
 
 #[test]
-fn what_was_committed_is_there_and_nothing_else() {
+fn only_committed_rows_survive_a_crash() {
     if let Ok(order) = std::env::var(CHILD) {
         let (last, dir) = order.split_once(' ').unwrap();
         write_and_die(Path::new(dir), last.parse().unwrap());
@@ -70,7 +70,7 @@ fn what_was_committed_is_there_and_nothing_else() {
 
 #[test]
 fn corrupt_files_are_reported_and_wiping_recovers() {
-    for damage in ["CURRENT", "MANIFEST"] {
+    for corrupt_file in ["CURRENT", "MANIFEST"] {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let state = TaskState::new(engine.open_task("0_0", &[key_value()]).unwrap(), Changelog::new(), 0);
@@ -83,16 +83,16 @@ fn corrupt_files_are_reported_and_wiping_recovers() {
         drop(state.into_database());
         for file in std::fs::read_dir(engine.task_dir("0_0").unwrap()).unwrap() {
             let file = file.unwrap();
-            if file.file_name().to_string_lossy().starts_with(damage) {
+            if file.file_name().to_string_lossy().starts_with(corrupt_file) {
                 std::fs::write(file.path(), b"garbage").unwrap();
             }
         }
         let Err(error) = engine.open_task("0_0", &[key_value()]) else {
-            panic!("{damage} was overlooked")
+            panic!("{corrupt_file} was overlooked")
         };
         assert!(
             matches!(&error, StateError::Damaged { path, .. } if path.ends_with("0_0")),
-            "{damage}: {error}"
+            "{corrupt_file}: {error}"
         );
         assert!(error.to_string().contains("wipe"), "{error}");
         engine.wipe_task("0_0").unwrap();

@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::binary::Binary;
 use super::criterion::Id;
-use super::figures::figure;
+use super::statistics::format_number;
 use crate::paths;
 use crate::prerequisites::{self, Need};
 use crate::run::{Result, quietly};
@@ -45,7 +45,7 @@ pub(crate) fn run(options: &Options) -> Result {
     for id in ids {
         let name = id.full.strip_suffix("/memory/10").unwrap_or(&id.full);
         let Counted { instructions, records } = count(&binary, &id, options.seconds)?;
-        let each = figure(Some(instructions as f64 / records as f64));
+        let each = format_number(Some(instructions as f64 / records as f64));
         println!("| {name} | {each} | {records} |");
     }
     Ok(())

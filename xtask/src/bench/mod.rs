@@ -2,11 +2,11 @@
 mod binary;
 mod consume;
 mod criterion;
-mod figures;
 mod instructions;
 mod operators;
 mod peer;
 mod processes;
+mod statistics;
 mod tables;
 
 use clap::{Args, Subcommand};

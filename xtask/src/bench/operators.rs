@@ -3,7 +3,7 @@ use clap::Args;
 
 use super::binary::Binary;
 use super::criterion::Id;
-use super::figures::figure;
+use super::statistics::format_number;
 use super::tables::{self, Row};
 use crate::prerequisites::{self, Need};
 use crate::run::Result;
@@ -60,8 +60,8 @@ fn measure(binaries: &[Binary], ids: &[Id], runs: u32) -> Result<Vec<Row>> {
             }
             for (binary, rates) in pairs {
                 let rate = binary.measure(&row.id)?;
-                let told = figure(rate);
-                println!("{turn}/{runs} {}, {}: {told}", row.id.full, binary.name);
+                let formatted = format_number(rate);
+                println!("{turn}/{runs} {}, {}: {formatted}", row.id.full, binary.name);
                 rates.extend(rate);
             }
         }

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::criterion::Id;
-use super::figures::{best, figure, median};
+use super::statistics::{best, format_number, median};
 
 /// A benchmark and its rates for each binary.
 pub(crate) struct Row {
@@ -32,7 +32,7 @@ fn stateless(rows: &[&Row]) -> String {
     for line in rows.chunks(4) {
         for row in line {
             let rates = row.rates.first().map_or(&[][..], |r| r);
-            let (best, median) = (figure(best(rates)), figure(median(rates)));
+            let (best, median) = (format_number(best(rates)), format_number(median(rates)));
             let _ = write!(text, "| `{}` {best} / {median} ", row.id.operator);
         }
         let _ = writeln!(text, "{}|", "| ".repeat(4 - line.len()));
@@ -55,7 +55,7 @@ fn stateful(rows: &[&Row], value: Figure) -> String {
             let cell = |engine: &str| {
                 let is_it = |id: &Id| id.operator == operator && id.engine == engine && id.keys == *keys;
                 let row = rows.iter().find(|row| is_it(&row.id));
-                figure(row.and_then(|row| value(row.rates.first()?)))
+                format_number(row.and_then(|row| value(row.rates.first()?)))
             };
             let _ = write!(text, " {} / {} |", cell("memory"), cell("rocksdb"));
         }
@@ -83,7 +83,12 @@ pub(crate) fn compared(names: &[&str], rows: &[Row]) -> String {
     for row in rows {
         let _ = write!(text, "| {} |", row.id.full);
         for rates in &row.rates {
-            let _ = write!(text, " {} | {} |", figure(best(rates)), figure(median(rates)));
+            let _ = write!(
+                text,
+                " {} | {} |",
+                format_number(best(rates)),
+                format_number(median(rates))
+            );
         }
         text.push('\n');
     }

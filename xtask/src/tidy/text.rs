@@ -3,7 +3,7 @@ use super::Finding;
 use super::files::File;
 
 /// Each marker is split, so that this file does not match it.
-const LEFTOVERS: [&str; 4] = [
+const UNFINISHED_MARKERS: [&str; 4] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
     concat!("to", "do!("),
@@ -29,7 +29,7 @@ fn is_data(path: &str) -> bool {
 fn check_file(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in file.text.lines().enumerate() {
-        for word in LEFTOVERS.iter().filter(|word| line.contains(*word)) {
+        for word in UNFINISHED_MARKERS.iter().filter(|word| line.contains(*word)) {
             findings.push(format!("{}:{}: `{word}`", file.path, number + 1));
         }
         if has_machine_path(line) {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_are_found() {
+    fn markers_of_unfinished_work_are_found() {
         assert_eq!(findings(concat!("x // FIX", "ME later")), 1);
         assert_eq!(findings(concat!("to", "do!()")), 1);
         assert_eq!(findings("a to-do list"), 0);

@@ -78,7 +78,7 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
     handle.pause()?;
     let mut cpu_before = 0.0;
     for command in std::io::stdin().lines() {
-        let answer = match command?.as_str() {
+        let reply = match command?.as_str() {
             "join" => until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
             "resume" => {
                 cpu_before = own_cpu_s()?;
@@ -95,7 +95,7 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
                 until(&app, || app.metrics().commits > commits).map(|()| 0.0)?
             }
         };
-        writeln!(std::io::stdout(), "{answer}")?;
+        writeln!(std::io::stdout(), "{reply}")?;
     }
     Ok(runtime.block_on(app.close(CloseOptions::default()))?)
 }
@@ -120,9 +120,9 @@ impl Instance {
     /// A numeric command waits until that many records are processed and committed.
     pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
         writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
-        let mut answer = String::new();
-        self.1.read_line(&mut answer)?;
-        answer
+        let mut reply = String::new();
+        self.1.read_line(&mut reply)?;
+        reply
             .trim()
             .parse()
             .map_err(|_| format!("an instance failed at `{command}`").into())

@@ -111,7 +111,7 @@ impl Process {
             replies,
             is_busy: true,
         };
-        process.answer(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
+        process.read_reply(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
         // The loader only warns about a library that it cannot find.
         if preloads && !std::fs::read_to_string(format!("/proc/{}/maps", process.id()))?.contains(MIMALLOC) {
             return Err(format!("{MIMALLOC} was not found; install mimalloc").into());
@@ -134,7 +134,7 @@ impl Process {
     }
 
     /// Waits for a reply. An engine may also report an error without a command.
-    pub(crate) fn answer(&mut self, timeout: Duration) -> Result<Option<String>, BoxError> {
+    pub(crate) fn read_reply(&mut self, timeout: Duration) -> Result<Option<String>, BoxError> {
         let line = match self.replies.recv_timeout(timeout) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => return Ok(None),
@@ -149,7 +149,7 @@ impl Process {
 
     pub(crate) fn call(&mut self, command: &str, timeout: Duration) -> Result<String, BoxError> {
         self.send(command)?;
-        self.answer(timeout)?
+        self.read_reply(timeout)?
             .ok_or_else(|| format!("no answer to `{command:.20}` in {timeout:?}").into())
     }
 }

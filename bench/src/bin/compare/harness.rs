@@ -223,7 +223,7 @@ impl Measurement<'_> {
                     self.process.send("finish")?;
                 }
             }
-            let reply = self.process.answer(POLL)?;
+            let reply = self.process.read_reply(POLL)?;
             peak_mib = peak_mib.max(resident_mib(pid)?);
             if let Some(note) = reply {
                 break note;

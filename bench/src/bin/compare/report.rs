@@ -167,7 +167,7 @@ impl Report {
             .millstream(peer.name)
             .filter(|_| peer.engine != Engine::Millstream)?;
         let (Ok(verdict) | Err(verdict)) = self.verdict(peer.workload);
-        let figures = [
+        let cells = [
             peer.median(Sample::cpu_us),
             ours.median(Sample::cpu_us),
             ours.ratio(peer, Sample::cpu_us),
@@ -176,8 +176,8 @@ impl Report {
             ours.ratio(peer, |s| s.peak_mib),
             ours.ratio(peer, |s| s.broker_mb),
         ];
-        let figures = figures.map(|figure| format!("{figure:.2}")).join(" | ");
-        Some(format!("{} | {} | {figures} | {verdict}", peer.name, peer.engine))
+        let cells = cells.map(|figure| format!("{figure:.2}")).join(" | ");
+        Some(format!("{} | {} | {cells} | {verdict}", peer.name, peer.engine))
     }
 
     fn details(&self, row: &Row) -> String {

@@ -38,15 +38,15 @@ impl Processor<Text, Text, Text, Text> for Counting {
     ) -> Result<(), BoxError> {
         let counts = ctx.store::<KeyValueStore<String, i64>>(&self.store)?;
         let count = count(&counts, record.key, record.value)?;
-        let told = Some(format!("{}#{count}", text(record.value)));
-        Ok(ctx.forward(record.with_value(&told))?)
+        let output = Some(format!("{}#{count}", text(record.value)));
+        Ok(ctx.forward(record.with_value(&output))?)
     }
     fn punctuate(&mut self, ctx: &ProcessorContext<'_, Text, Text>, punctuation: Punctuation) -> Result<(), BoxError> {
         let counts = ctx.store::<KeyValueStore<String, i64>>(&self.store)?;
         let rows: Vec<_> = counts.all().collect::<Result<_, _>>()?;
         for (key, count) in rows {
-            let (key, told) = (Some(key), Some(format!("={count}")));
-            ctx.forward(Record::new(&key, &told, punctuation.timestamp, &Headers::new()))?;
+            let (key, output) = (Some(key), Some(format!("={count}")));
+            ctx.forward(Record::new(&key, &output, punctuation.timestamp, &Headers::new()))?;
         }
         Ok(())
     }
@@ -60,8 +60,8 @@ impl FixedKeyProcessor<Text, Text, Text> for Counting {
     ) -> Result<(), BoxError> {
         let counts = ctx.store::<KeyValueStore<String, i64>>(&self.store)?;
         let count = count(&counts, record.key(), record.value())?;
-        let told = Some(format!("{}#{count}", text(record.value())));
-        Ok(ctx.forward(record.with_value(&told))?)
+        let output = Some(format!("{}#{count}", text(record.value())));
+        Ok(ctx.forward(record.with_value(&output))?)
     }
 }
 

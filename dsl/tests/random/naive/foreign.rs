@@ -26,11 +26,11 @@ pub(super) struct ForeignJoin {
 pub(super) enum Notice {
     /// The value that the row had when it subscribed.
     Subscription {
-        ask: Ask,
+        instruction: Instruction,
         key: Text,
         row: Text,
     },
-    Answer {
+    Response {
         row: Text,
         foreign: Text,
     },
@@ -39,33 +39,36 @@ pub(super) enum Notice {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
-    Forget,
-    ForgetAndAnswer,
-    KeepAndAnswer,
-    KeepAndAnswerIfFound,
+pub(super) enum Instruction {
+    Unsubscribe,
+    UnsubscribeAndRespond,
+    SubscribeAndRespond,
+    SubscribeAndRespondIfFound,
     Recheck,
 }
 
 /// Returns the subscription requests that a changed row sends, with their foreign keys.
-fn asks(outer: bool, m: &Message) -> Vec<(Text, Ask)> {
+fn instructions(outer: bool, m: &Message) -> Vec<(Text, Instruction)> {
     let key_in = |row: &Text| row.as_deref().and_then(foreign_key);
     let (old, new) = (key_in(&m.old), key_in(&m.new));
     let has_moved = old.is_some() && old != new;
     if outer {
-        let mut asks = Vec::new();
+        let mut instructions = Vec::new();
         if has_moved {
-            asks.push((old, Ask::Forget));
+            instructions.push((old, Instruction::Unsubscribe));
         }
         if m.old.is_some() || m.new.is_some() {
-            asks.push((new, Ask::KeepAndAnswer));
+            instructions.push((new, Instruction::SubscribeAndRespond));
         }
-        return asks;
+        return instructions;
     }
     match (old, new) {
-        (Some(old), None) => vec![(Some(old), Ask::ForgetAndAnswer)],
-        (Some(old), new) if has_moved => vec![(Some(old), Ask::Forget), (new, Ask::KeepAndAnswer)],
-        (_, Some(new)) => vec![(Some(new), Ask::KeepAndAnswerIfFound)],
+        (Some(old), None) => vec![(Some(old), Instruction::UnsubscribeAndRespond)],
+        (Some(old), new) if has_moved => vec![
+            (Some(old), Instruction::Unsubscribe),
+            (new, Instruction::SubscribeAndRespond),
+        ],
+        (_, Some(new)) => vec![(Some(new), Instruction::SubscribeAndRespondIfFound)],
         (None, None) => Vec::new(),
     }
 }
@@ -85,58 +88,67 @@ impl World {
         if !outer && m.new.as_deref().is_some_and(|row| foreign_key(row).is_none()) {
             self.dropped += 1;
         }
-        for (foreign, ask) in asks(outer, m) {
+        for (foreign, instruction) in instructions(outer, m) {
             let notice = Notice::Subscription {
-                ask,
+                instruction,
                 key: m.key.clone(),
                 row: m.new.clone(),
             };
-            self.sent.push((registration, said(m, foreign, m.time, notice)));
+            self.sent
+                .push((registration, notice_message(m, foreign, m.time, notice)));
         }
     }
 
     /// Handles a subscription on the side of the foreign table.
     pub(super) fn keep_subscription(&mut self, join: usize, m: &Message) {
-        let Some(Notice::Subscription { ask, key, row }) = &m.notice else {
+        let Some(Notice::Subscription { instruction, key, row }) = &m.notice else {
             return;
         };
         let ForeignJoin { right, response, .. } = self.foreign[join];
         let place = (m.key.clone(), key.clone());
         let subscribers = &mut self.foreign[join].subscribers;
-        match (&m.key, ask) {
-            (_, Ask::Recheck) => {
+        match (&m.key, instruction) {
+            (_, Instruction::Recheck) => {
                 let (is_subscribed, found) = (subscribers.contains_key(&place), self.row(right, &m.key));
                 if !is_subscribed || found.is_none() {
                     let time = found.map_or(m.time, |(_, time)| m.time.max(time));
-                    self.sent
-                        .push((response, said(m, key.clone(), time, Notice::Unmatched(m.key.clone()))));
+                    self.sent.push((
+                        response,
+                        notice_message(m, key.clone(), time, Notice::Unmatched(m.key.clone())),
+                    ));
                 }
                 return;
             }
-            (None, Ask::KeepAndAnswer) => {}
+            (None, Instruction::SubscribeAndRespond) => {}
             (None, _) => {
                 self.dropped += 1;
                 return;
             }
-            (_, Ask::Forget | Ask::ForgetAndAnswer) => {
+            (_, Instruction::Unsubscribe | Instruction::UnsubscribeAndRespond) => {
                 subscribers.remove(&place);
             }
-            (_, Ask::KeepAndAnswer | Ask::KeepAndAnswerIfFound) => {
+            (_, Instruction::SubscribeAndRespond | Instruction::SubscribeAndRespondIfFound) => {
                 subscribers.insert(place, row.clone());
             }
         }
         let found = m.key.as_ref().and_then(|_| self.row(right, &m.key));
-        if *ask == Ask::Forget || (*ask == Ask::KeepAndAnswerIfFound && found.is_none()) {
+        if *instruction == Instruction::Unsubscribe
+            || (*instruction == Instruction::SubscribeAndRespondIfFound && found.is_none())
+        {
             return;
         }
         let time = found.as_ref().map_or(m.time, |(_, time)| m.time.max(*time));
-        let foreign = found.map(|(value, _)| value).filter(|_| *ask != Ask::ForgetAndAnswer);
+        let foreign = found
+            .map(|(value, _)| value)
+            .filter(|_| *instruction != Instruction::UnsubscribeAndRespond);
         let row = row.clone();
-        self.sent
-            .push((response, said(m, key.clone(), time, Notice::Answer { row, foreign })));
+        self.sent.push((
+            response,
+            notice_message(m, key.clone(), time, Notice::Response { row, foreign }),
+        ));
     }
 
-    pub(super) fn tell_subscribers(&mut self, join: usize, m: &Message) {
+    pub(super) fn notify_subscribers(&mut self, join: usize, m: &Message) {
         let ForeignJoin { right, response, .. } = self.foreign[join];
         if m.outdated && self.has_history(right) {
             self.dropped += 1;
@@ -144,11 +156,14 @@ impl World {
         }
         let subscribers = self.foreign[join].subscribers.iter();
         let subscribers = subscribers.filter(|((foreign, _), _)| *foreign == m.key);
-        let answers = subscribers.map(|((_, key), row)| {
+        let responses = subscribers.map(|((_, key), row)| {
             let (row, foreign) = (row.clone(), m.new.clone());
-            (response, said(m, key.clone(), m.time, Notice::Answer { row, foreign }))
+            (
+                response,
+                notice_message(m, key.clone(), m.time, Notice::Response { row, foreign }),
+            )
         });
-        self.sent.extend(answers);
+        self.sent.extend(responses);
     }
 
     pub(super) fn respond(&mut self, join: usize, m: &Message) {
@@ -162,7 +177,7 @@ impl World {
         let current = self.row(left, &m.key).map(|(value, _)| value);
         let wanted = current.as_deref().and_then(foreign_key);
         let (is_current, foreign) = match &m.notice {
-            Some(Notice::Answer { row, foreign }) => (current == *row, foreign),
+            Some(Notice::Response { row, foreign }) => (current == *row, foreign),
             Some(Notice::Unmatched(rechecked)) => (wanted == *rechecked, &None),
             _ => return,
         };
@@ -173,11 +188,12 @@ impl World {
             self.dropped += 1;
             if deletes {
                 let notice = Notice::Subscription {
-                    ask: Ask::Recheck,
+                    instruction: Instruction::Recheck,
                     key: m.key.clone(),
                     row: current,
                 };
-                self.sent.push((registration, said(m, wanted, m.time, notice)));
+                self.sent
+                    .push((registration, notice_message(m, wanted, m.time, notice)));
             }
             return;
         }
@@ -192,7 +208,7 @@ impl World {
     }
 }
 
-fn said(m: &Message, key: Text, time: i64, notice: Notice) -> Message {
+fn notice_message(m: &Message, key: Text, time: i64, notice: Notice) -> Message {
     Message {
         key,
         time,

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{
     super::plan::{Cut, Emit, Fold, Plan, Rows, Step},
-    Does, Node, Topic, World,
+    Node, Operation, Topic, World,
     process::Counting,
     suppress::Buffer,
     table::Origin,
@@ -19,7 +19,7 @@ pub(super) struct Stream {
 }
 
 #[derive(Default)]
-pub(super) struct Making {
+pub(super) struct PendingStream {
     pub(super) world: World,
     streams: Vec<Stream>,
     tables: Vec<usize>,
@@ -29,10 +29,10 @@ pub(super) struct Making {
     pub(super) joins_null_keys: Vec<usize>,
 }
 
-impl Making {
-    pub(super) fn node(&mut self, parents: &[usize], does: Does) -> usize {
+impl PendingStream {
+    pub(super) fn node(&mut self, parents: &[usize], operation: Operation) -> usize {
         self.world.nodes.push(Node {
-            does,
+            operation,
             children: Vec::new(),
         });
         let node = self.world.nodes.len() - 1;
@@ -56,7 +56,7 @@ impl Making {
     }
     /// A topic and the node that reads it.
     pub(super) fn topic(&mut self) -> (usize, usize) {
-        let source = self.node(&[], Does::Pass);
+        let source = self.node(&[], Operation::Pass);
         self.world.topics.push(Topic {
             source,
             waiting: VecDeque::new(),
@@ -68,7 +68,7 @@ impl Making {
         let (topic, source) = self.topic();
         self.node(
             &[from],
-            Does::Send {
+            Operation::Send {
                 topic,
                 keep_null_keys: false,
             },
@@ -93,17 +93,17 @@ impl Making {
         self.join_topics.insert(from.node, source);
         source
     }
-    /// Adds a table downstream of `parent`. `does` receives its index.
+    /// Adds a table downstream of `parent`. `operation` receives its index.
     pub(super) fn add_table(
         &mut self,
         parent: Option<usize>,
         origin: Origin,
         kept: Rows,
-        does: impl Fn(usize) -> Does,
+        operation: impl Fn(usize) -> Operation,
     ) -> usize {
         let table = self.world.add_table(origin, kept);
         let node = self.world.tables[table].node;
-        self.world.nodes[node].does = does(table);
+        self.world.nodes[node].operation = operation(table);
         if let Some(parent) = parent {
             self.world.nodes[parent].children.push(node);
         }
@@ -113,20 +113,20 @@ impl Making {
 
     fn step(&mut self, step: &Step) {
         match *step {
-            Step::Filter { from, letter, keep } => self.stateless(from, Does::Filter { letter, keep }, false),
-            Step::MapValues { from, by } => self.stateless(from, Does::Map(by), false),
-            Step::FlatMapValues { from } => self.stateless(from, Does::FlatMapValues, false),
-            Step::SelectKey { from, by } => self.stateless(from, Does::SelectKey(by), true),
-            Step::FlatMap { from, by } => self.stateless(from, Does::FlatMap(by), true),
+            Step::Filter { from, letter, keep } => self.stateless(from, Operation::Filter { letter, keep }, false),
+            Step::MapValues { from, by } => self.stateless(from, Operation::Map(by), false),
+            Step::FlatMapValues { from } => self.stateless(from, Operation::FlatMapValues, false),
+            Step::SelectKey { from, by } => self.stateless(from, Operation::SelectKey(by), true),
+            Step::FlatMap { from, by } => self.stateless(from, Operation::FlatMap(by), true),
             Step::Merge { from, with } => {
                 let (a, b) = (self.stream(from), self.stream(with));
-                let node = self.node(&[a.node, b.node], Does::Pass);
+                let node = self.node(&[a.node, b.node], Operation::Pass);
                 self.push(node, a.rekeyed || b.rekeyed);
             }
             Step::Split { from, letter } => {
                 let from = self.stream(from);
-                let (first, rest) = (self.node(&[], Does::Pass), self.node(&[], Does::Pass));
-                self.node(&[from.node], Does::Split { letter, first, rest });
+                let (first, rest) = (self.node(&[], Operation::Pass), self.node(&[], Operation::Pass));
+                self.node(&[from.node], Operation::Split { letter, first, rest });
                 self.push(first, from.rekeyed);
                 self.push(rest, from.rekeyed);
             }
@@ -142,7 +142,7 @@ impl Making {
 
     fn process(&mut self, from: usize, schedule: Option<(i64, bool)>) {
         let processor = self.world.processors.len();
-        self.stateless(from, Does::Process(processor), schedule.is_some());
+        self.stateless(from, Operation::Process(processor), schedule.is_some());
         self.world.processors.push(Counting::at(self.world.nodes.len() - 1));
         match schedule {
             // A stream-time punctuation first fires at the first record, and a wall-clock one after one interval.
@@ -156,31 +156,31 @@ impl Making {
         match *step {
             Step::ToTable { from, stored } => {
                 let parent = self.distributed(self.stream(from));
-                self.add_table(Some(parent), Origin::Source, rows(stored), Does::Table);
+                self.add_table(Some(parent), Origin::Source, rows(stored), Operation::Table);
             }
             Step::Aggregate { from, by, fold } => {
                 let mut from = self.stream(from);
                 if matches!(fold, Fold::Reduce) {
-                    from.node = self.node(&[from.node], Does::OnlyValues);
+                    from.node = self.node(&[from.node], Operation::OnlyValues);
                 }
                 if let Some(by) = by {
-                    from.node = self.node(&[from.node], Does::SelectKey(by));
+                    from.node = self.node(&[from.node], Operation::SelectKey(by));
                     from.rekeyed = true;
                 }
                 let parent = self.distributed(from);
                 let input = Input::Only;
-                let does = |table| Does::Aggregate { table, fold, input };
-                self.add_table(Some(parent), Origin::Aggregate, Rows::Stored, does);
+                let operation = |table| Operation::Aggregate { table, fold, input };
+                self.add_table(Some(parent), Origin::Aggregate, Rows::Stored, operation);
             }
             Step::Cogroup { from, with } => {
                 let parents = self.distributed_both(from, with);
-                let inputs = parents.map(|parent| self.node(&[parent], Does::Pass));
+                let inputs = parents.map(|parent| self.node(&[parent], Operation::Pass));
                 let fold = Fold::Text;
-                let table = self.add_table(None, Origin::Aggregate, Rows::Stored, |_| Does::Pass);
+                let table = self.add_table(None, Origin::Aggregate, Rows::Stored, |_| Operation::Pass);
                 let together = self.world.tables[table].node;
                 for (node, input) in inputs.into_iter().zip([Input::First, Input::Second]) {
                     self.world.nodes[node] = Node {
-                        does: Does::Aggregate { table, fold, input },
+                        operation: Operation::Aggregate { table, fold, input },
                         children: vec![together],
                     };
                 }
@@ -219,9 +219,9 @@ impl Making {
         for (parent, input) in inputs {
             self.world.clocks.push(-1);
             let (clock, input) = (self.world.clocks.len() - 1, *input);
-            nodes.push(self.node(&[*parent], Does::Windows { windows, clock, input }));
+            nodes.push(self.node(&[*parent], Operation::Windows { windows, clock, input }));
         }
-        self.node(&nodes, Does::Pass);
+        self.node(&nodes, Operation::Pass);
     }
     /// Converts windowed results to a stream.
     fn shown(&mut self, cut: Cut, grace: i64, emit: Emit) {
@@ -229,15 +229,15 @@ impl Making {
         if emit == Emit::Suppressed && cut.closes() {
             let gap = if let Cut::Session { gap } = cut { gap } else { 0 };
             self.world.buffers.push(Buffer::new(true, grace + gap, None));
-            last = self.node(&[last], Does::Suppress(self.world.buffers.len() - 1));
+            last = self.node(&[last], Operation::Suppress(self.world.buffers.len() - 1));
         }
-        let node = self.node(&[last], Does::Leave);
+        let node = self.node(&[last], Operation::Leave);
         self.push(node, true);
     }
 
-    pub(super) fn stateless(&mut self, from: usize, does: Does, rekeys: bool) {
+    pub(super) fn stateless(&mut self, from: usize, operation: Operation, rekeys: bool) {
         let from = self.stream(from);
-        let node = self.node(&[from.node], does);
+        let node = self.node(&[from.node], operation);
         self.push(node, from.rekeyed || rekeys);
     }
 
@@ -247,21 +247,26 @@ impl Making {
                 let Some(of) = self.table(from) else { return };
                 let tells = self.world.want_old(of, false);
                 let parent = self.world.tables[of].node;
-                let table = self.add_table(Some(parent), Origin::Filter { of, letter }, rows(stored), Does::Table);
-                self.world.tables[table].tells_old = tells;
+                let table = self.add_table(
+                    Some(parent),
+                    Origin::Filter { of, letter },
+                    rows(stored),
+                    Operation::Table,
+                );
+                self.world.tables[table].sends_old_values = tells;
             }
             Step::TableMapValues { from, by, stored } => {
                 let Some(of) = self.table(from) else { return };
                 let parent = self.world.tables[of].node;
-                self.add_table(Some(parent), Origin::Map { of, by }, rows(stored), Does::Table);
+                self.add_table(Some(parent), Origin::Map { of, by }, rows(stored), Operation::Table);
             }
             Step::TableGroup { from, by } => {
                 let Some(of) = self.table(from) else { return };
                 self.world.want_old(of, true);
                 let (topic, source) = self.topic();
                 let parent = self.world.tables[of].node;
-                self.node(&[parent], Does::Group { by, topic, of });
-                self.add_table(Some(source), Origin::Aggregate, Rows::Stored, Does::Ungroup);
+                self.node(&[parent], Operation::Group { by, topic, of });
+                self.add_table(Some(source), Origin::Aggregate, Rows::Stored, Operation::Ungroup);
             }
             Step::Suppress { from, wait, most } => {
                 let of = self.table(from).filter(|of| !self.world.has_history(*of));
@@ -271,12 +276,12 @@ impl Making {
                 self.world.buffers.push(Buffer::new(false, wait, most));
                 let parent = self.world.tables[of].node;
                 let origin = Origin::Suppressed { of, buffer };
-                self.add_table(Some(parent), origin, Rows::Asked, |_| Does::Suppress(buffer));
+                self.add_table(Some(parent), origin, Rows::Asked, |_| Operation::Suppress(buffer));
             }
             Step::ToStream { from } => {
                 let Some(of) = self.table(from) else { return };
                 let parent = self.world.tables[of].node;
-                let node = self.node(&[parent], Does::Leave);
+                let node = self.node(&[parent], Operation::Leave);
                 self.push(node, false);
             }
             _ => unreachable!("not a step of a table: {step:?}"),
@@ -293,16 +298,16 @@ impl Making {
         }
         seen.push(node);
         let this = &self.world.nodes[node];
-        let behind: Vec<usize> = match &this.does {
-            Does::Send { topic, .. } | Does::Group { topic, .. } => vec![self.world.topics[*topic].source],
-            Does::Split { first, rest, .. } => vec![*first, *rest],
-            Does::JoinStream { join, .. } => vec![self.world.joins[*join].out],
-            Does::JoinRows { table, .. } => vec![self.world.tables[*table].node],
-            Does::Subscribe(join) => vec![self.world.topics[self.world.foreign[*join].registration].source],
-            Does::Keep(join) | Does::TellSubscribers(join) => {
+        let behind: Vec<usize> = match &this.operation {
+            Operation::Send { topic, .. } | Operation::Group { topic, .. } => vec![self.world.topics[*topic].source],
+            Operation::Split { first, rest, .. } => vec![*first, *rest],
+            Operation::JoinStream { join, .. } => vec![self.world.joins[*join].out],
+            Operation::JoinRows { table, .. } => vec![self.world.tables[*table].node],
+            Operation::Subscribe(join) => vec![self.world.topics[self.world.foreign[*join].registration].source],
+            Operation::Keep(join) | Operation::NotifySubscribers(join) => {
                 vec![self.world.topics[self.world.foreign[*join].response].source]
             }
-            Does::Respond(join) => vec![self.world.tables[self.world.foreign[*join].result].node],
+            Operation::Respond(join) => vec![self.world.tables[self.world.foreign[*join].result].node],
             _ => Vec::new(),
         };
         let mut behind = behind.iter().chain(&this.children);
@@ -315,7 +320,7 @@ pub(super) fn rows(stored: bool) -> Rows {
 }
 
 pub(super) fn world(plan: &Plan) -> World {
-    let mut making = Making::default();
+    let mut making = PendingStream::default();
     making.world.stream_time = -1;
     for _ in 0..plan.streams {
         let (_, source) = making.topic();
@@ -323,27 +328,27 @@ pub(super) fn world(plan: &Plan) -> World {
     }
     for kept in &plan.tables {
         let (_, source) = making.topic();
-        making.add_table(Some(source), Origin::Source, *kept, Does::Table);
+        making.add_table(Some(source), Origin::Source, *kept, Operation::Table);
     }
     for global in 0..plan.globals {
         let (topic, source) = making.topic();
         making.world.topics[topic].global = true;
-        making.world.nodes[source].does = Does::Global(global);
+        making.world.nodes[source].operation = Operation::Global(global);
         making.world.globals.push(BTreeMap::new());
     }
     for step in &plan.steps {
         making.step(step);
     }
     for (index, stream) in making.streams.clone().into_iter().enumerate() {
-        making.node(&[stream.node], Does::Write(format!("of-stream-{index}")));
+        making.node(&[stream.node], Operation::Write(format!("of-stream-{index}")));
     }
     for (index, table) in making.tables.clone().into_iter().enumerate() {
         let parent = making.world.tables[table].node;
-        making.node(&[parent], Does::Write(format!("of-table-{index}")));
+        making.node(&[parent], Operation::Write(format!("of-table-{index}")));
     }
     for node in 0..making.world.nodes.len() {
         let keeps = making.leads_to_null_keys(node, &mut Vec::new());
-        if let Does::Send { keep_null_keys, .. } = &mut making.world.nodes[node].does {
+        if let Operation::Send { keep_null_keys, .. } = &mut making.world.nodes[node].operation {
             *keep_null_keys = keeps;
         }
     }

@@ -3,15 +3,15 @@ use std::collections::BTreeMap;
 
 use super::{
     super::plan::{Kind, Rows, Step},
-    Does,
+    Operation,
     foreign::ForeignJoin,
-    graph::{Making, rows},
+    graph::{PendingStream, rows},
     join::Join,
     lookup::Waiting,
     table::Origin,
 };
 
-impl Making {
+impl PendingStream {
     pub(super) fn join(&mut self, step: &Step) {
         match *step {
             Step::JoinStream {
@@ -24,11 +24,11 @@ impl Making {
             } => {
                 let left = self.distributed_for_join(self.stream(from));
                 let right = self.distributed_for_join(self.stream(with));
-                let out = self.node(&[], Does::Pass);
+                let out = self.node(&[], Operation::Pass);
                 let join = self.world.joins.len();
                 self.world.joins.push(Join::new(kind, before, after, grace, out));
                 let sides = [(left, true), (right, false)].map(|(parent, left)| {
-                    let node = self.node(&[], Does::JoinStream { join, left });
+                    let node = self.node(&[], Operation::JoinStream { join, left });
                     self.world.nodes[parent].children.push(node);
                     node
                 });
@@ -53,7 +53,7 @@ impl Making {
                     return;
                 }
                 let global = global % count;
-                self.stateless(from, Does::JoinGlobal { global, by, left }, false);
+                self.stateless(from, Operation::JoinGlobal { global, by, left }, false);
                 if left {
                     self.joins_null_keys.push(self.world.nodes.len() - 1);
                 }
@@ -66,7 +66,7 @@ impl Making {
     fn join_table(&mut self, from: usize, table: usize, left: bool, grace: Option<i64>) {
         let mut from = self.stream(from);
         if left && grace.is_some() {
-            from.node = self.node(&[from.node], Does::OnlyKeys);
+            from.node = self.node(&[from.node], Operation::OnlyKeys);
         }
         let parent = self.distributed_for_join(from);
         self.world.want_rows(table);
@@ -74,7 +74,7 @@ impl Making {
             self.world.waiting.push(Waiting::new(grace));
             self.world.waiting.len() - 1
         });
-        let node = self.node(&[parent], Does::JoinTable { table, left, waiting });
+        let node = self.node(&[parent], Operation::JoinTable { table, left, waiting });
         if left {
             self.joins_null_keys.push(node);
         }
@@ -101,10 +101,10 @@ impl Making {
                 self.world.want_rows(left);
                 self.world.want_rows(right);
                 let origin = Origin::Join { left, right, kind };
-                let table = self.add_table(None, origin, rows(stored), |_| Does::Pass);
+                let table = self.add_table(None, origin, rows(stored), |_| Operation::Pass);
                 for (side, is_left) in [(left, true), (right, false)] {
                     let parent = self.world.tables[side].node;
-                    self.node(&[parent], Does::JoinRows { table, left: is_left });
+                    self.node(&[parent], Operation::JoinRows { table, left: is_left });
                 }
             }
             Step::ForeignJoin {
@@ -128,14 +128,14 @@ impl Making {
         self.world.want_rows(left);
         self.world.want_rows(right);
         let join = self.world.foreign.len();
-        let ((registration, kept_at), (response, answered_at)) = (self.topic(), self.topic());
+        let ((registration, subscription_node), (response, response_node)) = (self.topic(), self.topic());
         let parent = self.world.tables[left].node;
-        self.node(&[parent], Does::Subscribe(join));
+        self.node(&[parent], Operation::Subscribe(join));
         let parent = self.world.tables[right].node;
-        self.node(&[parent], Does::TellSubscribers(join));
-        self.world.nodes[kept_at].does = Does::Keep(join);
-        self.world.nodes[answered_at].does = Does::Respond(join);
-        let result = self.add_table(None, Origin::Source, kept, Does::Table);
+        self.node(&[parent], Operation::NotifySubscribers(join));
+        self.world.nodes[subscription_node].operation = Operation::Keep(join);
+        self.world.nodes[response_node].operation = Operation::Respond(join);
+        let result = self.add_table(None, Origin::Source, kept, Operation::Table);
         self.world.foreign.push(ForeignJoin {
             left,
             right,

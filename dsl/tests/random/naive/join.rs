@@ -102,7 +102,7 @@ impl Join {
     }
 
     /// Returns the results of a record, and whether it is dropped.
-    fn meet(&mut self, left: bool, m: &Message) -> (Vec<Message>, bool) {
+    fn join_matches(&mut self, left: bool, m: &Message) -> (Vec<Message>, bool) {
         self.now = self.now.max(m.time);
         if self.outer(left) && m.key.is_none() && m.new.is_some() {
             return (
@@ -176,7 +176,7 @@ impl Join {
 
 impl World {
     pub(super) fn join_stream(&mut self, join: usize, left: bool, m: &Message) {
-        let (results, dropped) = self.joins[join].meet(left, m);
+        let (results, dropped) = self.joins[join].join_matches(left, m);
         self.dropped += u64::from(dropped);
         let out = self.joins[join].out;
         for result in &results {

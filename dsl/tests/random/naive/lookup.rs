@@ -59,7 +59,7 @@ impl World {
                 .key
                 .as_ref()
                 .and_then(|_| self.row_as_of(table, &record.key, record.time));
-            self.answer(node, left, &record, row.map(|(value, _)| value));
+            self.emit_join_result(node, left, &record, row.map(|(value, _)| value));
         }
     }
     pub(super) fn join_global(&mut self, node: usize, global: usize, by: Key, left: bool, m: &Message) {
@@ -70,9 +70,9 @@ impl World {
             return;
         }
         let row = found.and_then(|key| self.globals[global].get(&Some(key)).cloned());
-        self.answer(node, left, m, row);
+        self.emit_join_result(node, left, m, row);
     }
-    fn answer(&mut self, node: usize, left: bool, m: &Message, row: Text) {
+    fn emit_join_result(&mut self, node: usize, left: bool, m: &Message, row: Text) {
         if left || row.is_some() {
             self.forward(node, &m.with_value(Some(joined(m.new.as_deref(), row.as_deref()))));
         }

@@ -47,7 +47,7 @@ impl Message {
 
 /// The operation of a node. The numbers are indexes into the lists of [`World`].
 #[derive(Clone, Debug)]
-enum Does {
+enum Operation {
     Pass,
     /// Converts a table to a stream.
     Leave,
@@ -114,13 +114,13 @@ enum Does {
     },
     Subscribe(usize),
     Keep(usize),
-    TellSubscribers(usize),
+    NotifySubscribers(usize),
     Respond(usize),
 }
 
 #[derive(Debug)]
 struct Node {
-    does: Does,
+    operation: Operation,
     children: Vec<usize>,
 }
 
@@ -172,9 +172,9 @@ impl World {
 
     fn receive(&mut self, node: usize, m: &Message) {
         let (key, value) = (&m.key, &m.new);
-        match self.nodes[node].does.clone() {
-            Does::Pass => self.forward(node, m),
-            Does::Leave => self.forward(
+        match self.nodes[node].operation.clone() {
+            Operation::Pass => self.forward(node, m),
+            Operation::Leave => self.forward(
                 node,
                 &Message {
                     old: None,
@@ -183,41 +183,43 @@ impl World {
                     ..m.clone()
                 },
             ),
-            Does::Filter { letter, keep } => self.forward_if(passes(letter, value) == keep, node, m),
-            Does::OnlyKeys => self.forward_if(key.is_some(), node, m),
-            Does::OnlyValues => self.forward_if(value.is_some(), node, m),
-            Does::Split { letter, first, rest } => self.receive(if passes(letter, value) { first } else { rest }, m),
-            Does::Map(by) => self.forward(node, &m.with_value(by.apply(value))),
-            Does::FlatMapValues => self.forward_all(node, &[m.clone(), m.with_value(None)]),
-            Does::SelectKey(by) => self.forward(node, &m.with_key(by.of(key, value))),
-            Does::FlatMap(by) => {
+            Operation::Filter { letter, keep } => self.forward_if(passes(letter, value) == keep, node, m),
+            Operation::OnlyKeys => self.forward_if(key.is_some(), node, m),
+            Operation::OnlyValues => self.forward_if(value.is_some(), node, m),
+            Operation::Split { letter, first, rest } => {
+                self.receive(if passes(letter, value) { first } else { rest }, m)
+            }
+            Operation::Map(by) => self.forward(node, &m.with_value(by.apply(value))),
+            Operation::FlatMapValues => self.forward_all(node, &[m.clone(), m.with_value(None)]),
+            Operation::SelectKey(by) => self.forward(node, &m.with_key(by.of(key, value))),
+            Operation::FlatMap(by) => {
                 self.forward_all(node, &[m.with_key(by.of(key, value)), m.with_value(key.clone())]);
             }
-            Does::Write(topic) => {
+            Operation::Write(topic) => {
                 let output = (key.clone(), value.clone(), m.time, m.header.clone());
                 self.outputs.entry(topic).or_default().push(output);
             }
-            Does::Send { topic, keep_null_keys } => {
+            Operation::Send { topic, keep_null_keys } => {
                 if key.is_some() || keep_null_keys {
                     self.sent.push((topic, m.clone()));
                 }
             }
-            Does::Process(processor) => self.count(node, processor, m),
-            Does::Global(global) => self.set_global(global, m),
-            Does::Table(table) => self.update(node, table, m),
-            Does::Aggregate { table, fold, input } => self.aggregate(node, table, (fold, input), m),
-            Does::Windows { windows, clock, input } => self.add_to_windows(node, windows, clock, input, m),
-            Does::Suppress(buffer) => self.suppress(node, buffer, m),
-            Does::Group { by, topic, of } => self.group(by, topic, of, m),
-            Does::Ungroup(table) => self.ungroup(node, table, m),
-            Does::JoinTable { table, left, waiting } => self.join_table(node, table, left, waiting, m),
-            Does::JoinGlobal { global, by, left } => self.join_global(node, global, by, left, m),
-            Does::JoinStream { join, left } => self.join_stream(join, left, m),
-            Does::JoinRows { table, left } => self.join_rows(table, left, m),
-            Does::Subscribe(join) => self.subscribe(join, m),
-            Does::Keep(join) => self.keep_subscription(join, m),
-            Does::TellSubscribers(join) => self.tell_subscribers(join, m),
-            Does::Respond(join) => self.respond(join, m),
+            Operation::Process(processor) => self.count(node, processor, m),
+            Operation::Global(global) => self.set_global(global, m),
+            Operation::Table(table) => self.update(node, table, m),
+            Operation::Aggregate { table, fold, input } => self.aggregate(node, table, (fold, input), m),
+            Operation::Windows { windows, clock, input } => self.add_to_windows(node, windows, clock, input, m),
+            Operation::Suppress(buffer) => self.suppress(node, buffer, m),
+            Operation::Group { by, topic, of } => self.group(by, topic, of, m),
+            Operation::Ungroup(table) => self.ungroup(node, table, m),
+            Operation::JoinTable { table, left, waiting } => self.join_table(node, table, left, waiting, m),
+            Operation::JoinGlobal { global, by, left } => self.join_global(node, global, by, left, m),
+            Operation::JoinStream { join, left } => self.join_stream(join, left, m),
+            Operation::JoinRows { table, left } => self.join_rows(table, left, m),
+            Operation::Subscribe(join) => self.subscribe(join, m),
+            Operation::Keep(join) => self.keep_subscription(join, m),
+            Operation::NotifySubscribers(join) => self.notify_subscribers(join, m),
+            Operation::Respond(join) => self.respond(join, m),
         }
     }
     fn forward_if(&mut self, passes: bool, node: usize, m: &Message) {

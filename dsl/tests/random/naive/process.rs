@@ -62,29 +62,29 @@ impl World {
         }
         self.forward(node, &m.with_value(Some(format!("{}#{count}", text(&m.new)))));
     }
-    fn tell_counts(&mut self, processor: usize, time: i64) {
+    fn emit_counts(&mut self, processor: usize, time: i64) {
         let Counting { node, counts } = &self.processors[processor];
         let node = *node;
-        let told = counts.iter().map(|(key, count)| Message {
+        let updates = counts.iter().map(|(key, count)| Message {
             key: Some(key.clone()),
             new: Some(format!("={count}")),
             time,
             ..Message::default()
         });
-        let told: Vec<_> = told.collect();
-        self.forward_all(node, &told);
+        let updates: Vec<_> = updates.collect();
+        self.forward_all(node, &updates);
     }
     pub(super) fn punctuate_stream(&mut self) {
         let now = self.stream_time;
         while let Some((was_due, processor)) = self.stream_schedules.pop(now) {
-            self.tell_counts(processor, now);
+            self.emit_counts(processor, now);
             self.stream_schedules.again(was_due, now, processor);
         }
     }
     pub(super) fn punctuate_wall(&mut self) {
         let now = self.wall_clock;
         while let Some((was_due, processor)) = self.wall_schedules.pop(now) {
-            self.tell_counts(processor, now);
+            self.emit_counts(processor, now);
             self.wall_schedules.again(was_due, now, processor);
         }
     }

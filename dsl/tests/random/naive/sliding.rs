@@ -45,7 +45,7 @@ impl Windows {
         self.fold(place, base, arrival.input, arrival.m, added);
     }
     /// The window after the record takes its aggregate from the windows that contain the record and later ones.
-    fn start_behind(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
+    fn add_right_window(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {
             return;
@@ -54,7 +54,7 @@ impl Windows {
         if !self.set(&place, Some((value.clone(), newest))) {
             added.dropped += 1;
         }
-        self.tell(place, Some(value), newest, arrival.m, added);
+        self.emit(place, Some(value), newest, arrival.m, added);
     }
 
     fn add_late(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
@@ -96,7 +96,7 @@ impl Windows {
             let base = before.filter(|_| reached).map(|(value, _)| (value, time));
             self.slide(time - size, base, arrival, added);
         }
-        self.start_behind(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, added);
     }
 
     /// Before one size has passed, all records share the window that starts at zero.
@@ -111,7 +111,7 @@ impl Windows {
             later = Some(row.clone());
         }
         let later = later.or_else(|| shared.clone());
-        self.start_behind(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, added);
         if let Some((_, newest)) = &shared
             && *newest < time
             && !exists(newest + 1)

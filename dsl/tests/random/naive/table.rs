@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use super::{
     super::plan::{Fold, Key, Kind, Mapping, Rows, Text, joined, text},
-    Does, Message, World,
+    Message, Operation, World,
     suppress::Prior,
     windows::Input,
 };
@@ -79,7 +79,7 @@ impl History {
 pub(super) struct Table {
     pub(super) origin: Origin,
     pub(super) stored: bool,
-    pub(super) tells_old: bool,
+    pub(super) sends_old_values: bool,
     /// The node whose children receive the updates.
     pub(super) node: usize,
     pub(super) rows: BTreeMap<Text, (String, i64)>,
@@ -92,7 +92,7 @@ impl World {
     /// Enables old values. An unmaterialized source table is materialized only if that is forced.
     pub(super) fn want_old(&mut self, table: usize, insist: bool) -> bool {
         let (origin, stored) = (self.tables[table].origin, self.tables[table].stored);
-        let told = match origin {
+        let has_old_values = match origin {
             Origin::Aggregate => true,
             Origin::Source => {
                 self.tables[table].stored |= insist;
@@ -106,8 +106,8 @@ impl World {
                 true
             }
         };
-        self.tables[table].tells_old |= told;
-        self.tables[table].tells_old
+        self.tables[table].sends_old_values |= has_old_values;
+        self.tables[table].sends_old_values
     }
     /// Prepares the table for lookups.
     pub(super) fn want_rows(&mut self, table: usize) {
@@ -181,7 +181,7 @@ impl World {
     pub(super) fn update(&mut self, node: usize, table: usize, m: &Message) {
         let (origin, stored, tells) = {
             let t = &self.tables[table];
-            (t.origin, t.stored, t.tells_old)
+            (t.origin, t.stored, t.sends_old_values)
         };
         let origin_is_view = !matches!(origin, Origin::Source | Origin::Aggregate);
         let mut new = m.new.clone();
@@ -256,7 +256,7 @@ impl World {
             Fold::Text => Some(String::new()),
             Fold::Reduce => None,
         };
-        let old = old.or(initial).filter(|_| self.tables[table].tells_old);
+        let old = old.or(initial).filter(|_| self.tables[table].sends_old_values);
         self.forward(
             node,
             &Message {
@@ -317,7 +317,7 @@ impl World {
         }
         let time = before.map_or(m.time, |(_, time)| time.max(m.time));
         self.put(table, &m.key, &new, time);
-        let old = old.filter(|_| self.tables[table].tells_old);
+        let old = old.filter(|_| self.tables[table].sends_old_values);
         self.forward(
             node,
             &Message {
@@ -362,7 +362,7 @@ impl World {
             })
         };
         let time = other.as_ref().map_or(m.time, |(_, time)| m.time.max(*time));
-        let old = if self.tables[table].tells_old {
+        let old = if self.tables[table].sends_old_values {
             result(&m.old)
         } else {
             None
@@ -380,13 +380,13 @@ impl World {
     /// Adds a table and the node that its updates pass through.
     pub(super) fn add_table(&mut self, origin: Origin, kept: Rows) -> usize {
         self.nodes.push(super::Node {
-            does: Does::Pass,
+            operation: Operation::Pass,
             children: Vec::new(),
         });
         self.tables.push(Table {
             origin,
             stored: kept != Rows::Asked || matches!(origin, Origin::Aggregate),
-            tells_old: false,
+            sends_old_values: false,
             node: self.nodes.len() - 1,
             rows: BTreeMap::new(),
             history: match kept {

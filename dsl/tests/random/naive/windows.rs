@@ -141,10 +141,10 @@ impl Windows {
         if !self.set(&place, new.clone().map(|value| (value, time))) {
             added.dropped += 1;
         }
-        self.tell(place, new, time, m, added);
+        self.emit(place, new, time, m, added);
     }
     /// Emits a result, unless results are emitted on close.
-    pub(super) fn tell(&self, place: Place, new: Text, time: i64, m: &Message, added: &mut Added) {
+    pub(super) fn emit(&self, place: Place, new: Text, time: i64, m: &Message, added: &mut Added) {
         if !self.on_close {
             added.results.push(Self::result(place, new, time, m));
         }
@@ -197,7 +197,7 @@ impl Windows {
             for (place, _) in near {
                 self.set(&place, None);
                 let end = place.end;
-                self.tell(place, None, end, &bare, &mut added);
+                self.emit(place, None, end, &bare, &mut added);
             }
         }
         let place = self.place(&m.key, start, end);

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream_dsl::{driver::DriverError, engine::ProcessErrorKind, prelude::*};
 
-use super::{Changelogs, Random, answer, rolling};
+use super::{Changelogs, Random, pipe_one, rolling};
 
 pub(super) fn skipping(topology: &Topology) -> TopologyTestDriver {
     let handlers = Handlers {
@@ -49,13 +49,13 @@ fn a_rejected_record_has_a_typed_error_and_is_not_counted() {
         (12, None),
     ] {
         let driver = TopologyTestDriver::new(&topology).unwrap();
-        answer(&driver, "a", 1, 0);
+        pipe_one(&driver, "a", 1, 0);
         assert_eq!(
             cause(driver.pipe_at("in", "a".to_owned(), value, 1).unwrap_err()),
             expected
         );
         let driver = skipping(&topology);
-        let results = [1, value, 5].map(|value| answer(&driver, "a", value, 0).unwrap_or_default());
+        let results = [1, value, 5].map(|value| pipe_one(&driver, "a", value, 0).unwrap_or_default());
         assert_eq!(results, ["1 1", "", "6 2"]);
         assert_eq!((driver.dropped_records(), driver.produced_to("dead").len()), (1, 1));
     }
@@ -70,9 +70,9 @@ fn extreme_numbers_times_and_horizons_are_exact() {
         f.distinct("values", [forever, millis(0)], |n| *n),
     );
     let driver = TopologyTestDriver::new(&rolling(f, move |r| format!("{} {} {}", r[sum], r[all], r[now]))).unwrap();
-    assert_eq!(answer(&driver, "a", i64::MIN, 0).unwrap(), "-9223372036854775808 1 1");
-    assert_eq!(answer(&driver, "a", i64::MAX, i64::MAX).unwrap(), "-1 2 1");
-    assert_eq!(answer(&driver, "a", i64::MAX, 7).unwrap(), "-1 2 1");
+    assert_eq!(pipe_one(&driver, "a", i64::MIN, 0).unwrap(), "-9223372036854775808 1 1");
+    assert_eq!(pipe_one(&driver, "a", i64::MAX, i64::MAX).unwrap(), "-1 2 1");
+    assert_eq!(pipe_one(&driver, "a", i64::MAX, 7).unwrap(), "-1 2 1");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_foreign_handle_and_an_expired_query_time_are_errors() {
     }))
     .unwrap();
     assert_eq!(
-        [0, 100, 94].map(|time| answer(&driver, "a", 0, time).is_some()),
+        [0, 100, 94].map(|time| pipe_one(&driver, "a", 0, time).is_some()),
         [true, true, false]
     );
     assert_eq!(driver.dropped_records(), 1);
@@ -138,7 +138,7 @@ fn corrupt_rows_cause_no_panic() {
     let query = f.queryable::<String>();
     let (topology, mut intact) = (rolling(f, |_| String::new()), Changelogs::default());
     let first = intact.start(&topology).unwrap();
-    (0..127).for_each(|time| drop(answer(&first, "a", time % 2, time)));
+    (0..127).for_each(|time| drop(pipe_one(&first, "a", time % 2, time)));
     intact.append(&first.produced());
     for mut random in (0..200).map(Random) {
         let mut changelogs = Changelogs(intact.0.clone());

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millstream_dsl::prelude::*;
 
-use super::{Changelogs, Random, answer, rows};
+use super::{Changelogs, Random, pipe_one, rows};
 
 type Context<'a, 'b> = FixedKeyContext<'a, 'b, String, String>;
 
@@ -130,7 +130,7 @@ fn compare_with_model(topology: &Topology, ttl: i64) -> TopologyTestDriver {
         let result = model.apply(value, time);
         model.expire(clock - ttl);
         assert_eq!(
-            answer(&driver, &key, value, time),
+            pipe_one(&driver, &key, value, time),
             Some(format!("{result} {}", model.list.len())),
             "record {now}"
         );
@@ -159,7 +159,7 @@ fn each_element_expires_by_its_own_timestamp() {
     let driver = compare_with_model(&topology(list, map).unwrap(), 20);
     driver.advance_stream_time(2_000).unwrap();
     let dropped = driver.dropped_records();
-    answer(&driver, "a", 19, 1_980);
+    pipe_one(&driver, "a", 19, 1_980);
     assert_eq!(
         (
             rows(&driver, "list"),
@@ -175,7 +175,7 @@ fn a_push_logs_one_record_whatever_the_length() {
     let driver = Changelogs::default()
         .start(&topology(Store::list("list"), Store::map("map")).unwrap())
         .unwrap();
-    (0..500).for_each(|time| drop(answer(&driver, "a", 19, time)));
+    (0..500).for_each(|time| drop(pipe_one(&driver, "a", 19, time)));
     let log = driver.produced_to("app-list-changelog");
     let sizes = log
         .into_iter()

@@ -9,7 +9,7 @@ use std::{
 
 use millstream_dsl::{engine::mutants, prelude::*};
 
-use super::{Changelogs, Random, answer, rolling, rows};
+use super::{Changelogs, Random, pipe_one, rolling, rows};
 
 #[derive(Clone, Copy, Debug)]
 struct Settings {
@@ -121,7 +121,7 @@ fn compare_with_model(seed: u64, records: usize) {
             settings.expected(&taken, &key, time)
         });
         assert_eq!(
-            answer(&driver, &key, value, time),
+            pipe_one(&driver, &key, value, time),
             expected,
             "seed {seed}, record {n}, {settings:?}"
         );
@@ -178,7 +178,7 @@ fn a_hot_key_needs_few_merges_and_small_changelog_records() {
     let driver = TopologyTestDriver::new(&rolling(f, move |r| format!("{:?} {}", r[count], r[values]))).unwrap();
     for time in 0..4_000 {
         let expected = format!("Some({0}) {0}", 3_000.min(time + 1));
-        assert_eq!(answer(&driver, "hot", time, time), Some(expected));
+        assert_eq!(pipe_one(&driver, "hot", time, time), Some(expected));
         assert!(merges.swap(0, Ordering::Relaxed) < 80);
     }
     driver.for_each_produced(|record| assert!(record.value.unwrap_or_default().len() < 1_000));
@@ -191,7 +191,7 @@ fn tiles_do_not_grow_with_the_number_of_records() {
     let ([count], _) = (f.count("count", [days(1)]), f.distinct("values", [days(1)], |n| *n));
     let driver = TopologyTestDriver::new(&rolling(f, move |r| r[count].to_string())).unwrap();
     for time in 0..2_000 {
-        assert_eq!(answer(&driver, "a", time % 3, time), Some((time + 1).to_string()));
+        assert_eq!(pipe_one(&driver, "a", time % 3, time), Some((time + 1).to_string()));
     }
     assert_eq!(rows(&driver, "f"), 6, "catalog, index, head and three values");
 }
@@ -214,15 +214,15 @@ fn features_can_be_added_removed_and_reordered() {
     };
     let mut changelogs = Changelogs::default();
     let driver = changelogs.start(&version(&["old", "kept", "values"])).unwrap();
-    (0..40).for_each(|time| drop(answer(&driver, "a", time % 2, time)));
+    (0..40).for_each(|time| drop(pipe_one(&driver, "a", time % 2, time)));
     let driver = changelogs.restart(&driver, &version(&["new", "values", "kept"]));
     assert_eq!(
-        answer(&driver, "a", 5, 50).unwrap(),
+        pipe_one(&driver, "a", 5, 50).unwrap(),
         "[(5, false), (3, true), (25, true)]"
     );
     let driver = changelogs.restart(&driver, &version(&["old", "new"]));
-    assert_eq!(answer(&driver, "a", 1, 60).unwrap(), "[(1, false), (6, false)]");
-    assert_eq!(answer(&driver, "a", 1, 151).unwrap(), "[(2, false), (2, true)]");
+    assert_eq!(pipe_one(&driver, "a", 1, 60).unwrap(), "[(1, false), (6, false)]");
+    assert_eq!(pipe_one(&driver, "a", 1, 151).unwrap(), "[(2, false), (2, true)]");
 }
 
 #[test]
@@ -234,14 +234,14 @@ fn a_half_logged_record_leaves_no_lasting_error() {
     );
     let topology = rolling(f, move |r| format!("{} {}", r[count], r[values]));
     let first = Changelogs::default().start(&topology).unwrap();
-    (0..38).for_each(|time| drop(answer(&first, "a", time, time)));
+    (0..38).for_each(|time| drop(pipe_one(&first, "a", time, time)));
     let log = first.produced_to("app-f-changelog");
     for length in log.len() - 36..log.len() {
         let mut changelogs = Changelogs::default();
         changelogs.append(&log[..length]);
         let driver = changelogs.start(&topology).unwrap();
-        (25..75).for_each(|time| drop(answer(&driver, "a", time, time)));
-        assert_eq!(answer(&driver, "a", 75, 75).unwrap(), "20 20");
+        (25..75).for_each(|time| drop(pipe_one(&driver, "a", time, time)));
+        assert_eq!(pipe_one(&driver, "a", 75, 75).unwrap(), "20 20");
         driver.advance_stream_time(200).unwrap();
         assert_eq!(rows(&driver, "f"), 1);
     }
@@ -263,7 +263,7 @@ fn late_records_can_be_merged_with_the_results_and_no_name_changes() {
         assert!(topology.interleaving()[0].across_tasks);
         let driver = TopologyTestDriver::new(&topology).unwrap();
         assert_eq!(
-            [50, 39, 40, 50].map(|time| answer(&driver, "a", 0, time).unwrap()),
+            [50, 39, 40, 50].map(|time| pipe_one(&driver, "a", 0, time).unwrap()),
             ["1", "late", "1", "3"]
         );
         assert_eq!(driver.dropped_records(), 0);

@@ -92,7 +92,7 @@ fn rows(driver: &TopologyTestDriver, store: &str) -> usize {
 }
 
 /// Pipes one record to `in`, and returns its result from `out`.
-fn answer(driver: &TopologyTestDriver, key: &str, value: i64, time: i64) -> Option<String> {
+fn pipe_one(driver: &TopologyTestDriver, key: &str, value: i64, time: i64) -> Option<String> {
     driver.pipe_at("in", key.to_owned(), value, time).unwrap();
     let mut results = driver.read::<String, String>("out").unwrap();
     assert!(results.len() <= 1);

@@ -85,9 +85,9 @@ impl QueryChecker {
             let stores = (0..self.oldest.len()).map(|instance| stage.store::<String, String>(instance, source));
             let stores = stores.collect::<Result<Vec<_>, _>>()?;
             for (key, row) in model.rows.iter().filter(|(key, _)| key.starts_with(source)) {
-                let answers = stores.iter().flatten().filter_map(|store| store.get(key).ok());
-                let mut answers = answers.filter_map(|found| ids((*found).as_ref()?).ok());
-                if !answers.any(|found| found == *row) {
+                let results = stores.iter().flatten().filter_map(|store| store.get(key).ok());
+                let mut results = results.filter_map(|found| ids((*found).as_ref()?).ok());
+                if !results.any(|found| found == *row) {
                     return Ok(Some(format!("no instance returns the row of {key}")));
                 }
             }

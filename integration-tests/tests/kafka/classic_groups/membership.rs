@@ -31,14 +31,14 @@ pub(crate) fn a_member_is_named_leads_and_gets_its_assignment(kafka: &KafkaClust
     assert_eq!(error.class, ErrorClass::Migrated);
 }
 
-pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) {
+pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) {
     let group = unique("two");
     let mut first = Member::new(kafka, &group).settled(b"all");
     let mut second = Member::new(kafka, &group);
     second.named();
     second.begin_join(b"second");
     first.is_called();
-    second.hears_nothing(A_MOMENT);
+    second.expect_no_response(A_MOMENT);
     // Heartbeats get a response while the other member's join is pending.
     assert_eq!(refused(first.beat(), 27).class, ErrorClass::Retry);
 
@@ -49,7 +49,7 @@ pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) 
     assert_eq!((led.members.len(), followed.members.len()), (2, 0));
 
     second.begin_sync(&[]);
-    second.hears_nothing(A_MOMENT);
+    second.expect_no_response(A_MOMENT);
     assert_eq!(first.beat().unwrap(), ClassicResponse::Beaten);
     let (one, other) = (first.identity.member_id.clone(), second.identity.member_id.clone());
     first.begin_sync(&[(&one, b"half"), (&other, b"other half")]);
@@ -63,7 +63,7 @@ pub(crate) fn a_second_member_waits_and_nobody_is_blocked(kafka: &KafkaCluster) 
     assert_eq!(refused(first.beat(), 22).class, ErrorClass::Retry);
 }
 
-pub(crate) fn who_leaves_is_not_held_up_by_its_own_join(kafka: &KafkaCluster) {
+pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
     let group = unique("leaving");
     let member = || {
         let mut member = Member::new(kafka, &group);
@@ -78,7 +78,7 @@ pub(crate) fn who_leaves_is_not_held_up_by_its_own_join(kafka: &KafkaCluster) {
     let start = Instant::now();
     second.leave();
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
-    second.hears_nothing(A_MOMENT);
+    second.expect_no_response(A_MOMENT);
 
     // This member never received its assigned member ID, so the group does not wait for it.
     member().begins_and_leaves();
@@ -113,7 +113,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluste
     after.leave();
 }
 
-pub(crate) fn refusals_say_what_to_do(kafka: &KafkaCluster) {
+pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let group = unique("refused");
     let mut hasty = Member::new(kafka, &group);
     hasty.session_ms = 1;
@@ -145,7 +145,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     second.begin_join(b"");
     first.is_called();
     for _ in 0..24 {
-        second.hears_nothing(Duration::from_millis(500));
+        second.expect_no_response(Duration::from_millis(500));
         refused(first.beat(), 27);
     }
     first.begin_join(b"");
@@ -161,7 +161,7 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     second.begin_join(b"");
     first.is_called();
     restart();
-    let error = second.hears().unwrap_err();
+    let error = second.await_response().unwrap_err();
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
 
     // Existing members survive the restart. A pending join is lost and must be repeated.

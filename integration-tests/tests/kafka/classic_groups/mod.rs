@@ -14,17 +14,14 @@ type Scenario = fn(&KafkaCluster);
 
 const EVERYWHERE: [(&str, Scenario); 9] = [
     ("named", membership::a_member_is_named_leads_and_gets_its_assignment),
-    ("two", membership::a_second_member_waits_and_nobody_is_blocked),
-    ("leaving", membership::who_leaves_is_not_held_up_by_its_own_join),
+    ("two", membership::a_pending_join_does_not_block_other_members),
+    ("leaving", membership::a_pending_join_does_not_block_leaving),
     ("static", membership::a_static_member_comes_back_without_a_rebalance),
-    ("refused", membership::refusals_say_what_to_do),
-    ("offsets", offsets::they_are_fenced_by_the_generation),
-    ("topics", topics::they_are_made_changed_and_deleted),
-    ("records", records::they_are_written_and_read),
-    (
-        "transaction",
-        records::a_transaction_holds_them_and_the_offsets_of_a_member,
-    ),
+    ("refused", membership::rejections_are_actionable),
+    ("offsets", offsets::commits_are_fenced_by_the_generation),
+    ("topics", topics::topics_are_created_altered_and_deleted),
+    ("records", records::records_are_produced_and_consumed),
+    ("transaction", records::a_transaction_commits_records_and_offsets),
 ];
 
 fn run(access: &Access, scenarios: impl IntoIterator<Item = (&'static str, Scenario)>) -> KafkaCluster {

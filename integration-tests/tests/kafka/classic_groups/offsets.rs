@@ -17,7 +17,7 @@ fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupRespo
     response
 }
 
-pub(crate) fn they_are_fenced_by_the_generation(kafka: &KafkaCluster) {
+pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     let (group, topic) = (unique("offsets"), topics::create(kafka, 2));
     let mut member = Member::new(kafka, &group).settled(b"all");
     let mut client = kafka.group("some-client", &group, waker()).unwrap();

@@ -65,7 +65,7 @@ fn read(kafka: &KafkaCluster, topic: &str, isolation: Isolation) -> Vec<String> 
     values
 }
 
-pub(crate) fn they_are_written_and_read(kafka: &KafkaCluster) {
+pub(crate) fn records_are_produced_and_consumed(kafka: &KafkaCluster) {
     let topic = topics::create(kafka, 1);
     let mut producer = producer(kafka, None);
     for value in ["one", "two"] {
@@ -75,7 +75,7 @@ pub(crate) fn they_are_written_and_read(kafka: &KafkaCluster) {
     assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted), ["one", "two"]);
 }
 
-pub(crate) fn a_transaction_holds_them_and_the_offsets_of_a_member(kafka: &KafkaCluster) {
+pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     let (topic, group) = (topics::create(kafka, 1), unique("exactly-once"));
     let member = Member::new(kafka, &group).settled(b"all");
     let identity = |member_epoch| GroupIdentity {

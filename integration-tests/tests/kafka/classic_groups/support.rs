@@ -69,17 +69,17 @@ impl Member {
     }
 
     /// Asserts that no response arrives within `time`.
-    pub(crate) fn hears_nothing(&mut self, time: Duration) {
+    pub(crate) fn expect_no_response(&mut self, time: Duration) {
         let start = Instant::now();
         while start.elapsed() < time {
-            if let Some(answer) = self.client.poll() {
-                panic!("{answer:?} came too early");
+            if let Some(response) = self.client.poll() {
+                panic!("{response:?} came too early");
             }
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    pub(crate) fn hears(&mut self) -> Result<ClassicResponse> {
+    pub(crate) fn await_response(&mut self) -> Result<ClassicResponse> {
         wait_for("an answer", || self.client.poll())
     }
 
@@ -87,9 +87,9 @@ impl Member {
     pub(crate) fn until_ready(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
         wait_for("a coordinator that is ready", || {
             send(self);
-            match self.hears() {
+            match self.await_response() {
                 Err(error) if matches!(error.code, 14..=16 | i32::MIN..0) => None,
-                answer => Some(answer),
+                response => Some(response),
             }
         })
     }
@@ -103,7 +103,7 @@ impl Member {
     }
 
     pub(crate) fn joined(&mut self) -> JoinedGroup {
-        match self.hears() {
+        match self.await_response() {
             Ok(ClassicResponse::Joined(group)) => {
                 self.identity.member_id.clone_from(&group.member_id);
                 self.identity.generation = group.generation;
@@ -122,7 +122,7 @@ impl Member {
     }
 
     pub(crate) fn synced(&mut self) -> Vec<u8> {
-        match self.hears() {
+        match self.await_response() {
             Ok(ClassicResponse::Synced(assignment)) => assignment,
             other => panic!("{other:?} is no assignment"),
         }
@@ -134,20 +134,23 @@ impl Member {
 
     pub(crate) fn beat(&mut self) -> Result<ClassicResponse> {
         self.begin_beat();
-        self.hears()
+        self.await_response()
     }
 
     /// Heartbeats until the group starts a rebalance.
     pub(crate) fn is_called(&mut self) {
         wait_for("a rebalance", || {
-            let answer = self.beat().map_err(|error| error.code);
-            (answer == Err(27)).then_some(())
+            let response = self.beat().map_err(|error| error.code);
+            (response == Err(27)).then_some(())
         });
     }
 
     pub(crate) fn leave(&mut self) {
         self.client.send(ClassicRequest::Leave(self.identity.clone()));
-        assert_eq!(self.hears().map_err(|error| error.message), Ok(ClassicResponse::Left));
+        assert_eq!(
+            self.await_response().map_err(|error| error.message),
+            Ok(ClassicResponse::Left)
+        );
     }
 
     /// Sends a join without a member ID, and leaves before receiving one.
@@ -167,8 +170,8 @@ impl Member {
 }
 
 #[track_caller]
-pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T>, code: i32) -> ClusterError {
-    let error = answer.expect_err("refused");
+pub(crate) fn refused<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
+    let error = response.expect_err("refused");
     assert_eq!(error.code, code, "{error}");
     error
 }

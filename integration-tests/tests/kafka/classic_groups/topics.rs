@@ -15,7 +15,7 @@ pub(crate) fn create(kafka: &KafkaCluster, partitions: i32) -> String {
     topic.name
 }
 
-pub(crate) fn they_are_made_changed_and_deleted(kafka: &KafkaCluster) {
+pub(crate) fn topics_are_created_altered_and_deleted(kafka: &KafkaCluster) {
     let (three, default) = (create(kafka, 3), create(kafka, 0));
     let mut admin = kafka.admin("some-admin").unwrap();
     let both = [three.clone(), default.clone()];

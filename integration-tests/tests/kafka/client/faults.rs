@@ -77,7 +77,7 @@ fn unknown_server_errors(observer: Observer, proxy: &Proxy) {
         api::TXN_OFFSET_COMMIT,
         api::STREAMS_GROUP_HEARTBEAT,
     ] {
-        let rule = proxy.arm(Rule::new(api, Side::Answer, Action::Rewrite(-1)).client(app.name));
+        let rule = proxy.arm(Rule::new(api, Side::Response, Action::Rewrite(-1)).client(app.name));
         app.round(&format!("with an error of API {api}"));
         assert!(rule.wait_matched(1, TIMEOUT), "API {api}");
     }
@@ -87,7 +87,7 @@ fn unknown_server_errors(observer: Observer, proxy: &Proxy) {
 fn slow_fetches(observer: Observer, proxy: &Proxy) {
     let mut app = Counting::start("slow", GroupProtocol::Streams, observer, proxy);
     app.round("before the delay");
-    let delay = Rule::new(api::FETCH, Side::Answer, Action::Delay(Duration::from_millis(10_500)));
+    let delay = Rule::new(api::FETCH, Side::Response, Action::Delay(Duration::from_millis(10_500)));
     let _rule = proxy.arm(delay.client(app.name).times(u64::MAX));
     app.round("with slow fetches");
 }

@@ -1,7 +1,7 @@
 //! A short run of the most effective chaos scenarios: killed processes, leader and coordinator failures, and lost
 //! commit responses. `cargo xtask chaos` runs them all.
 
-use millstream_integration_tests::chaos::{Row, World};
+use millstream_integration_tests::chaos::{Scenario, World};
 
 use crate::support::counting_app;
 
@@ -12,7 +12,7 @@ fn kills_bounces_and_lost_responses_cause_no_loss_or_duplicates() {
     let mut world = World::start(&counting_app(), 1).unwrap();
     let mut violations = Vec::new();
     for (id, count) in SMOKE {
-        let row = Row::all()
+        let row = Scenario::all()
             .into_iter()
             .find(|row| row.id == id)
             .expect("a row of the table");

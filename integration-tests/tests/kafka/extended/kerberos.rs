@@ -72,7 +72,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
     let without = start(&realm, port, directory.path(), None);
     let begin = Instant::now();
     let log = directory.path().join("log");
-    let told = loop {
+    let message = loop {
         let said = fs::read_to_string(&log).unwrap();
         if said.contains("no Kerberos ticket for kafka/localhost") {
             break said;
@@ -80,7 +80,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
         assert!(begin.elapsed() < Duration::from_secs(15), "nothing was said: {said}");
         std::thread::sleep(Duration::from_millis(50));
     };
-    assert!(told.contains("KRB5_CLIENT_KTNAME"), "{told}");
+    assert!(message.contains("KRB5_CLIENT_KTNAME"), "{message}");
     drop(without);
 
     let app = start(&realm, port, directory.path(), Some(&ada));

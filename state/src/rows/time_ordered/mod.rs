@@ -41,7 +41,7 @@ fn dirty_row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
 }
 
 /// The rows of a time-ordered store.
-pub(crate) struct Passing {
+pub(crate) struct TimeOrderedRows {
     family: usize,
     rows: Rows,
     stored: Stored,
@@ -51,7 +51,7 @@ pub(crate) struct Passing {
     clean_budget_bytes: usize,
 }
 
-impl Passing {
+impl TimeOrderedRows {
     /// Returns whether stores of this kind are time-ordered.
     pub(crate) fn suits(kind: &StoreKind) -> bool {
         matches!(kind, StoreKind::Raw | StoreKind::RecordBuffer)

@@ -15,7 +15,7 @@ fn key(time: u64) -> Vec<u8> {
     [&time.to_be_bytes()[..], b"\x01key"].concat()
 }
 
-fn commit(rows: &mut Passing, database: &mut Counting) {
+fn commit(rows: &mut TimeOrderedRows, database: &mut Counting) {
     let write = &mut |batch: &mut dyn BatchWriter| {
         rows.write(batch);
         Ok(())
@@ -27,10 +27,10 @@ fn commit(rows: &mut Passing, database: &mut Counting) {
 #[test]
 fn rows_removed_before_commit_cause_no_database_access() {
     let mut database = Counting::new();
-    let mut before = Passing::new(0, 1 << 20);
+    let mut before = TimeOrderedRows::new(0, 1 << 20);
     before.put(&key(100), Some(b"before"));
     commit(&mut before, &mut database);
-    let mut rows = Passing::new(0, 1 << 20);
+    let mut rows = TimeOrderedRows::new(0, 1 << 20);
     let mut out = Vec::new();
     for n in 101..1_000 {
         assert!(!rows.get(&database, &key(n), &mut out).unwrap());
@@ -70,7 +70,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
 fn a_full_budget_keeps_the_latest_rows() {
     let mut database = Counting::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
-    let mut rows = Passing::new(0, budget);
+    let mut rows = TimeOrderedRows::new(0, budget);
     (0..150).for_each(|n| rows.put(&key(n), Some(b"v")));
     commit(&mut rows, &mut database);
     assert_eq!((rows.bytes, rows.rows.range(ALL, false).count()), (budget / 4 * 3, 75));
@@ -102,7 +102,7 @@ proptest! {
     #[test]
     fn behaves_like_a_sorted_map(steps in steps(), page_rows in 1..12_usize) {
         let mut database = Counting::new();
-        let mut rows = Passing::new(0, 1 << 20);
+        let mut rows = TimeOrderedRows::new(0, 1 << 20);
         let mut model = BTreeMap::new();
         let mut committed = model.clone();
         let (mut out, mut list) = (Vec::new(), RowList::default());

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::engines::Run;
 use super::workload::Measure;
-use crate::bench::figures::median;
+use crate::bench::statistics::median;
 
 /// One engine's runs.
 struct Column {
@@ -47,61 +47,61 @@ pub(crate) struct Round {
 }
 
 /// A metric in the peer's JSON output.
-struct Figure {
+struct Metric {
     field: &'static str,
     title: &'static str,
     /// The label of its ratio to the baseline.
     ratio: Option<&'static str>,
 }
 
-const fn figure(field: &'static str, title: &'static str, ratio: &'static str) -> Figure {
-    Figure {
+const fn metric(field: &'static str, title: &'static str, ratio: &'static str) -> Metric {
+    Metric {
         field,
         title,
         ratio: Some(ratio),
     }
 }
 
-const MEMORY: Figure = figure("peak_rss_mib", "peak memory MiB", "memory_ratio");
-const STARTUP: Figure = figure("startup_ms", "start-up ms", "startup_ratio");
+const MEMORY: Metric = metric("peak_rss_mib", "peak memory MiB", "memory_ratio");
+const STARTUP: Metric = metric("startup_ms", "start-up ms", "startup_ratio");
 
-const PROCESSING: [Figure; 5] = [
-    figure("steady_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
-    figure("steady_records_per_s", "records/s", "rate_ratio"),
+const PROCESSING: [Metric; 5] = [
+    metric("steady_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
+    metric("steady_records_per_s", "records/s", "rate_ratio"),
     MEMORY,
     STARTUP,
-    Figure {
+    Metric {
         field: "running_to_closed_cpu_s_per_million",
         title: "CPU s, with start and close",
         ratio: None,
     },
 ];
-const RESTORING: [Figure; 5] = [
-    figure("restore_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
-    figure("restore_records_per_s", "records/s", "rate_ratio"),
+const RESTORING: [Metric; 5] = [
+    metric("restore_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
+    metric("restore_records_per_s", "records/s", "rate_ratio"),
     MEMORY,
     STARTUP,
-    Figure {
+    Metric {
         field: "restored_records",
         title: "records read back",
         ratio: None,
     },
 ];
-const RESTARTING: [Figure; 3] = [
-    figure("startup_cpu_s", "CPU s until RUNNING", "cpu_ratio"),
+const RESTARTING: [Metric; 3] = [
+    metric("startup_cpu_s", "CPU s until RUNNING", "cpu_ratio"),
     MEMORY,
     STARTUP,
 ];
-const LATENCY: [Figure; 5] = [
-    figure("cpu_share", "cores in use", "cpu_ratio"),
-    figure("p50_ms", "p50 ms", "p50_ratio"),
-    figure("p99_ms", "p99 ms", "p99_ratio"),
+const LATENCY: [Metric; 5] = [
+    metric("cpu_share", "cores in use", "cpu_ratio"),
+    metric("p50_ms", "p50 ms", "p50_ratio"),
+    metric("p99_ms", "p99 ms", "p99_ratio"),
     MEMORY,
     STARTUP,
 ];
 
 impl Measure {
-    fn figures(self) -> &'static [Figure] {
+    fn metrics(self) -> &'static [Metric] {
         match self {
             Self::Processing => &PROCESSING,
             Self::Restoring => &RESTORING,
@@ -121,14 +121,14 @@ impl Round {
         }
     }
 
-    pub(crate) fn add(&mut self, engine: String, figures: Value, digest: String) {
+    pub(crate) fn add(&mut self, engine: String, metrics: Value, digest: String) {
         if let Some(column) = self.columns.iter_mut().find(|column| column.engine == engine) {
-            column.runs.push(figures);
+            column.runs.push(metrics);
             column.digests.insert(digest);
         } else {
             self.columns.push(Column {
                 engine,
-                runs: vec![figures],
+                runs: vec![metrics],
                 digests: [digest].into(),
             });
         }
@@ -151,12 +151,12 @@ impl Round {
         for column in &self.columns {
             let _ = write!(text, "{:>16}", column.engine);
         }
-        for Figure { field, title, .. } in self.measure.figures() {
+        for Metric { field, title, .. } in self.measure.metrics() {
             let _ = write!(text, "\n{title:<28}");
             for column in &self.columns {
                 let _ = write!(text, "{:>16.2}", column.get(field));
             }
-            if *field == self.measure.figures()[0].field && self.columns.iter().any(|column| column.runs.len() > 1) {
+            if *field == self.measure.metrics()[0].field && self.columns.iter().any(|column| column.runs.len() > 1) {
                 let _ = write!(text, "\n{:<28}", "  range");
                 for column in &self.columns {
                     let _ = write!(text, "{:>16}", column.range(field));
@@ -186,7 +186,7 @@ impl Round {
         if ours.engine != "Millstream" {
             let _ = write!(line, " ({})", ours.engine);
         }
-        for Figure { field, ratio, .. } in self.measure.figures() {
+        for Metric { field, ratio, .. } in self.measure.metrics() {
             let Some(ratio) = ratio else { continue };
             let digits = if *ratio == "rate_ratio" { 1 } else { 2 };
             let _ = write!(line, " {ratio}={:.digits$}", ours.get(field) / theirs.get(field));
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn figures(cpu: f64, rate: f64, memory: f64, startup: f64) -> Value {
+    fn metrics(cpu: f64, rate: f64, memory: f64, startup: f64) -> Value {
         json!({"steady_cpu_s_per_million": cpu, "steady_records_per_s": rate,
             "peak_rss_mib": memory, "startup_ms": startup})
     }
@@ -214,9 +214,9 @@ mod tests {
             measure: Measure::Processing,
             columns: Vec::new(),
         };
-        round.add("Kafka Streams".into(), figures(2.0, 100.0, 400.0, 1000.0), "1 a".into());
-        round.add("Millstream".into(), figures(0.82, 190.0, 20.0, 100.0), digest.into());
-        round.add("with rdkafka".into(), figures(1.0, 100.0, 40.0, 100.0), "1 a".into());
+        round.add("Kafka Streams".into(), metrics(2.0, 100.0, 400.0, 1000.0), "1 a".into());
+        round.add("Millstream".into(), metrics(0.82, 190.0, 20.0, 100.0), digest.into());
+        round.add("with rdkafka".into(), metrics(1.0, 100.0, 40.0, 100.0), "1 a".into());
         round
     }
 
@@ -231,11 +231,11 @@ mod tests {
     fn several_runs_give_medians_and_every_output_must_be_equal() {
         let mut round = round("1 a");
         for cpu in [0.5, 9.0] {
-            round.add("Millstream".into(), figures(cpu, 190.0, 20.0, 100.0), "1 a".into());
+            round.add("Millstream".into(), metrics(cpu, 190.0, 20.0, 100.0), "1 a".into());
         }
         assert!(round.lines().starts_with("relay eos cpu_ratio=0.41 "));
         assert!(round.table().contains("0.50–9.00") && round.is_equal());
-        round.add("Millstream".into(), figures(1.0, 190.0, 20.0, 100.0), "1 b".into());
+        round.add("Millstream".into(), metrics(1.0, 190.0, 20.0, 100.0), "1 b".into());
         assert!(!round.is_equal() && round.table().contains("Millstream differs: 1 a or 1 b"));
     }
 

@@ -92,8 +92,8 @@ impl Counting {
         for (output, app) in &self.apps {
             let enough = |results: &[_]| results.len() >= expected || app.state() == State::Error;
             let results = self.observer.read_until(output, TIMEOUT, enough).unwrap();
-            let (error, standstill) = (app.handle().liveness_failure(), app.stall());
-            assert_eq!(results.len(), expected, "{output}: {error:?}, {standstill:?}");
+            let (error, stall) = (app.handle().liveness_failure(), app.stall());
+            assert_eq!(results.len(), expected, "{output}: {error:?}, {stall:?}");
         }
     }
 

@@ -95,7 +95,7 @@ impl Kafka {
     /// Fails every Fetch with this error code until the value is dropped.
     pub(crate) fn fail_fetches(&self, code: i16) -> Armed {
         self.proxy
-            .arm(Rule::new(api::FETCH, Side::Answer, Action::Rewrite(code)).times(u64::MAX))
+            .arm(Rule::new(api::FETCH, Side::Response, Action::Rewrite(code)).times(u64::MAX))
     }
 }
 
@@ -137,7 +137,7 @@ fn spurious_errors(kafka: &mut Kafka) {
     counting.count(20);
     for code in [1, -1] {
         for (application, _) in &counting.apps {
-            let rule = Rule::new(api::FETCH, Side::Answer, Action::Rewrite(code));
+            let rule = Rule::new(api::FETCH, Side::Response, Action::Rewrite(code));
             let armed = kafka.proxy.arm(rule.client(application).times(6));
             until("the responses are rewritten", || armed.matched() == 6);
         }
@@ -161,11 +161,8 @@ fn unreadable_partitions(kafka: &mut Kafka) {
     // librdkafka does not pass this error on.
     for ((_, app), reason) in counting.apps.iter().zip(["KAFKA_STORAGE_ERROR", "ends at offset 22"]) {
         until("the stall is reported", || app.stall().is_some());
-        let standstill = app.stall().unwrap().to_string();
-        assert!(
-            standstill.contains("unreadable-") && standstill.contains(reason),
-            "{standstill}"
-        );
+        let stall = app.stall().unwrap().to_string();
+        assert!(stall.contains("unreadable-") && stall.contains(reason), "{stall}");
         until("every partition has the metric", || {
             reported(app) == PARTITIONS as usize
         });

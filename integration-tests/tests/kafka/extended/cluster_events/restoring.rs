@@ -42,7 +42,7 @@ pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
 /// Starts the applications with empty state directories while every Fetch fails.
 pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
     let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
-    let rule = Rule::new(api::LIST_OFFSETS, Side::Answer, Action::Rewrite(5));
+    let rule = Rule::new(api::LIST_OFFSETS, Side::Response, Action::Rewrite(5));
     let _leaderless = kafka.proxy.arm(rule.client(LISTING).times(u64::MAX));
     let started = [LISTING, FETCHING, GLOBAL].map(|id| {
         let (app, topology) = application(kafka, id, input, state.path());

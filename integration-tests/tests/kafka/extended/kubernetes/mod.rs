@@ -128,7 +128,7 @@ impl StatefulSet {
         let outage = seconds(32) + self.pods[0].liveness.window();
         let dropped_responses = self
             .proxy
-            .arm(Rule::new(api::PRODUCE, Side::Answer, Action::Drop).times(u64::MAX));
+            .arm(Rule::new(api::PRODUCE, Side::Response, Action::Drop).times(u64::MAX));
         self.until("work is uncommitted", |_, elapsed| {
             dropped_responses.matched() > 0 && elapsed > seconds(2)
         });
@@ -149,7 +149,7 @@ impl StatefulSet {
 
     /// Pod 2 loses its volume and restores for over a minute. Meanwhile a function hangs in pod 0.
     fn slow_restore_and_hang(&mut self) {
-        let delay = Rule::new(api::FETCH, Side::Answer, Action::Delay(seconds(8)));
+        let delay = Rule::new(api::FETCH, Side::Response, Action::Delay(seconds(8)));
         let slow = self.proxy.arm(delay.client("supervised-pod-2-restore").times(u64::MAX));
         let properties = self.root.path().join("small-fetches.properties");
         fs::write(&properties, "application.id=supervised\nmax.partition.fetch.bytes=1024").unwrap();
@@ -227,7 +227,7 @@ fn sigterm_during_start_up_is_an_orderly_stop() {
     observer.produce("global", &[NewRecord::new("k", "v")]).unwrap();
     let stalled = set
         .proxy
-        .arm(Rule::new(api::FETCH, Side::Answer, Action::Drop).times(u64::MAX));
+        .arm(Rule::new(api::FETCH, Side::Response, Action::Drop).times(u64::MAX));
     set.pods[0].start(4);
     set.until("it loads the global table", |_, _| stalled.matched() > 0);
     set.scale_to_zero();

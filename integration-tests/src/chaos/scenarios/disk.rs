@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, await_match, restart};
 use crate::kafka::Signal;
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R28",
         fault: "the state directory of one task or of the instance is deleted between two runs",
         full_count: 20,
@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: deleted,
     },
-    Row {
+    Scenario {
         id: "R29",
         fault: "the state directory is rolled back to an older copy",
         full_count: 30,
@@ -28,7 +28,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: rolled_back,
     },
-    Row {
+    Scenario {
         id: "R30",
         fault: "a state file (SST, log, MANIFEST, CURRENT, identity) is truncated, deleted or has a bit flipped",
         full_count: 75,
@@ -36,7 +36,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: corrupt_state,
     },
-    Row {
+    Scenario {
         id: "R31",
         fault: "the write-ahead log, which also holds the checkpoints, is torn at a random byte",
         full_count: 30,
@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: torn,
     },
-    Row {
+    Scenario {
         id: "R33",
         fault: "memtables are flushed all the time (1 MiB of memory); a transaction is aborted, then `kill -9`",
         full_count: 50,
@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: flush_then_abort,
     },
-    Row {
+    Scenario {
         id: "R34",
         fault: "restoration is interrupted by a graceful shutdown, by `kill -9`, or by a crash after one of the first \
                 three batches",
@@ -63,7 +63,7 @@ pub(super) const ROWS: &[Row] = &[
     },
 ];
 
-fn deleted(s: &mut Scenario<'_>) -> Attempt {
+fn deleted(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         scene.kill(0)?;
@@ -76,7 +76,7 @@ fn deleted(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn rolled_back(s: &mut Scenario<'_>) -> Attempt {
+fn rolled_back(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, _| {
         let old = scene.state_dir(0).with_extension("old");
         scene.kill(0)?;
@@ -92,7 +92,7 @@ fn rolled_back(s: &mut Scenario<'_>) -> Attempt {
 
 const KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "kafka-streams-process-metadata"];
 
-fn corrupt_state(s: &mut Scenario<'_>) -> Attempt {
+fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
@@ -132,7 +132,7 @@ fn corrupt_state(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-fn torn(s: &mut Scenario<'_>) -> Attempt {
+fn torn(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, _| {
         s.world.random_pause(500, 2_000);
         scene.kill(0)?;
@@ -144,7 +144,7 @@ fn torn(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn flush_then_abort(s: &mut Scenario<'_>) -> Attempt {
+fn flush_then_abort(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
@@ -165,13 +165,13 @@ fn flush_then_abort(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// Waits until the aborted work has been reprocessed and committed.
-fn commits_again(s: &Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
-    let commit = Rule::new(api::END_TXN, Side::Answer, Action::Delay(Duration::ZERO)).commits(true);
+fn commits_again(s: &Execution<'_>, scene: &Scene, index: usize) -> Attempt {
+    let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(Duration::ZERO)).commits(true);
     let seen = s.world.proxy.arm(commit.client(&scene.client(index)));
     await_match(&seen, "nothing was committed after an abort")
 }
 
-fn restore_interrupted(s: &mut Scenario<'_>) -> Attempt {
+fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         // Write more batches than are restored before the crash.
@@ -199,7 +199,7 @@ fn restore_interrupted(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// Batches have at most ten records here, so the crash leaves most of the changelog unread.
-fn dies_restoring(s: &mut Scenario<'_>, scene: &mut Scene, batch: u64) -> Attempt {
+fn dies_restoring(s: &mut Execution<'_>, scene: &mut Scene, batch: u64) -> Attempt {
     s.outcome.variant("dies after a batch");
     // The remaining instance gets every task.
     scene.kill(1)?;

@@ -15,7 +15,7 @@ use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
 /// Returns a narrower set of faults for a bug whose trigger is rare or masked when all faults are enabled.
-fn faults_that_show(mutant: Mutant) -> Option<Faults> {
+fn revealing_faults(mutant: Mutant) -> Option<Faults> {
     let none = Faults::none();
     Some(match mutant {
         // Any other fault masks this bug, because uncommitted work is repeated after it anyway.
@@ -30,15 +30,15 @@ fn faults_that_show(mutant: Mutant) -> Option<Faults> {
     })
 }
 
-fn with_mistake(seed: u64, mutant: Mutant) -> Result<Scenario, String> {
+fn scenario_with_bug(seed: u64, mutant: Mutant) -> Result<Scenario, String> {
     if mutant == Mutant::DecodeErrorIsNull {
         return scenario_with(seed, |application| {
             applications::topology_with(application, NullForErrors(OptionSerde::new(Number)))
         });
     }
-    let mut planted = scenario(seed)?;
-    planted.simulator = planted.simulator.mutant(mutant);
-    Ok(planted)
+    let mut mutated = scenario(seed)?;
+    mutated.simulator = mutated.simulator.mutant(mutant);
+    Ok(mutated)
 }
 
 /// Deserializes invalid bytes as null.
@@ -63,7 +63,7 @@ impl Serde<Option<i64>> for NullForErrors {
 }
 
 /// The result of the search for one injected bug.
-pub struct Bite {
+pub struct Detection {
     /// The injected bug.
     pub mutant: Mutant,
     /// The first seed that detected it, and the violation.
@@ -75,7 +75,7 @@ pub struct Bite {
 }
 
 /// Injects a bug and runs seeds until one detects it.
-pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
+pub fn detect(mutant: Mutant, seeds: &Range<u64>) -> Detection {
     let start = Instant::now();
     let found = seeds.clone().find_map(|seed| {
         if Mutant::ORDERING.contains(&mutant) {
@@ -85,18 +85,18 @@ pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
                 .err()?;
             return combination.run(false).is_ok().then_some((seed, violation));
         }
-        let mut planted = with_mistake(seed, mutant).ok()?;
-        if let Some(faults) = faults_that_show(mutant) {
+        let mut mutated = scenario_with_bug(seed, mutant).ok()?;
+        if let Some(faults) = revealing_faults(mutant) {
             // Under at-least-once, some of these faults have the same effect as the bug.
-            if !planted.about.exactly_once {
+            if !mutated.about.exactly_once {
                 return None;
             }
-            planted.simulator = planted.simulator.faults(faults);
+            mutated.simulator = mutated.simulator.faults(faults);
         }
-        let violation = run_seed(&planted, seed, &mut Tally::default()).err()?;
+        let violation = run_seed(&mutated, seed, &mut Tally::default()).err()?;
         Some((seed, violation))
     });
-    Bite {
+    Detection {
         mutant,
         seeds: found.as_ref().map_or(seeds.end, |(seed, _)| seed + 1) - seeds.start,
         found,
@@ -106,22 +106,25 @@ pub fn bite(mutant: Mutant, seeds: &Range<u64>) -> Bite {
 
 /// Injects each bug in turn and prints a table. Returns whether all were detected.
 #[expect(clippy::print_stdout, reason = "the table is for the reader of a command's output")]
-pub fn all_are_found(seeds: &Range<u64>) -> bool {
+pub fn detects_all(seeds: &Range<u64>) -> bool {
     println!(
         "{:<26} {:<5} {:>6} {:>7}  found as",
         "mutant", "found", "seeds", "seconds"
     );
     let mut all = true;
     for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING).chain(Mutant::OVERLAP) {
-        let bite = bite(mutant, seeds);
-        let (found, how) = match &bite.found {
+        let detection = detect(mutant, seeds);
+        let (found, how) = match &detection.found {
             Some((_, violation)) => ("yes", violation.as_str()),
             None => ("NO", ""),
         };
         let how: String = how.chars().take(110).collect();
         let name = format!("{mutant:?}");
-        println!("{name:<26} {found:<5} {:>6} {:>7.1}  {how}", bite.seeds, bite.seconds);
-        all &= bite.found.is_some();
+        println!(
+            "{name:<26} {found:<5} {:>6} {:>7.1}  {how}",
+            detection.seeds, detection.seconds
+        );
+        all &= detection.found.is_some();
     }
     for mode in Mode::ALL {
         all &= mode.detects_all(seeds);
@@ -131,7 +134,7 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
     }
     println!("{:<26} {:<5}", "spoiled history", "found");
     for tampering in Tampering::ALL {
-        let found = spoiled(tampering, seeds);
+        let found = detects_tampering(tampering, seeds);
         println!(
             "{:<26} {:<5}",
             format!("{tampering:?}"),
@@ -139,7 +142,7 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
         );
         all &= found;
     }
-    let blind = a_verifier_that_is_blind_for_repetitions(seeds);
+    let blind = deduplication_hides_a_duplicate(seeds);
     println!("{:<26} {:<5}", "VerifierDeduplicates", if blind { "yes" } else { "NO" });
     all &= blind;
     let verdict = if all {
@@ -152,25 +155,25 @@ pub fn all_are_found(seeds: &Range<u64>) -> bool {
 }
 
 /// Returns whether the checkers detect the tampering in the first history to which it applies.
-fn spoiled(tampering: Tampering, seeds: &Range<u64>) -> bool {
-    let spoilt = seeds.clone().find_map(|seed| {
-        let mut history = good_history(seed)?;
+fn detects_tampering(tampering: Tampering, seeds: &Range<u64>) -> bool {
+    let tampered = seeds.clone().find_map(|seed| {
+        let mut history = valid_history(seed)?;
         tampering.spoil(&mut history).then_some(history)
     });
     let violated = |history: &History| {
         let report = check(history);
         report.violations().iter().any(|v| v.invariant == tampering.violates())
     };
-    spoilt.as_ref().is_some_and(violated)
+    tampered.as_ref().is_some_and(violated)
 }
 
 /// Returns whether an injected duplicate is detected, and is missed if the history is deduplicated first.
-fn a_verifier_that_is_blind_for_repetitions(seeds: &Range<u64>) -> bool {
-    let Some(mut history) = seeds.clone().find_map(good_history) else {
+fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
+    let Some(mut history) = seeds.clone().find_map(valid_history) else {
         return false;
     };
     let good = check(&history).violations().is_empty();
-    let spoilt = Tampering::Duplicate.spoil(&mut history);
+    let tampered = Tampering::Duplicate.spoil(&mut history);
     let sees = |history: &History| {
         let report = check(history);
         report
@@ -184,10 +187,10 @@ fn a_verifier_that_is_blind_for_repetitions(seeds: &Range<u64>) -> bool {
         Event::Found(r) => found.insert((r.topic.clone(), r.partition, r.key.clone(), r.value.clone())),
         _ => true,
     });
-    good && spoilt && sees(&history) && !sees(&deduplicated)
+    good && tampered && sees(&history) && !sees(&deduplicated)
 }
 
-fn good_history(seed: u64) -> Option<History> {
+fn valid_history(seed: u64) -> Option<History> {
     let scenario = scenario(seed).ok()?;
     // This application produces every kind of event that the checkers inspect.
     if !scenario.about.exactly_once || scenario.about.application != Application::Count {

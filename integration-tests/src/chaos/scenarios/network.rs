@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, await_match, spoken};
 use crate::proxy::{Action, Line, Rule, Side, Wall, api};
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R21",
         fault: "the EndTxn response to a commit or abort is lost, once or until the outcome is unknown; or the commit \
                 request is lost until the coordinator aborts the transaction",
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: end_lost,
     },
-    Row {
+    Scenario {
         id: "R22",
         fault: "a delayed commit arrives during the next transaction, then `kill -9`; the commit was either retried \
                 successfully on a new connection or aborted",
@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: late_commit,
     },
-    Row {
+    Scenario {
         id: "R20",
         fault: "the response to a transactional request is lost (InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, \
                 TxnOffsetCommit, Produce), with or without a disconnect",
@@ -34,7 +34,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: response_lost,
     },
-    Row {
+    Scenario {
         id: "R23",
         fault: "connection cut in the middle of a frame, either direction",
         full_count: 100,
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: cut_inside_a_frame,
     },
-    Row {
+    Scenario {
         id: "R24",
         fault: "slow network for 20 s: all frames are delayed by up to 400 ms and limited to 64 KiB/s, or only commit \
                 responses are delayed by 3 s",
@@ -51,7 +51,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: slow,
     },
-    Row {
+    Scenario {
         id: "R25",
         fault: "network partition: from all brokers, one broker, the transaction coordinator, one-way; 5, 15 or 30 s",
         full_count: 60,
@@ -59,7 +59,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: partition,
     },
-    Row {
+    Scenario {
         id: "R45",
         fault: "records are processed while the response to a successful commit is late, then `kill -9` in the next \
                 transaction; or the response is lost until the producer is replaced",
@@ -79,7 +79,7 @@ const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longer than an instance waits for a commit response, so that it has to determine the outcome.
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
-fn end_lost(s: &mut Scenario<'_>) -> Attempt {
+fn end_lost(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 1_000);
         let client = scene.client(round as usize % 2);
@@ -87,11 +87,11 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
         match round % 8 {
             0 | 2 | 4 => {
                 s.outcome.variant("commit response lost");
-                await_match(&s.world.proxy.arm(end(Side::Answer)), "no commit was seen")
+                await_match(&s.world.proxy.arm(end(Side::Response)), "no commit was seen")
             }
             6 => {
                 s.outcome.variant("all commit responses lost for 8 s");
-                let armed = s.world.proxy.arm(end(Side::Answer).times(u64::MAX));
+                let armed = s.world.proxy.arm(end(Side::Response).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_TRANSACTION_TIMEOUT);
                 Ok(())
@@ -106,7 +106,7 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
             _ => {
                 // An abort bumps the epoch, and the coordinator aborts the open transaction of the old epoch.
                 s.outcome.variant("abort response lost");
-                let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Cut).client(&client);
+                let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Cut).client(&client);
                 let abort = s.world.proxy.arm(rule);
                 abort_once(s, scene, round as usize % 2)?;
                 await_match(&abort, "nothing was aborted")
@@ -118,7 +118,7 @@ fn end_lost(s: &mut Scenario<'_>) -> Attempt {
 /// The proxy holds the commit of transaction 1 and closes its connection. The client either retries successfully or
 /// times out and aborts. Once transaction 2 has written its records and is about to send its offsets, the held commit
 /// arrives and the instance is killed. The records of transaction 2 must never become visible.
-fn late_commit(s: &mut Scenario<'_>) -> Attempt {
+fn late_commit(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
         ..SceneOptions::default()
@@ -134,12 +134,13 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
         if round % 2 == 0 {
             s.outcome.variant("retried successfully");
             await_match(&held, "no commit was seen")?;
-            let repeated = Rule::new(api::END_TXN, Side::Answer, Action::Delay(Duration::ZERO)).client(&client);
+            let repeated = Rule::new(api::END_TXN, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
             await_match(&s.world.proxy.arm(repeated), "the client did not repeat its commit")?;
         } else {
             s.outcome.variant("aborted meanwhile");
             let lost = s.world.proxy.arm(commit(Action::Cut).times(u64::MAX));
-            let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Delay(Duration::ZERO)).client(&client);
+            let renewed =
+                Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
             let renewed = s.world.proxy.arm(renewed);
             await_match(&held, "no commit was seen")?;
             if !renewed.wait_matched(1, GIVEN_UP) {
@@ -153,12 +154,12 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
         let offsets = s.world.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
         held.release();
-        let answer = held.late_answer(MATCH_LIMIT).ok_or("the late commit got no answer")?;
+        let reply = held.late_response(MATCH_LIMIT).ok_or("the late commit got no answer")?;
         // Correlation ID, throttle time, error code. Longer responses have an empty tagged field list after the ID.
-        let code = if answer.len() > 10 {
-            answer.get(9..11)
+        let code = if reply.len() > 10 {
+            reply.get(9..11)
         } else {
-            answer.get(8..10)
+            reply.get(8..10)
         };
         let refused = code != Some(&[0, 0]);
         s.outcome.sometimes("late commit rejected by the coordinator", refused);
@@ -170,7 +171,7 @@ fn late_commit(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// The commit has reached the coordinator, so its repartitioned records arrive and are counted while the instance still waits.
-fn work_during_a_commit(s: &mut Scenario<'_>) -> Attempt {
+fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
         ..SceneOptions::default()
@@ -179,7 +180,7 @@ fn work_during_a_commit(s: &mut Scenario<'_>) -> Attempt {
         s.world.random_pause(500, 1_000);
         let client = scene.client(0);
         let response = |action| {
-            let rule = Rule::new(api::END_TXN, Side::Answer, action);
+            let rule = Rule::new(api::END_TXN, Side::Response, action);
             rule.commits(true).client(&client)
         };
         if round % 2 == 1 {
@@ -211,7 +212,7 @@ const OF_TRANSACTIONS: [i16; 5] = [
     api::PRODUCE,
 ];
 
-fn response_lost(s: &mut Scenario<'_>) -> Attempt {
+fn response_lost(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 800);
         let apis = spoken(s, &OF_TRANSACTIONS)?;
@@ -223,7 +224,7 @@ fn response_lost(s: &mut Scenario<'_>) -> Attempt {
         };
         let starts = api_key == api::INIT_PRODUCER_ID;
         let skip = if starts { 0 } else { s.world.random(4) };
-        let rule = Rule::new(api_key, Side::Answer, action)
+        let rule = Rule::new(api_key, Side::Response, action)
             .client(&scene.client(0))
             .skip(skip);
         let armed = s.world.proxy.arm(rule);
@@ -239,7 +240,7 @@ fn response_lost(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn cut_inside_a_frame(s: &mut Scenario<'_>) -> Attempt {
+fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
     const APIS: [i16; 7] = [
         api::PRODUCE,
         api::FETCH,
@@ -256,7 +257,7 @@ fn cut_inside_a_frame(s: &mut Scenario<'_>) -> Attempt {
         let side = if s.world.random(2) == 0 {
             Side::Request
         } else {
-            Side::Answer
+            Side::Response
         };
         let bytes = 1 + s.world.random(12) as usize;
         let rule = Rule::new(api_key, side, Action::CutAfter(bytes)).client(&scene.client(0));
@@ -277,7 +278,7 @@ const SLOW_COMMIT: Duration = Duration::from_secs(3);
 /// More rebalances than this during the fault would mean that the group never stabilizes.
 const REBALANCES: usize = 3;
 
-fn slow(s: &mut Scenario<'_>) -> Attempt {
+fn slow(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let client = scene.clients();
@@ -285,11 +286,11 @@ fn slow(s: &mut Scenario<'_>) -> Attempt {
             s.outcome.variant("all frames");
             vec![
                 Rule::every(Side::Request, Action::Slow(SLOW)),
-                Rule::every(Side::Answer, Action::Slow(SLOW)),
+                Rule::every(Side::Response, Action::Slow(SLOW)),
             ]
         } else {
             s.outcome.variant("commit responses");
-            let commit = Rule::new(api::END_TXN, Side::Answer, Action::Delay(SLOW_COMMIT));
+            let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(SLOW_COMMIT));
             vec![commit.commits(true).times(u64::MAX)]
         };
         let before = scene.rebalances();
@@ -312,7 +313,7 @@ fn slow(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn partition(s: &mut Scenario<'_>) -> Attempt {
+fn partition(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let client = scene.client(0);
@@ -321,7 +322,7 @@ fn partition(s: &mut Scenario<'_>) -> Attempt {
             2 => Some(vec![s.world.transaction_coordinator(&scene.transactional_id(0)?)?]),
             _ => None,
         };
-        let side = (round % 4 == 3).then_some(Side::Answer);
+        let side = (round % 4 == 3).then_some(Side::Response);
         let wall = s.world.proxy.wall(Wall { client, brokers, side });
         std::thread::sleep(Duration::from_secs([5, 15, 30][(round / 4) as usize % 3]));
         if wall.matched() == 0 {

@@ -1,5 +1,7 @@
 //! The kinds of faults that a simulation can inject.
 
+pub(super) mod schedule;
+
 use super::random::Random;
 
 /// The faults to inject. Each seed picks a subset of the enabled kinds and their rates, to cover rare combinations.

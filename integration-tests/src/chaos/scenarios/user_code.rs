@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::super::patience::becomes;
+use super::super::polling::becomes;
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{END_LIMIT, both_fail, mentions};
 use crate::kafka::NewRecord;
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R06",
         fault: "user code returns an error, panics, or never returns; policies fail, skip, dead letter",
         full_count: 9,
@@ -17,7 +17,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: user_code,
     },
-    Row {
+    Scenario {
         id: "R37",
         fault: "transactional input with aborted transactions and markers; `kill -9` meanwhile",
         full_count: 20,
@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: transactional_input,
     },
-    Row {
+    Scenario {
         id: "R38",
         fault: "hostile records: null, undecodable, empty, 900 kB, around the broker's size limit, with missing, \
                 negative or far-future timestamps, or with 10,000 headers; policies fail, skip, dead letter",
@@ -47,7 +47,7 @@ fn restart_with(scene: &mut Scene, arguments: &[&str]) -> Attempt {
     scene.wait_until_all_run()
 }
 
-fn user_code(s: &mut Scenario<'_>) -> Attempt {
+fn user_code(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     let letters = format!("{}-letters", scene.id);
     s.world.observer.create_topic(&letters, 1)?;
@@ -89,7 +89,7 @@ fn user_code(s: &mut Scenario<'_>) -> Attempt {
     s.close(scene)
 }
 
-fn transactional_input(s: &mut Scenario<'_>) -> Attempt {
+fn transactional_input(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         transactional_input: true,
         ..SceneOptions::default()
@@ -129,7 +129,7 @@ fn hostile() -> Vec<NewRecord> {
     ]
 }
 
-fn hostile_records(s: &mut Scenario<'_>) -> Attempt {
+fn hostile_records(s: &mut Execution<'_>) -> Attempt {
     let mut sent = 0;
     let mut expected_letters = 0;
     let mut scene = s.scene(SceneOptions {
@@ -200,7 +200,7 @@ const TIMES: [i64; 3] = [-1, -2, i64::MIN / 4];
 
 /// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor rather than an
 /// error handler decides whether they stop the application (`FailOnInvalidTimestamp`, `LogAndSkipOnInvalidTimestamp`).
-fn invalid_times(s: &mut Scenario<'_>, scene: &mut Scene, input: &str) -> Attempt {
+fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attempt {
     restart_with(scene, &["--skip-failed"])?;
     let key = "timeless";
     let of_time = |time: &i64| NewRecord::new(key, "x").to_partition(0).at_ms(*time);
@@ -250,8 +250,8 @@ fn as_large_as_possible() -> NewRecord {
 
 /// Checks that the broker rejects a larger record, which proves that the largest possible size was tested. The
 /// rejection is in a delivery report, which the observer does not read.
-fn too_large(s: &mut Scenario<'_>, input: &str) -> Attempt {
-    let hostile = |s: &Scenario<'_>| -> Attempt<usize> {
+fn too_large(s: &mut Execution<'_>, input: &str) -> Attempt {
+    let hostile = |s: &Execution<'_>| -> Attempt<usize> {
         let all = s.world.observer.read_committed(input)?;
         Ok(all.iter().filter(|r| !r.key_text().starts_with('k')).count())
     };

@@ -8,8 +8,8 @@ mod records;
 use std::sync::Arc;
 
 use self::{
-    control::{MistakenAdmin, MistakenGroup},
-    records::{MistakenConsumer, MistakenProducer},
+    control::{BuggyAdmin, BuggyGroup},
+    records::{BuggyConsumer, BuggyProducer},
 };
 use crate::{
     cluster::{
@@ -34,24 +34,21 @@ impl<C: Cluster> Mistaken<C> {
 impl<C: Cluster> Cluster for Mistaken<C> {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let config = mistaken(config);
-        Ok(MistakenConsumer::around(
-            self.cluster.consumer(&config, waker)?,
-            &config,
-        ))
+        Ok(BuggyConsumer::around(self.cluster.consumer(&config, waker)?, &config))
     }
 
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let config = mistaken(config);
         let consumer = self.cluster.consumer_of(group_id, &config, waker)?;
-        Ok(MistakenConsumer::around(consumer, &config))
+        Ok(BuggyConsumer::around(consumer, &config))
     }
 
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
-        Ok(Box::new(MistakenProducer(self.cluster.producer(config, waker)?)))
+        Ok(Box::new(BuggyProducer(self.cluster.producer(config, waker)?)))
     }
 
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
-        Ok(Box::new(MistakenGroup(self.cluster.group(client_id, group_id, waker)?)))
+        Ok(Box::new(BuggyGroup(self.cluster.group(client_id, group_id, waker)?)))
     }
 
     fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
@@ -59,7 +56,7 @@ impl<C: Cluster> Cluster for Mistaken<C> {
     }
 
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
-        Ok(Box::new(MistakenAdmin(self.cluster.admin(client_id)?)))
+        Ok(Box::new(BuggyAdmin(self.cluster.admin(client_id)?)))
     }
 
     fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R27",
     fault: "a response is rewritten to an error: each listed code, for each API that can return it",
     full_count: 58,
@@ -156,7 +156,7 @@ fn pairs() -> impl Iterator<Item = (i16, i16, Class)> {
         .flat_map(|(api_key, codes)| codes.iter().map(|(code, class)| (*api_key, *code, *class)))
 }
 
-fn error_codes(s: &mut Scenario<'_>) -> Attempt {
+fn error_codes(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     scene.wait_for_results(1)?;
     // With `transaction.version` 2 some requests are not needed.
@@ -167,7 +167,7 @@ fn error_codes(s: &mut Scenario<'_>) -> Attempt {
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(50, 400);
         let (api_key, code, class) = all[((first + round) as usize) % all.len()];
-        let rule = Rule::new(api_key, Side::Answer, Action::Rewrite(code)).client(&scene.client(0));
+        let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.client(0));
         let armed = s.world.proxy.arm(rule);
         if AT_START.contains(&api_key) {
             scene.kill(0)?;

@@ -2,21 +2,21 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    faults::Faults,
-    feed::Awake,
+use super::Faults;
+use crate::cluster::{Cluster, ProducerConfig, memory::MemoryCluster};
+use crate::testing::{
+    feed::NoopWaker,
     instance::{Instance, Life},
     random::Random,
     world::World,
 };
-use crate::cluster::{Cluster, ProducerConfig, memory::MemoryCluster};
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Follow-up work that a fault requires from the simulation loop.
-pub(super) enum Consequence {
+pub(crate) enum Consequence {
     None,
     /// Time advances while all instances are paused.
     Leap(u64),
@@ -25,36 +25,36 @@ pub(super) enum Consequence {
 }
 
 /// Returns the fault kinds of a seed, each repeated in proportion to its probability.
-pub(super) fn kinds(faults: Faults) -> Vec<Strike> {
+pub(crate) fn kinds(faults: Faults) -> Vec<FaultKind> {
     let weighted = [
-        (faults.kills, Strike::Kill, 4),
-        (faults.power_cuts, Strike::PowerCut, 2),
-        (faults.erased_disks, Strike::Erase, 1),
-        (faults.restarts, Strike::Restart, 2),
-        (faults.restarts, Strike::RestartAsMember, 1),
-        (faults.pauses, Strike::Pause, 3),
-        (faults.stalls, Strike::Stall, 3),
-        (faults.stalls, Strike::SlowFunctions, 1),
-        (faults.losses, Strike::Storm, 3),
-        (faults.cut_offs, Strike::CutOff, 2),
-        (faults.cut_offs, Strike::CutOffForLong, 1),
-        (faults.moves, Strike::Move, 3),
-        (faults.clock_jumps, Strike::ClockJump, 1),
-        (faults.leaps, Strike::Leap, 1),
-        (faults.disk_errors, Strike::DiskError, 2),
-        (faults.kills, Strike::KillAll, 1),
-        (faults.flushes, Strike::Flush, 3),
-        (faults.damage, Strike::Damage, 1),
-        (faults.rollbacks, Strike::RollBack, 2),
-        (faults.strangers, Strike::Stranger, 1),
-        (faults.compactions, Strike::Compact, 1),
+        (faults.kills, FaultKind::Kill, 4),
+        (faults.power_cuts, FaultKind::PowerCut, 2),
+        (faults.erased_disks, FaultKind::Erase, 1),
+        (faults.restarts, FaultKind::Restart, 2),
+        (faults.restarts, FaultKind::RestartAsMember, 1),
+        (faults.pauses, FaultKind::Pause, 3),
+        (faults.stalls, FaultKind::Stall, 3),
+        (faults.stalls, FaultKind::SlowFunctions, 1),
+        (faults.losses, FaultKind::Storm, 3),
+        (faults.cut_offs, FaultKind::CutOff, 2),
+        (faults.cut_offs, FaultKind::CutOffForLong, 1),
+        (faults.moves, FaultKind::Move, 3),
+        (faults.clock_jumps, FaultKind::ClockJump, 1),
+        (faults.leaps, FaultKind::Leap, 1),
+        (faults.disk_errors, FaultKind::DiskError, 2),
+        (faults.kills, FaultKind::KillAll, 1),
+        (faults.flushes, FaultKind::Flush, 3),
+        (faults.damage, FaultKind::Corrupt, 1),
+        (faults.rollbacks, FaultKind::RollBack, 2),
+        (faults.strangers, FaultKind::ForeignProducer, 1),
+        (faults.compactions, FaultKind::Compact, 1),
     ];
     let allowed = weighted.into_iter().filter(|(allowed, ..)| *allowed);
-    allowed.flat_map(|(_, strike, weight)| vec![strike; weight]).collect()
+    allowed.flat_map(|(_, fault, weight)| vec![fault; weight]).collect()
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Strike {
+pub(crate) enum FaultKind {
     Kill,
     PowerCut,
     Erase,
@@ -73,110 +73,114 @@ pub(super) enum Strike {
     DiskError,
     KillAll,
     Flush,
-    Damage,
+    Corrupt,
     RollBack,
-    Stranger,
+    ForeignProducer,
     Compact,
 }
 
 /// Injects one fault.
-pub(super) fn strike(
+pub(crate) fn inject_fault(
     world: &mut World,
     instances: &mut [Instance],
     cluster: &MemoryCluster,
-    kinds: &[Strike],
+    kinds: &[FaultKind],
 ) -> Consequence {
-    let Some(strike) = world.random.pick(kinds).copied() else {
+    let Some(fault) = world.random.pick(kinds).copied() else {
         return Consequence::None;
     };
     let victim = world.random.below(instances.len());
     let Some(instance) = instances.get_mut(victim) else {
         return Consequence::None;
     };
-    world.note(&format!("{victim}"), "fault", || format!("{strike:?}"));
-    match strike {
-        Strike::Kill | Strike::PowerCut | Strike::Erase | Strike::RollBack => kill(world, instance, cluster, strike),
-        Strike::KillAll => {
-            world.befalls(None, "all instances killed");
+    world.note(&format!("{victim}"), "fault", || format!("{fault:?}"));
+    match fault {
+        FaultKind::Kill | FaultKind::PowerCut | FaultKind::Erase | FaultKind::RollBack => {
+            kill(world, instance, cluster, fault)
+        }
+        FaultKind::KillAll => {
+            world.record_fault(None, "all instances killed");
             for instance in instances {
-                kill(world, instance, cluster, Strike::Kill);
+                kill(world, instance, cluster, FaultKind::Kill);
             }
         }
-        Strike::Restart => {
+        FaultKind::Restart => {
             if instance.is_up() {
-                world.befalls(Some(victim), "stopped in order");
+                world.record_fault(Some(victim), "stopped in order");
                 instance.request_stop(false);
             }
         }
-        Strike::RestartAsMember => {
+        FaultKind::RestartAsMember => {
             if instance.is_up() {
-                world.befalls(Some(victim), "stopped in order, still a member");
+                world.record_fault(Some(victim), "stopped in order, still a member");
                 instance.request_stop(true);
             }
         }
-        Strike::SlowFunctions => slow_functions(world, victim),
-        Strike::Pause => pause(world, instance),
-        Strike::Stall => stall(world, instance),
-        Strike::ClockJump => {
-            world.befalls(Some(victim), "wall clock jumped");
+        FaultKind::SlowFunctions => slow_functions(world, victim),
+        FaultKind::Pause => pause(world, instance),
+        FaultKind::Stall => stall(world, instance),
+        FaultKind::ClockJump => {
+            world.record_fault(Some(victim), "wall clock jumped");
             instance.skew_ms = skew(&mut world.random);
         }
-        Strike::Leap => {
-            world.befalls(None, "everything stood still");
+        FaultKind::Leap => {
+            world.record_fault(None, "everything stood still");
             return Consequence::Leap(world.random.spread(SECOND, 30 * SECOND));
         }
-        Strike::DiskError => {
-            world.befalls(Some(victim), "a write of state will fail");
+        FaultKind::DiskError => {
+            world.record_fault(Some(victim), "a write of state will fail");
             instance.disk.fail_writes(1 + u32::from(world.random.chance(300)));
         }
-        Strike::Flush => {
+        FaultKind::Flush => {
             let random = &mut world.random;
             if instance.disk.flush_in_background(|unsynced| random.below(unsynced + 1)) > 0 {
-                world.befalls(Some(victim), "state flushed in the background");
+                world.record_fault(Some(victim), "state flushed in the background");
             }
         }
-        Strike::Damage => {
+        FaultKind::Corrupt => {
             let random = &mut world.random;
             if instance.disk.corrupt_task(|tasks| random.below(tasks)) {
-                world.befalls(Some(victim), "state damaged");
+                world.record_fault(Some(victim), "state damaged");
             }
         }
-        Strike::Stranger => fence_producer(world, cluster),
-        Strike::Compact => {
-            world.befalls(None, "topics compacted");
+        FaultKind::ForeignProducer => fence_producer(world, cluster),
+        FaultKind::Compact => {
+            world.record_fault(None, "topics compacted");
             return Consequence::Compacted;
         }
-        Strike::Storm | Strike::CutOff | Strike::CutOffForLong | Strike::Move => disturb(world, victim, strike),
+        FaultKind::Storm | FaultKind::CutOff | FaultKind::CutOffForLong | FaultKind::Move => {
+            disturb(world, victim, fault)
+        }
     }
     Consequence::None
 }
 
 /// Injects a network or broker fault.
-fn disturb(world: &mut World, victim: usize, strike: Strike) {
+fn disturb(world: &mut World, victim: usize, fault: FaultKind) {
     let now = world.now_us;
-    match strike {
-        Strike::Storm => {
-            world.befalls(None, "storm");
-            world.weather.storm_until_us = now + world.random.spread(100 * MS, 5 * SECOND);
+    match fault {
+        FaultKind::Storm => {
+            world.record_fault(None, "storm");
+            world.network.storm_until_us = now + world.random.spread(100 * MS, 5 * SECOND);
         }
-        Strike::CutOff | Strike::CutOffForLong => {
-            world.befalls(Some(victim), "cut off");
-            let at_least = match strike {
-                Strike::CutOffForLong => 7 * SECOND,
+        FaultKind::CutOff | FaultKind::CutOffForLong => {
+            world.record_fault(Some(victim), "cut off");
+            let at_least = match fault {
+                FaultKind::CutOffForLong => 7 * SECOND,
                 _ => 100 * MS,
             };
             let until = now + world.random.spread(at_least, 20 * SECOND);
-            if let Some(slot) = world.weather.cut_off_until_us.get_mut(victim) {
+            if let Some(slot) = world.network.cut_off_until_us.get_mut(victim) {
                 *slot = until;
             }
         }
         _ => {
             let until = now + world.random.spread(20 * MS, 5 * SECOND);
-            world.befalls(None, "coordinator or leader moves");
+            world.record_fault(None, "coordinator or leader moves");
             match world.random.below(3) {
-                0 => world.weather.group_away_until_us = until,
-                1 => world.weather.transactions_away_until_us = until,
-                _ => world.weather.leaders_away_until_us = until,
+                0 => world.network.group_away_until_us = until,
+                1 => world.network.transactions_away_until_us = until,
+                _ => world.network.leaders_away_until_us = until,
             }
         }
     }
@@ -196,10 +200,10 @@ fn fence_producer(world: &mut World, cluster: &MemoryCluster) {
         transaction_timeout: Duration::from_secs(60),
     };
     let taken = cluster
-        .producer(&config, Arc::new(Awake))
+        .producer(&config, Arc::new(NoopWaker))
         .and_then(|mut producer| producer.poll_init_transactions());
     if taken.is_ok() {
-        world.befalls(None, "a stranger took a transactional id");
+        world.record_fault(None, "a stranger took a transactional id");
     }
 }
 
@@ -211,7 +215,7 @@ fn pause(world: &mut World, instance: &mut Instance) {
         } else {
             "paused"
         };
-        world.befalls(Some(instance.index), what);
+        world.record_fault(Some(instance.index), what);
         instance.paused_until_us = world.now_us + for_us;
         instance.zombie_from_us = world.now_us + 6 * SECOND;
     }
@@ -223,7 +227,7 @@ fn stall(world: &mut World, instance: &mut Instance) {
     if let Life::Up(machines) = &mut instance.life {
         let actor = world.random.below(machines.actors.len());
         if let Some(actor) = machines.actors.get_mut(actor) {
-            world.befalls(Some(index), "a thread stalled");
+            world.record_fault(Some(index), "a thread stalled");
             actor.busy_until_us = world.now_us + for_us;
         }
     }
@@ -233,9 +237,9 @@ fn stall(world: &mut World, instance: &mut Instance) {
 fn slow_functions(world: &mut World, victim: usize) {
     let cost_us = world.random.spread(200, 2 * SECOND);
     let until_us = world.now_us + world.random.spread(100 * MS, 20 * SECOND);
-    if let Some(slot) = world.weather.slow_functions.get_mut(victim) {
+    if let Some(slot) = world.network.slow_functions.get_mut(victim) {
         *slot = (until_us, cost_us);
-        world.befalls(Some(victim), "functions became slow");
+        world.record_fault(Some(victim), "functions became slow");
     }
 }
 
@@ -244,22 +248,22 @@ fn skew(random: &mut Random) -> i64 {
     by - i64::try_from(HOUR_MS).unwrap_or(0)
 }
 
-fn kill(world: &mut World, instance: &mut Instance, cluster: &MemoryCluster, how: Strike) {
+fn kill(world: &mut World, instance: &mut Instance, cluster: &MemoryCluster, how: FaultKind) {
     if instance.is_down() {
         return;
     }
     let id = format!("instance-{}-", instance.index);
     let index = Some(instance.index);
     if cluster.open_transactions().iter().any(|open| open.contains(&id)) {
-        world.befalls(index, "killed in an open transaction");
+        world.record_fault(index, "killed in an open transaction");
     } else {
-        world.befalls(index, "killed outside of transactions");
+        world.record_fault(index, "killed outside of transactions");
     }
     let pause = world.random.spread(10 * MS, 20 * SECOND);
     instance.kill(world.now_us + pause);
     instance.disk.fail_writes(0);
     match how {
-        Strike::PowerCut => {
+        FaultKind::PowerCut => {
             let random = &mut world.random;
             let lost = instance.disk.cut_power(|unsynced| random.below(unsynced + 1));
             let what = if lost > 0 {
@@ -267,16 +271,16 @@ fn kill(world: &mut World, instance: &mut Instance, cluster: &MemoryCluster, how
             } else {
                 "power cut that lost nothing"
             };
-            world.befalls(index, what);
+            world.record_fault(index, what);
         }
-        Strike::Erase => {
-            world.befalls(index, "state directory lost");
+        FaultKind::Erase => {
+            world.record_fault(index, "state directory lost");
             instance.disk.erase();
         }
-        Strike::RollBack => {
+        FaultKind::RollBack => {
             if let Some(copy) = instance.old_disk.replace(instance.disk.copy()) {
                 instance.disk.put_back(copy);
-                world.befalls(index, "state directory rolled back");
+                world.record_fault(index, "state directory rolled back");
             }
         }
         _ => {}
@@ -297,7 +301,7 @@ mod tests {
         assert!(
             kinds(only_kills)
                 .iter()
-                .all(|k| matches!(k, Strike::Kill | Strike::KillAll))
+                .all(|k| matches!(k, FaultKind::Kill | FaultKind::KillAll))
         );
         assert_eq!(kinds(only_kills).len(), 5);
     }

@@ -17,11 +17,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::scene::Scene;
-use super::{Attempt, Row, Scenario};
+use super::{Attempt, Execution, Scenario};
 use crate::proxy::{Action, Armed, Rule, Side, api};
 
 /// Returns all scenarios, ordered by ID.
-pub(super) fn all() -> Vec<Row> {
+pub(super) fn all() -> Vec<Scenario> {
     let mut all = [
         app::ROWS,
         crash_points::ROWS,
@@ -58,11 +58,11 @@ fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
 }
 
 /// Injects an error that makes the client abort its transaction. Returns once its next producer is ready.
-fn abort_once(s: &mut Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
+fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
     let (client, unknown_member) = (scene.client(index), Action::Rewrite(25));
-    let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Answer, Action::Delay(Duration::ZERO)).client(&client);
+    let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
     let renewed = s.world.proxy.arm(renewed);
-    let refused = Rule::new(api::TXN_OFFSET_COMMIT, Side::Answer, unknown_member).client(&client);
+    let refused = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, unknown_member).client(&client);
     let refused = s.world.proxy.arm(refused);
     await_match(&refused, NO_OFFSETS)?;
     await_match(&renewed, "nothing was aborted")?;
@@ -71,7 +71,7 @@ fn abort_once(s: &mut Scenario<'_>, scene: &Scene, index: usize) -> Attempt {
 }
 
 /// Waits for both instances to fail, the second after it takes over the task. Returns their errors.
-fn both_fail(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
+fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     let mut errors = Vec::new();
     for index in 0..2 {
         let mut process = scene.take(index)?;
@@ -88,7 +88,7 @@ fn both_fail(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
 }
 
 /// Filters `apis` to those that the applications have used. `transaction.version` 2 makes some unnecessary.
-fn spoken(s: &Scenario<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
+fn spoken(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
     let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
     let seen: Vec<i16> = seen.collect();
     match seen.is_empty() {

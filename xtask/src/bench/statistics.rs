@@ -14,7 +14,7 @@ pub(crate) fn median(rates: &[f64]) -> Option<f64> {
 }
 
 /// Formats a number like `2 510`, rounded to tens from 100 upwards.
-pub(crate) fn figure(value: Option<f64>) -> String {
+pub(crate) fn format_number(value: Option<f64>) -> String {
     let Some(value) = value else {
         return "–".to_owned();
     };
@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn numbers_are_grouped_and_rounded() {
-        let formatted = [53.4, 146.0, 994.9, 996.0, 2_514.0, 1_234_567.0].map(|v| figure(Some(v)));
+        let formatted = [53.4, 146.0, 994.9, 996.0, 2_514.0, 1_234_567.0].map(|v| format_number(Some(v)));
         assert_eq!(formatted, ["53", "150", "990", "1 000", "2 510", "1 234 570"]);
-        assert_eq!(figure(None), "–");
+        assert_eq!(format_number(None), "–");
     }
 }

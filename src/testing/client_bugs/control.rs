@@ -11,9 +11,9 @@ use crate::{
     mutants::{Mutant, is_injected},
 };
 
-pub(super) struct MistakenGroup(pub(super) Box<dyn GroupClient>);
+pub(super) struct BuggyGroup(pub(super) Box<dyn GroupClient>);
 
-impl GroupClient for MistakenGroup {
+impl GroupClient for BuggyGroup {
     fn send(&mut self, request: GroupRequest) -> RequestId {
         self.0.send(match request {
             GroupRequest::CommitOffsets {
@@ -36,9 +36,9 @@ impl GroupClient for MistakenGroup {
     }
 }
 
-pub(super) struct MistakenAdmin(pub(super) Box<dyn Admin>);
+pub(super) struct BuggyAdmin(pub(super) Box<dyn Admin>);
 
-impl Admin for MistakenAdmin {
+impl Admin for BuggyAdmin {
     fn cluster_id(&mut self, timeout: Duration) -> Result<Option<String>> {
         self.0.cluster_id(timeout)
     }

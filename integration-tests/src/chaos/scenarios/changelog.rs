@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use super::super::patience::becomes;
+use super::super::polling::becomes;
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, restart, stop};
 use crate::kafka::{NewRecord, ObservedRecord, View};
 use crate::proxy::{Action, Rule, Side, Wall, api};
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R35",
     fault: "restoration from a changelog that has aborted transactions, ends in a control record, is compacted, is \
             truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
@@ -27,7 +27,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// An active instance commits, and a throttled restoration advances, within this time.
 const STILL_AT_WORK: Duration = Duration::from_secs(5);
 
-fn odd_changelogs(s: &mut Scenario<'_>) -> Attempt {
+fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     // Ensure that there is state to restore, whichever variant runs first.
     scene.wait_for_results(1)?;
@@ -57,7 +57,7 @@ fn lose_state(scene: &mut Scene) -> Attempt {
     Ok(fs::remove_dir_all(scene.state_dir(0))?)
 }
 
-fn aborted_inside(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn aborted_inside(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("aborted transactions");
     abort_once(s, scene, 0)?;
     scene.wait_until_running(0)?;
@@ -66,7 +66,7 @@ fn aborted_inside(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 }
 
 /// Kills both instances, so that the last transaction is aborted and its marker ends the changelog.
-fn control_record_last(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("control record last");
     scene.wait_for_results(1)?;
     let topic = scene.topic(s.world, "-changelog")?;
@@ -93,13 +93,13 @@ fn control_record_last(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 }
 
 /// Offset of the last record of each partition.
-fn last_of_each(s: &Scenario<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
+fn last_of_each(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
     let all = s.world.observer.read_all(topic, view)?;
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
 }
 
 /// Returns whether the topic has records and every non-empty partition ends with a control record.
-fn every_end_is_a_marker(s: &Scenario<'_>, topic: &str) -> Attempt<bool> {
+fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> Attempt<bool> {
     let last = last_of_each(s, topic, View::Everything)?;
     let ends = s.world.observer.watermarks(topic)?;
     let marker = |partition: i32, end: i64| last.get(&partition).map_or(end == 0, |last| last + 1 < end);
@@ -107,7 +107,7 @@ fn every_end_is_a_marker(s: &Scenario<'_>, topic: &str) -> Attempt<bool> {
 }
 
 /// Compacts the changelog while a restoration is blocked after its first batches.
-fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("compacted");
     let topic = scene.topic(s.world, "-changelog")?;
     let rolled = [
@@ -124,7 +124,7 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
     lose_state_and_company(scene)?;
     // Delay each batch, or the whole changelog would be read before compaction.
     let pause = Action::Delay(Duration::from_millis(200));
-    let slowly = Rule::new(api::FETCH, Side::Answer, pause).client(&restore_client(scene));
+    let slowly = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
     let slowly = s.world.proxy.arm(slowly.times(u64::MAX));
     scene.start_with(0, &["--property", "consumer.fetch.message.max.bytes=1024"])?;
     if !slowly.wait_matched(2, LIMIT) {
@@ -154,7 +154,7 @@ fn compacted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 }
 
 /// Enables the log cleaner and waits for it to remove records from a partition that is idle during restoration.
-fn await_cleaning(s: &Scenario<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
+fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
     let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
     s.world.observer.configure_topic(topic, settings)?;
     let cleaned = becomes(LIMIT, || {
@@ -170,7 +170,7 @@ fn await_cleaning(s: &Scenario<'_>, topic: &str, settings: &[(&str, &str)]) -> A
     }
 }
 
-fn records_of_each(s: &Scenario<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
+fn records_of_each(s: &Execution<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
     let mut counts = BTreeMap::new();
     for record in s.world.observer.read_all(topic, View::Everything)? {
         *counts.entry(record.partition).or_default() += 1;
@@ -183,7 +183,7 @@ fn restore_client(scene: &Scene) -> String {
 }
 
 /// Deletes the changelog records at the local checkpoint, as retention would. Every key has been rewritten since.
-fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
     scene.kill(0)?;
@@ -204,7 +204,7 @@ fn cut_off(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 }
 
 /// Deletes the records before these offsets. A new cleanup policy takes a moment to reach the brokers.
-fn cut(s: &Scenario<'_>, topic: &str, before: &[i64]) -> Attempt {
+fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
     let mut refused = None;
     let done = becomes(LIMIT, || {
         refused = s.world.observer.delete_records(topic, before).err();
@@ -221,7 +221,7 @@ fn cut(s: &Scenario<'_>, topic: &str, before: &[i64]) -> Attempt {
 }
 
 /// Waits until every partition has grown by 200 offsets, several rounds of all keys. Returns the end offsets.
-fn await_growth(s: &Scenario<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
+fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
     let mut now = Vec::new();
     let grown = becomes(LIMIT, || {
         now = s.world.observer.watermarks(topic)?.iter().map(|w| w.1).collect();
@@ -234,10 +234,10 @@ fn await_growth(s: &Scenario<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>
     }
 }
 
-fn out_of_range(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn out_of_range(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("OFFSET_OUT_OF_RANGE");
     lose_state_and_company(scene)?;
-    let refused = Rule::new(api::FETCH, Side::Answer, Action::Rewrite(1)).client(&restore_client(scene));
+    let refused = Rule::new(api::FETCH, Side::Response, Action::Rewrite(1)).client(&restore_client(scene));
     let refused = s.world.proxy.arm(refused);
     scene.start(0, &[])?;
     if !refused.wait_matched(1, LIMIT) {
@@ -248,7 +248,7 @@ fn out_of_range(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 }
 
 /// Instances with and without local state must report the deleted changelog. It is then restored from a backup.
-fn deleted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
+fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("deleted");
     let topic = scene.topic(s.world, "-changelog")?;
     for index in 0..2 {
@@ -281,7 +281,7 @@ fn deleted(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt {
 
 /// Refills the empty topic that the application has recreated. Writes the last value of each key repeatedly until the
 /// topic is at least as long as the old one.
-fn bring_back(s: &Scenario<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
+fn bring_back(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
     if s.world.observer.partitions(topic)? == 0 {
         let partitions = i32::try_from(ends.len())?;
         let settings = [("cleanup.policy", "compact")];

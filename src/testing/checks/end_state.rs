@@ -4,8 +4,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    check::{Check, Checker, at, read, text},
-    copy::{self, Rivals},
+    Check, Checker, at,
+    changelog::{self, ConcurrentWrites},
+    read, text,
+};
+use crate::testing::{
     observation::Observation,
     report::{Records, SeenRecord},
     simulator::Plan,
@@ -33,27 +36,27 @@ pub(super) struct Logged {
 impl Checker {
     /// Runs the checks after all instances have stopped. Returns the committed records of all topics and the number of
     /// compared rows. `compacted` means that changelogs may lack overwritten records.
-    pub(super) fn finish<'a>(
+    pub(in crate::testing) fn finish<'a>(
         &mut self,
         plan: &Plan,
         disks: impl Iterator<Item = (usize, &'a MemoryDisk)>,
         compacted: bool,
     ) -> Check<(Records, u64)> {
-        self.look()?;
-        if let Some(left) = self.left_over(plan, false)? {
+        self.check_progress()?;
+        if let Some(left) = self.unfinished_work(plan, false)? {
             return Err(format!("after the last instance had stopped, {left}"));
         }
-        self.nothing_hangs()?;
-        let records = self.what_was_seen_is_there()?;
+        self.check_no_open_transactions()?;
+        let records = self.check_visible_records()?;
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
         for (instance, disk) in disks {
-            rows += self.state_is_its_changelog(plan, instance, disk, compacted, &changelogs)?;
+            rows += self.check_stores(plan, instance, disk, compacted, &changelogs)?;
         }
         Ok((records, rows))
     }
 
-    fn nothing_hangs(&mut self) -> Check {
+    fn check_no_open_transactions(&mut self) -> Check {
         for topic in self.cluster.topics() {
             for partition in self.partitions(&topic)? {
                 let end = self.bounds(&partition, Isolation::ReadUncommitted)?.1;
@@ -82,7 +85,7 @@ impl Checker {
         Ok(())
     }
 
-    fn what_was_seen_is_there(&self) -> Check<Records> {
+    fn check_visible_records(&self) -> Check<Records> {
         let mut records = BTreeMap::new();
         for watched in &self.watched {
             let mut of_topic = Vec::new();
@@ -117,7 +120,7 @@ impl Checker {
 
     /// Checks that every key-value store on disk equals its changelog up to its checkpoint. Returns the number of
     /// compared rows.
-    fn state_is_its_changelog(
+    fn check_stores(
         &mut self,
         plan: &Plan,
         instance: usize,
@@ -151,8 +154,9 @@ impl Checker {
                 fresh.restore(index, &records, mark).map_err(text)?;
                 let rows = database.rows(index).map_err(text)?;
                 let expected = fresh.rows(index).map_err(text)?;
-                let rivals = (self.isolation == Isolation::ReadUncommitted).then_some(Rivals { below, compacted });
-                if let Some(what) = copy::difference(&rows, &expected, rivals.as_ref()) {
+                let concurrent =
+                    (self.isolation == Isolation::ReadUncommitted).then_some(ConcurrentWrites { below, compacted });
+                if let Some(what) = changelog::difference(&rows, &expected, concurrent.as_ref()) {
                     let of = format!("the store {} of task {task}", store.spec.name);
                     return Err(format!("{of} differs from its changelog below offset {mark}: {what}"));
                 }

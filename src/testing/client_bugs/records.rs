@@ -11,9 +11,9 @@ use crate::{
     mutants::{Mutant, is_injected},
 };
 
-pub(super) struct MistakenProducer(pub(super) Box<dyn Producer>);
+pub(super) struct BuggyProducer(pub(super) Box<dyn Producer>);
 
-impl Producer for MistakenProducer {
+impl Producer for BuggyProducer {
     fn topic(&mut self, name: &str) -> Result<TopicHandle> {
         self.0.topic(name)
     }
@@ -82,9 +82,9 @@ impl Producer for MistakenProducer {
     }
 }
 
-pub(super) struct MistakenConsumer(Box<dyn Consumer>);
+pub(super) struct BuggyConsumer(Box<dyn Consumer>);
 
-impl MistakenConsumer {
+impl BuggyConsumer {
     /// Wraps only restore consumers.
     pub(super) fn around(consumer: Box<dyn Consumer>, config: &ConsumerConfig) -> Box<dyn Consumer> {
         match restores(config) {
@@ -94,7 +94,7 @@ impl MistakenConsumer {
     }
 }
 
-impl Consumer for MistakenConsumer {
+impl Consumer for BuggyConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
         self.0.assign(partition, start)
     }

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rest::Logged;
+use super::end_state::Logged;
 
 type Row = (Box<[u8]>, Box<[u8]>);
 
 /// A changelog to which other producers may have written concurrently.
-pub(super) struct Rivals<'a> {
+pub(super) struct ConcurrentWrites<'a> {
     /// The changelog up to the store's checkpoint.
     pub(super) below: &'a [Logged],
     /// Whether compaction may have removed overwritten records.
@@ -19,12 +19,12 @@ pub(super) struct Rivals<'a> {
 }
 
 /// Describes the first wrong row, if any.
-pub(super) fn difference(rows: &[Row], expected: &[Row], rivals: Option<&Rivals<'_>>) -> Option<String> {
+pub(super) fn difference(rows: &[Row], expected: &[Row], concurrent: Option<&ConcurrentWrites<'_>>) -> Option<String> {
     let (found, wanted) = (by_key(rows), by_key(expected));
     let keys: BTreeSet<&[u8]> = found.keys().chain(wanted.keys()).copied().collect();
     let wrong = |key: &&[u8]| {
         let row = found.get(key).copied();
-        row != wanted.get(key).copied() && !rivals.is_some_and(|r| r.explain(key, row))
+        row != wanted.get(key).copied() && !concurrent.is_some_and(|r| r.explain(key, row))
     };
     let key = keys.into_iter().find(wrong)?;
     let what = match (found.get(key), wanted.get(key)) {
@@ -44,7 +44,7 @@ fn by_key(rows: &[Row]) -> BTreeMap<&[u8], &[u8]> {
     rows.iter().map(|(key, value)| (&**key, &**value)).collect()
 }
 
-impl Rivals<'_> {
+impl ConcurrentWrites<'_> {
     /// Returns whether the row has the value from before another producer's write.
     fn explain(&self, key: &[u8], row: Option<&[u8]>) -> bool {
         let owner = self.below.last().map(|l| l.writer);
@@ -88,11 +88,11 @@ mod tests {
 
     fn found(rows: &[Row], expected: &[Row], log: &[(&str, &str, i64)]) -> Option<String> {
         let below = logged(log);
-        let rivals = Rivals {
+        let concurrent = ConcurrentWrites {
             below: &below,
             compacted: false,
         };
-        difference(rows, expected, Some(&rivals))
+        difference(rows, expected, Some(&concurrent))
     }
 
     #[test]

@@ -10,11 +10,11 @@ use std::time::Duration;
 use rocksdb::{DB, Options};
 
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::task_dirs;
 use super::restart;
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R07",
     fault: "each instance in turn finds state from another version: a newer, older or missing format, or an unknown \
             store type",
@@ -39,7 +39,7 @@ enum Found {
     UnknownKind,
 }
 
-fn other_versions(s: &mut Scenario<'_>) -> Attempt {
+fn other_versions(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| match round % 4 {
         0 => replaced(s, scene, Found::Format(PRESENT + 1)),
         1 => unknown_kind(s, scene, (round / 4) as usize % 2),
@@ -57,7 +57,7 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
 }
 
 /// Restarts the instances one at a time, each with state from another version.
-fn replaced(s: &mut Scenario<'_>, scene: &mut Scene, found: Found) -> Attempt {
+fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: Found) -> Attempt {
     s.outcome.variant(match found {
         Found::Nothing => "no format",
         _ => "another format",
@@ -72,7 +72,7 @@ fn replaced(s: &mut Scenario<'_>, scene: &mut Scene, found: Found) -> Attempt {
 }
 
 /// The instance must reject the state. It gets every task, because the other instance is down.
-fn unknown_kind(s: &mut Scenario<'_>, scene: &mut Scene, index: usize) -> Attempt {
+fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attempt {
     s.outcome.variant("unknown kind");
     stop(scene, 1 - index)?;
     s.world.random_pause(1_000, 2_000);

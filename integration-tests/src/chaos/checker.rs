@@ -66,13 +66,13 @@ impl Seen {
 }
 
 /// A running output checker.
-pub(super) struct Witness {
+pub(super) struct OutputChecker {
     seen: Arc<Mutex<Seen>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Witness {
+impl OutputChecker {
     pub(super) fn start(bootstrap: &str, topic: &str, partitions: i32, history: Arc<Recorder>) -> Attempt<Self> {
         let consumer: BaseConsumer = ClientConfig::new()
             .set("bootstrap.servers", bootstrap)
@@ -127,7 +127,7 @@ impl Witness {
     }
 }
 
-impl Witness {
+impl OutputChecker {
     /// Stops the checker and returns the number of results of each key.
     pub(super) fn finish(&mut self) -> Vec<u64> {
         self.end();
@@ -143,7 +143,7 @@ impl Witness {
     }
 }
 
-impl Drop for Witness {
+impl Drop for OutputChecker {
     fn drop(&mut self) {
         self.end();
     }

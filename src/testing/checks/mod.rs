@@ -1,9 +1,12 @@
 //! Invariants that are checked during every simulation.
 
+mod changelog;
+mod end_state;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    feed::Awake,
+    feed::NoopWaker,
     observation::Observation,
     report::SeenRecord,
     simulator::{Plan, Watch},
@@ -104,9 +107,9 @@ impl Checker {
     }
 
     /// Checks that committed offsets never decrease and that the visible records satisfy the watchers.
-    pub(super) fn look(&mut self) -> Check {
-        self.offsets_only_grow()?;
-        self.nothing_is_deleted_too_early()?;
+    pub(super) fn check_progress(&mut self) -> Check {
+        self.check_committed_offsets()?;
+        self.check_purged_offsets()?;
         for watched in &mut self.watched {
             let Watched { topic, seen, watches } = watched;
             for (partition, seen) in (0..).zip(seen.iter_mut()) {
@@ -125,7 +128,7 @@ impl Checker {
 
     /// Checks that committed offsets never decrease under exactly-once. Called after every possible change, to track
     /// the highest offsets.
-    pub(super) fn offsets_only_grow(&mut self) -> Check {
+    pub(super) fn check_committed_offsets(&mut self) -> Check {
         for committed in self.cluster.committed_offsets(&self.application_id) {
             let end = self.bounds(&committed.partition, Isolation::ReadUncommitted)?.1;
             let before = self.committed.get(&committed.partition).copied();
@@ -179,7 +182,7 @@ impl Checker {
     }
 
     /// Checks that repartition topics are purged only below their committed offsets.
-    fn nothing_is_deleted_too_early(&mut self) -> Check {
+    fn check_purged_offsets(&mut self) -> Check {
         for topic in self.repartitions.clone() {
             for partition in self.partitions(&topic)? {
                 let first = self.bounds(&partition, Isolation::ReadUncommitted)?.0;
@@ -213,12 +216,12 @@ impl Checker {
 
     /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also cover
     /// trailing control records.
-    pub(super) fn left_over(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
+    pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
         let open = self.cluster.open_transactions();
         if let Some(id) = open.first() {
             return Ok(Some(format!("the transaction of {id} is open")));
         }
-        self.offsets_only_grow()?;
+        self.check_committed_offsets()?;
         if to_the_end && self.drained.as_ref().is_some_and(|drained| *drained != self.committed) {
             return Ok(Some("async operators hold records, or timers are due".into()));
         }
@@ -282,7 +285,7 @@ fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Cons
         client_id: "checker".into(),
         isolation,
     };
-    cluster.consumer(&config, Arc::new(Awake)).map_err(text)
+    cluster.consumer(&config, Arc::new(NoopWaker)).map_err(text)
 }
 
 /// Returns the visible records of a partition, starting at an offset.

@@ -1,13 +1,13 @@
 //! Faults in long-running applications: slow functions, added partitions, deleted records and revoked ACLs.
 
 use super::super::scene::{PARTITIONS, Scene};
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{both_fail, restart, spoken, stop};
 use crate::kafka::NewRecord;
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R41",
         fault: "functions take 2, 20 or 200 ms per record; then `kill -9` or a graceful shutdown",
         full_count: 30,
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: slow_functions,
     },
-    Row {
+    Scenario {
         id: "R42",
         fault: "partitions are added to the input: all instances stop, and resume after a restart",
         full_count: 5,
@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: partitions_added,
     },
-    Row {
+    Scenario {
         id: "R43",
         fault: "processed records of the repartition topic are deleted every half second; `kill -9` meanwhile",
         full_count: 30,
@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: purged,
     },
-    Row {
+    Scenario {
         id: "R44",
         fault: "an ACL is revoked temporarily: READ on the group, WRITE on topics, WRITE on the transactional ID",
         full_count: 12,
@@ -41,7 +41,7 @@ pub(super) const ROWS: &[Row] = &[
     },
 ];
 
-fn slow_functions(s: &mut Scenario<'_>) -> Attempt {
+fn slow_functions(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         let index = (round % 2) as usize;
         let (milliseconds, variant) = [("2", "2 ms"), ("20", "20 ms"), ("200", "200 ms")][round as usize % 3];
@@ -59,7 +59,7 @@ fn slow_functions(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn partitions_added(s: &mut Scenario<'_>) -> Attempt {
+fn partitions_added(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         // The leader of a classic group refreshes its metadata at the same interval.
         arguments: ["--skip-failed", "--metadata-max-age-ms", "500"]
@@ -89,7 +89,7 @@ fn partitions_added(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn purged(s: &mut Scenario<'_>) -> Attempt {
+fn purged(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         arguments: vec!["--purge-interval-ms".to_owned(), "500".to_owned()],
         ..SceneOptions::default()
@@ -114,14 +114,14 @@ const ACLS: [(i16, i16, &str); 3] = [
     (api::INIT_PRODUCER_ID, 53, "the transactional id"),
 ];
 
-fn denied(s: &mut Scenario<'_>) -> Attempt {
+fn denied(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         let apis = spoken(s, &ACLS.map(|(api_key, ..)| api_key))?;
         let acls: Vec<_> = ACLS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();
         let (api_key, code, what) = *acls[round as usize % acls.len()];
         s.outcome.variant(what);
         s.world.random_pause(200, 1_000);
-        let refused = Rule::new(api_key, Side::Answer, Action::Rewrite(code)).client(&scene.clients());
+        let refused = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.clients());
         let refused = s.world.proxy.arm(refused.times(u64::MAX));
         if api_key == api::INIT_PRODUCER_ID {
             // This request is sent only at start-up.

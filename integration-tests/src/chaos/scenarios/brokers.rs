@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::{Attempt, Row, Scenario, SceneOptions, World};
+use super::super::{Attempt, Execution, Scenario, SceneOptions, World};
 use crate::chaos::scene::Scene;
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R11",
         fault: "the leader of a source, repartition, changelog or output partition stops for some seconds (`kill -9` \
                 or clean shutdown)",
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: leader_goes,
     },
-    Row {
+    Scenario {
         id: "R13",
         fault: "the transaction coordinator stops (`kill -9` or clean shutdown)",
         full_count: 30,
@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: transaction_coordinator_goes,
     },
-    Row {
+    Scenario {
         id: "R12",
         fault: "the group coordinator stops (`kill -9` or clean shutdown)",
         full_count: 20,
@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: group_coordinator_goes,
     },
-    Row {
+    Scenario {
         id: "R14",
         fault: "a leader or coordinator is frozen (SIGSTOP) for 5, 20 or 40 s",
         full_count: 63,
@@ -39,7 +39,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: broker_freezes,
     },
-    Row {
+    Scenario {
         id: "R15",
         fault: "rolling broker restart, clean (waiting for replicas) or hard (not waiting)",
         full_count: 20,
@@ -47,7 +47,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: rolling_restart,
     },
-    Row {
+    Scenario {
         id: "R16",
         fault: "all brokers are killed and restarted 20 s later",
         full_count: 10,
@@ -73,7 +73,7 @@ fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attem
     world.wait_in_sync()
 }
 
-fn bounces(s: &mut Scenario<'_>, who: impl Fn(&mut Scenario<'_>, &Scene, u64) -> Attempt<usize>) -> Attempt {
+fn bounces(s: &mut Execution<'_>, who: impl Fn(&mut Execution<'_>, &Scene, u64) -> Attempt<usize>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         let broker = who(s, scene, round)?;
@@ -83,7 +83,7 @@ fn bounces(s: &mut Scenario<'_>, who: impl Fn(&mut Scenario<'_>, &Scene, u64) ->
     })
 }
 
-fn leader_goes(s: &mut Scenario<'_>) -> Attempt {
+fn leader_goes(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
         // Each role gets both a hard and a graceful bounce.
         let role = LED[(round / 2) as usize % LED.len()];
@@ -93,19 +93,19 @@ fn leader_goes(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn transaction_coordinator_goes(s: &mut Scenario<'_>) -> Attempt {
+fn transaction_coordinator_goes(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
         let id = scene.transactional_id((round / 2) as usize % 2)?;
         s.world.transaction_coordinator(&id)
     })
 }
 
-fn group_coordinator_goes(s: &mut Scenario<'_>) -> Attempt {
+fn group_coordinator_goes(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
 /// Cycles through the roles. The last turn picks an arbitrary broker, which also covers the controller.
-fn broker_freezes(s: &mut Scenario<'_>) -> Attempt {
+fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let broker = match round % 7 {
@@ -125,7 +125,7 @@ fn broker_freezes(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn rolling_restart(s: &mut Scenario<'_>) -> Attempt {
+fn rolling_restart(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, _, round| {
         s.outcome.variant(if round % 2 == 0 { "clean" } else { "hard" });
         for broker in 0..s.world.server.brokers() {
@@ -140,7 +140,7 @@ fn rolling_restart(s: &mut Scenario<'_>) -> Attempt {
     })
 }
 
-fn all_down(s: &mut Scenario<'_>) -> Attempt {
+fn all_down(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, _, _| {
         let all = s.world.server.brokers();
         for broker in 0..all {

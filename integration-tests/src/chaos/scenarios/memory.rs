@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::restart;
 use crate::app::AppProcess;
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R08",
     fault: "memory is limited (cgroup, or else RLIMIT_DATA) to the store budget plus 256 MiB, which must suffice, or \
             to less than the process needs",
@@ -29,7 +29,7 @@ const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
 const UNDER_LOAD: Duration = Duration::from_secs(6);
 const DEATH_LIMIT: Duration = Duration::from_secs(30);
 
-fn limited(s: &mut Scenario<'_>) -> Attempt {
+fn limited(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: BUDGET,
         ..SceneOptions::default()

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use crate::kafka::Signal;
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R02",
     fault: "the process dies at a step of the protocol (failpoints)",
     full_count: 240,
@@ -42,7 +42,7 @@ const POINTS: [(&str, u64, Way); 12] = [
 ];
 const DEATH_LIMIT: Duration = Duration::from_secs(30);
 
-fn crash_points(s: &mut Scenario<'_>) -> Attempt {
+fn crash_points(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(200, 800);

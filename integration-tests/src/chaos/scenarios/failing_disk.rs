@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::copy_dir;
 use super::restart;
 
-pub(super) const ROWS: &[Row] = &[Row {
+pub(super) const ROWS: &[Scenario] = &[Scenario {
     id: "R32",
     fault: "the disk fails: fsync starts to return EIO (strace), or the disk is full (ENOSPC, a small tmpfs)",
     full_count: 100,
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Row] = &[Row {
 const FAILING: Duration = Duration::from_secs(6);
 const SMALL: &str = "size=48m";
 
-fn failing_disk(s: &mut Scenario<'_>) -> Attempt {
+fn failing_disk(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
@@ -47,7 +47,7 @@ fn failing_disk(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// Returns whether the instance has terminated, which requires an error. Kills it if it is still running.
-fn aftermath(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
+fn aftermath(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let mut process = scene.take(0)?;
     if !process.has_ended() {
         process.kill()?;
@@ -59,7 +59,7 @@ fn aftermath(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
     Ok(true)
 }
 
-fn fsync_fails(s: &mut Scenario<'_>, scene: &mut Scene, early: bool) -> Attempt<bool> {
+fn fsync_fails(s: &mut Execution<'_>, scene: &mut Scene, early: bool) -> Attempt<bool> {
     s.outcome.variant("EIO");
     let nth = 1 + s.world.random(if early { 10 } else { 40 });
     let report = scene.log(0).with_extension("strace");
@@ -90,7 +90,7 @@ fn strace(nth: u64, report: &Path) -> Vec<String> {
     .to_vec()
 }
 
-fn full(s: &mut Scenario<'_>, scene: &mut Scene) -> Attempt<bool> {
+fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     s.outcome.variant("ENOSPC");
     let disk = SmallDisk::mount(&scene.state_dir(0))?;
     restart(scene, 0)?;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::patience::becomes;
+use super::super::polling::becomes;
 use super::super::scene::Scene;
-use super::super::{Attempt, Row, Scenario, SceneOptions};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{NO_OFFSETS, await_match, mentions, stop};
 use crate::kafka::{ObservedRecord, Signal};
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
         id: "R01",
         fault: "`kill -9` of an instance under load, and an immediate restart with its state",
         full_count: 300,
@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: hard_kill,
     },
-    Row {
+    Scenario {
         id: "R03",
         fault: "a sequence of membership changes: add, add, kill, add, kill, kill, add, graceful shutdown",
         full_count: 20,
@@ -27,7 +27,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: chain,
     },
-    Row {
+    Scenario {
         id: "R04",
         fault: "zombie: SIGSTOP for longer than the session and transaction timeouts, then SIGCONT",
         full_count: 30,
@@ -35,7 +35,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: zombie,
     },
-    Row {
+    Scenario {
         id: "R05",
         fault: "graceful shutdown (SIGTERM) under load: all processed records are committed, and the restart restores \
                 nothing",
@@ -44,7 +44,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: orderly_stop,
     },
-    Row {
+    Scenario {
         id: "R09",
         fault: "rebalance storm: an instance joins and leaves every few seconds; no threads or file descriptors leak",
         full_count: 100,
@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Row] = &[
         seconds_around: 15.0,
         run: storm,
     },
-    Row {
+    Scenario {
         id: "R10",
         fault: "a second process on the same state directory; a foreign producer takes the transactional id",
         full_count: 20,
@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Row] = &[
     },
 ];
 
-fn hard_kill(s: &mut Scenario<'_>) -> Attempt {
+fn hard_kill(s: &mut Execution<'_>) -> Attempt {
     let mut to_running = Vec::new();
     let mut open = 0;
     let mut scene = s.scene(seldom_committed())?;
@@ -99,21 +99,21 @@ fn seldom_committed() -> SceneOptions {
 }
 
 /// Follows the fault sequence of Kafka's own exactly-once system test.
-fn chain(s: &mut Scenario<'_>) -> Attempt {
+fn chain(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
         ..seldom_committed()
     };
     let mut scene = s.scene(options)?;
     s.rounds(&mut scene, |s, scene, _| {
-        let kill = |s: &mut Scenario<'_>, scene: &mut Scene, index: usize| {
+        let kill = |s: &mut Execution<'_>, scene: &mut Scene, index: usize| {
             let in_transaction = s.world.proxy.in_transaction(&scene.client(index));
             s.outcome.sometimes("killed inside a transaction", in_transaction);
             scene.kill(index)?;
             s.world.random_pause(500, 2_000);
             Attempt::Ok(())
         };
-        let add = |s: &mut Scenario<'_>, scene: &mut Scene, index: usize| {
+        let add = |s: &mut Execution<'_>, scene: &mut Scene, index: usize| {
             scene.start(index, &[])?;
             scene.wait_until_running(index)?;
             s.world.random_pause(500, 2_000);
@@ -133,7 +133,7 @@ fn chain(s: &mut Scenario<'_>) -> Attempt {
 
 const FROZEN: Duration = Duration::from_secs(10);
 
-fn zombie(s: &mut Scenario<'_>) -> Attempt {
+fn zombie(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(300, 1_500);
@@ -166,7 +166,7 @@ fn complaints(log: &std::path::Path) -> usize {
 /// the transaction timeout.
 const SELDOM: &str = "4000";
 
-fn orderly_stop(s: &mut Scenario<'_>) -> Attempt {
+fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions {
         arguments: vec!["--commit-interval-ms".to_owned(), SELDOM.to_owned()],
         ..SceneOptions::default()
@@ -223,7 +223,7 @@ const UNDONE: &str = "everything since the last commit is undone";
 /// Committed offsets by topic and partition, for the input and the repartition topic.
 type Committed = BTreeMap<String, Vec<i64>>;
 
-fn committed(s: &Scenario<'_>, scene: &Scene) -> Attempt<Committed> {
+fn committed(s: &Execution<'_>, scene: &Scene) -> Attempt<Committed> {
     let mut all = Committed::new();
     for role in ["in", "-repartition"] {
         let topic = scene.topic(s.world, role)?;
@@ -235,7 +235,7 @@ fn committed(s: &Scenario<'_>, scene: &Scene) -> Attempt<Committed> {
 }
 
 /// Counts the records between two sets of offsets, excluding control records.
-fn records_between(s: &Scenario<'_>, begin: &Committed, end: &Committed) -> Attempt<u64> {
+fn records_between(s: &Execution<'_>, begin: &Committed, end: &Committed) -> Attempt<u64> {
     let mut count = 0;
     for (topic, ends) in end {
         let offset = |all: &[i64], partition: i32| usize::try_from(partition).ok().and_then(|p| all.get(p).copied());
@@ -250,7 +250,7 @@ fn records_between(s: &Scenario<'_>, begin: &Committed, end: &Committed) -> Atte
     Ok(count)
 }
 
-fn storm(s: &mut Scenario<'_>) -> Attempt {
+fn storm(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     s.world.random_pause(1_000, 2_000);
     let before = resources(scene.process(0)?.pid())?;
@@ -279,7 +279,7 @@ fn resources(pid: u32) -> Attempt<(usize, usize)> {
     Ok((count("task")?, count("fd")?))
 }
 
-fn twins(s: &mut Scenario<'_>) -> Attempt {
+fn twins(s: &mut Execution<'_>) -> Attempt {
     use rdkafka::producer::Producer;
     let mut scene = s.scene(SceneOptions::default())?;
     s.rounds(&mut scene, |s, scene, round| {
@@ -312,7 +312,7 @@ fn twins(s: &mut Scenario<'_>) -> Attempt {
 }
 
 /// Returns once a transaction has written all its records, while its offset commit is still delayed.
-fn between_records_and_offsets(s: &Scenario<'_>, client: &str) -> Attempt {
+fn between_records_and_offsets(s: &Execution<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
     let first = super::spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
     let offsets = Rule::new(first[0], Side::Request, delay).client(client);
