@@ -51,7 +51,7 @@ pub use config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChan
 pub use error::{Error, ErrorKind, Result};
 pub use handle::StreamsHandle;
 pub use metrics::{MetricsHandle, MetricsSnapshot};
-use millstream_cluster::{failpoint, repeated};
+use millstream_cluster::{failpoint, log_throttle};
 use millstream_core::{assignor, commit, mutants, restore, task};
 #[doc(inline)]
 pub use millstream_core::{error, membership};

@@ -20,6 +20,6 @@ pub mod restore;
 #[expect(missing_docs, reason = "internal to the runtime")]
 pub mod task;
 
-use millstream_cluster::{self as cluster, failpoint, repeated};
+use millstream_cluster::{self as cluster, failpoint, log_throttle};
 use millstream_dsl as dsl;
 use millstream_state as state;

@@ -21,7 +21,7 @@ use crate::{
     },
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind, Result},
-    repeated,
+    log_throttle,
     task::order::{Horizon, time_seen},
 };
 
@@ -271,7 +271,7 @@ fn coarse(time: i64, tolerance: Duration) -> i64 {
 
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
-    if let Some(left_out) = repeated::left_out(MESSAGE) {
+    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
         tracing::warn!(%error, left_out, "{MESSAGE}");
     }
 }

@@ -21,8 +21,8 @@ use crate::{
     clock::{Clock, Now},
     cluster::Waker,
     error::{Error, ErrorKind, Result},
+    log_throttle,
     metrics::summary::Summary,
-    repeated,
 };
 
 /// Sends requests to the stream threads and wakes them.
@@ -237,7 +237,7 @@ fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
     let commits = b.state.stall(now, b.config.effective_commit_interval());
     let stall = super::Stall::of(commits, b.metrics.unreadable());
     if let Some(stall) = super::Stall::with_blocked_tasks(stall, b.metrics.blocked_tasks())
-        && repeated::left_out(&stall.to_string()).is_some()
+        && log_throttle::left_out(&stall.to_string()).is_some()
     {
         tracing::warn!("{stall}");
     }

@@ -9,7 +9,7 @@ use crate::{
         TopicPartition, Waker,
     },
     dsl::engine::Topology,
-    repeated,
+    log_throttle,
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -106,7 +106,7 @@ fn table_partitions(topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
 fn log(error: &ClusterError) {
     if error.class == ErrorClass::Retry {
         tracing::debug!(%error, "the committed offsets for a standby task are not available yet");
-    } else if let Some(left_out) = repeated::left_out(&error.message) {
+    } else if let Some(left_out) = log_throttle::left_out(&error.message) {
         tracing::warn!(%error, left_out, "could not fetch the committed offsets for a standby task; retrying");
     }
 }

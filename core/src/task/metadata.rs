@@ -61,7 +61,7 @@ impl CommittedMetadata {
             return short;
         }
         // Results depend on the processor values, so the lineage is dropped instead.
-        if crate::repeated::left_out(LINEAGE).is_some() {
+        if crate::log_throttle::left_out(LINEAGE).is_some() {
             tracing::warn!(
                 "the offset metadata has no room for topic IDs; a topic recreated between two runs may go unnoticed"
             );

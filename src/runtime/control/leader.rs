@@ -279,7 +279,7 @@ impl GroupLeader {
                 return;
             }
             Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.deadline => {
-                if let Some(left_out) = crate::repeated::left_out(&format!("assignment: {error}")) {
+                if let Some(left_out) = crate::log_throttle::left_out(&format!("assignment: {error}")) {
                     tracing::warn!(%error, left_out, "the group leader cannot assign tasks; retrying");
                 }
                 planning.retry_at = now.elapsed + BACKOFF;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::{
     cluster::{ClusterError, ErrorClass, codes::UNKNOWN_SERVER_ERROR},
     error::{Error, ErrorKind},
+    log_throttle,
     membership::{GroupStatus, StatusCode},
-    repeated,
     runtime::state_machine::StateMachine,
 };
 
@@ -123,7 +123,7 @@ impl Outage {
         };
         let since = *self.since.get_or_insert(now);
         if now >= since + COORDINATOR_MOVES
-            && let Some(left_out) = repeated::left_out(&error.message)
+            && let Some(left_out) = log_throttle::left_out(&error.message)
         {
             tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");
         }

@@ -9,7 +9,7 @@ use crate::{
         codes::UNKNOWN_TOPIC_OR_PARTITION,
     },
     error::{Error, ErrorKind, Result},
-    repeated,
+    log_throttle,
     runtime::identity::has_state,
     task::{LogId, Resume, Task},
 };
@@ -128,7 +128,7 @@ fn offset_rejected(
         return task.out_of_range(input, bounds, has_state(&cx.topology));
     }
     let place = format!("{}-{}", partition.topic, partition.partition);
-    if let Some(left_out) = repeated::left_out(&format!("{place} {error}")) {
+    if let Some(left_out) = log_throttle::left_out(&format!("{place} {error}")) {
         tracing::warn!(%error, left_out, place, "a broker rejected an offset that is not known to be outside the log; retrying");
     }
     Ok(())

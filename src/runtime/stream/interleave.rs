@@ -22,7 +22,7 @@ use crate::{
     cluster::{Consumer, TaskId},
     dsl::{engine::TopicRef, topology::InterleavingPlan},
     error::Result,
-    repeated,
+    log_throttle,
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
 };
 
@@ -143,7 +143,7 @@ impl Group {
         }
         let message = "tasks wait for the restoration of another task, whose records would otherwise be late; \
             max_task_idle(None) disables waiting";
-        if now > since + WARN_AFTER && repeated::left_out(message).is_some() {
+        if now > since + WARN_AFTER && log_throttle::left_out(message).is_some() {
             tracing::warn!(restoring = task_name(task), "{message}");
         }
     }

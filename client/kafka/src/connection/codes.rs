@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use millstream_cluster::{
     ClusterError, ErrorClass,
     codes::{BROKER_NOT_AVAILABLE, ErrorCode, UNKNOWN_SERVER_ERROR},
-    repeated,
+    log_throttle,
 };
 
 /// How long an unexpected error is retried.
@@ -52,7 +52,7 @@ pub(crate) fn is_transient(code: impl Into<ErrorCode>) -> bool {
 
 /// Logs an unexpected error that is retried, at a limited rate.
 pub(crate) fn warn_of_retry(message: &str) {
-    if let Some(left_out) = repeated::left_out(message) {
+    if let Some(left_out) = log_throttle::left_out(message) {
         tracing::warn!(left_out, "{message}; retrying, see the broker's log for the cause");
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use millstream_cluster::{
     ClusterError, ErrorClass,
     codes::{AUTHENTICATION, NOT_SENT, TLS},
-    repeated,
+    log_throttle,
 };
 use rustc_hash::FxHashMap;
 
@@ -42,7 +42,7 @@ impl Rejections {
         if now - *first >= RETRY_FOR {
             return error;
         }
-        if let Some(left_out) = repeated::left_out(&key) {
+        if let Some(left_out) = log_throttle::left_out(&key) {
             let message = &error.message;
             tracing::warn!(
                 left_out,

@@ -7,7 +7,7 @@ use std::{
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use millstream_cluster::{
     ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition,
-    codes::UNKNOWN_TOPIC_OR_PARTITION, repeated,
+    codes::UNKNOWN_TOPIC_OR_PARTITION, log_throttle,
 };
 
 use super::{
@@ -376,7 +376,7 @@ impl Assigned {
             ErrorAction::RefreshMetadata => true,
             ErrorAction::Wait => {
                 let (topic, partition) = (&*key.topic, key.partition);
-                if let Some(left_out) = repeated::left_out(&format!("{topic} {error}")) {
+                if let Some(left_out) = log_throttle::left_out(&format!("{topic} {error}")) {
                     tracing::warn!(topic, partition, error, left_out, "could not fetch; retrying");
                 }
                 is_repeated

@@ -1,11 +1,11 @@
 //! Forwards librdkafka's log to `tracing`. Messages are throttled, because it repeats some ten times a second while a
 //! coordinator is unavailable.
 
-use millstream_cluster::repeated;
+use millstream_cluster::log_throttle;
 
 /// Logs a message with the given syslog level.
 pub(super) fn forward(level: i32, facility: &str, message: &str) {
-    let Some(left_out) = repeated::left_out(message) else {
+    let Some(left_out) = log_throttle::left_out(message) else {
         return;
     };
     match level {

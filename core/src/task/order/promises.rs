@@ -12,7 +12,7 @@ use crate::{
     cluster::{Consumer, TaskId},
     dsl::engine::{SinkIndex, mutants::is_injected},
     error::Result,
-    repeated,
+    log_throttle,
     task::{Task, input::Input, task_impl::failure, task_name},
 };
 
@@ -224,7 +224,7 @@ impl Input {
     fn warn(&mut self, task: &Arc<str>) {
         let (topic, partition) = (&*self.partition.topic, self.partition.partition);
         let warn = |count: &mut u64, offset: Option<i64>, delay_ms: Option<i64>, message: &str| {
-            if *count > 0 && repeated::left_out(&format!("{topic} {message}")).is_some() {
+            if *count > 0 && log_throttle::left_out(&format!("{topic} {message}")).is_some() {
                 let records = std::mem::take(count);
                 tracing::warn!(task = &**task, topic, partition, offset, records, delay_ms, "{message}");
             }

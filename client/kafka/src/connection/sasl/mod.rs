@@ -17,7 +17,7 @@ use kafka_protocol::{
 };
 #[cfg(feature = "kerberos")]
 pub(super) use kerberos::Kerberos;
-use millstream_cluster::{Result, codes::*, repeated};
+use millstream_cluster::{Result, codes::*, log_throttle};
 pub(super) use scram::{Credentials, Hash};
 pub(super) use tokens::Tokens;
 use uuid::Uuid;
@@ -208,7 +208,7 @@ async fn bearer(
 /// Returns a retriable error for credentials that are not available yet. Logs it, because connections otherwise retry
 /// silently.
 fn missing(what: String) -> millstream_cluster::ClusterError {
-    if let Some(left_out) = repeated::left_out(&what) {
+    if let Some(left_out) = log_throttle::left_out(&what) {
         tracing::warn!(left_out, "{what}");
     }
     retry(NOT_SENT, what)

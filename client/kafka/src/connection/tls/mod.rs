@@ -23,7 +23,7 @@ use std::{
 };
 
 pub(crate) use explain::explained;
-use millstream_cluster::{Result, codes::TLS, repeated};
+use millstream_cluster::{Result, codes::TLS, log_throttle};
 pub use provider::provider as crypto_provider;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;
@@ -63,7 +63,7 @@ impl Tls {
                 }
                 // For example, the certificate has been replaced but its key has not.
                 Err(message) => {
-                    if let Some(left_out) = repeated::left_out(&message) {
+                    if let Some(left_out) = log_throttle::left_out(&message) {
                         tracing::warn!(left_out, "{message}; using the previous TLS certificates");
                     }
                 }

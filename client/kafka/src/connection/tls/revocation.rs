@@ -3,7 +3,7 @@
 //! As in librdkafka, the issuer of the broker's certificate must have a list that has not expired.
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millstream_cluster::repeated;
+use millstream_cluster::log_throttle;
 use rustls::{RootCertStore, client::WebPkiServerVerifier, crypto::CryptoProvider};
 
 use super::pem::blocks;
@@ -32,7 +32,7 @@ impl Revocation {
         match load(&self.path, &self.roots, &self.provider) {
             Ok(verifier) => *latest = verifier,
             Err(message) => {
-                if let Some(left_out) = repeated::left_out(&message) {
+                if let Some(left_out) = log_throttle::left_out(&message) {
                     tracing::warn!(left_out, "{message}; using its previous content");
                 }
             }
