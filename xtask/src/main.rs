@@ -47,7 +47,8 @@ enum Task {
     /// Inject broker, process, network and disk faults into a real cluster, and check the guarantees.
     Chaos(chaos::Options),
     /// Run mutation tests: the simulator must detect each injected bug.
-    Teeth(simulate::TeethOptions),
+    #[command(alias = "teeth")]
+    Mutants(simulate::MutantOptions),
     /// Start or stop Apache Kafka on loopback.
     Broker(broker::Options),
     /// Compare random topologies with a reference interpreter.
@@ -67,9 +68,9 @@ fn main() -> ExitCode {
         Task::Test(options) => test::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Tidy => tidy::run(),
-        Task::Simulate(options) => simulate::run(&options),
+        Task::Simulate(_) => simulate::run(),
         Task::Chaos(options) => chaos::run(&options),
-        Task::Teeth(options) => simulate::teeth(&options),
+        Task::Mutants(options) => simulate::mutants(&options),
         Task::Broker(options) => broker::run(&options),
         Task::Topologies(options) => topologies::run(&options),
         Task::Conformance(options) => conformance::run(&options),
@@ -81,5 +82,28 @@ fn main() -> ExitCode {
             eprintln!("error: {error}");
             ExitCode::FAILURE
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Option<Task> {
+        let words = std::iter::once("xtask").chain(line.split(' '));
+        Arguments::try_parse_from(words).ok().map(|arguments| arguments.task)
+    }
+
+    #[test]
+    fn former_names_of_commands_and_flags_are_accepted() {
+        assert!(matches!(parse("teeth --seeds 5"), Some(Task::Mutants(_))));
+        assert!(matches!(parse("simulate --teeth"), Some(Task::Simulate(options)) if options.mutants));
+        let chaos = parse("chaos --teeth --rows R01,R22");
+        assert!(matches!(chaos, Some(Task::Chaos(options)) if options.mutants && options.scenarios == ["R01", "R22"]));
+    }
+
+    #[test]
+    fn invalid_options_are_rejected_before_the_build() {
+        assert!(parse("simulate --mode ordered").is_none() && parse("chaos --minute 1").is_none());
     }
 }

@@ -113,7 +113,12 @@ pub(crate) fn program_for_tests(name: &str) -> Result<Command> {
     Ok(built(name))
 }
 
-/// A program that has been built already.
+/// Returns the arguments after `cargo xtask TASK`, for a program that has the same options.
+pub(crate) fn task_arguments() -> impl Iterator<Item = OsString> {
+    std::env::args_os().skip(2)
+}
+
+/// Returns a command that runs a program that is already built.
 pub(crate) fn built(name: &str) -> Command {
     runnable(&paths::target().join("release").join(name))
 }

@@ -86,7 +86,7 @@ const SIMULATIONS: [&str; 6] = [
     "--seeds 1000 --lifecycle",
     "--seeds 3000 --combinations",
     "--seeds 500 --operators",
-    "--seeds 3000 --teeth",
+    "--seeds 3000 --mutants",
 ];
 
 pub(crate) fn run(options: &Options) -> Result {

@@ -1,9 +1,12 @@
 //! Runs the chaos scenarios against three Kafka brokers. Built and run by `cargo xtask chaos`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
+#[path = "options/chaos.rs"]
+mod options;
+
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -13,49 +16,13 @@ use millstream_integration_tests::chaos::{
 };
 use millstream_integration_tests::kafka::KAFKA_VERSION;
 
-#[derive(Parser)]
-struct Arguments {
-    /// The approximate duration. Fault counts are scaled to fit, and every scenario runs.
-    #[arg(long, default_value_t = 180)]
-    minutes: u64,
-    /// Run only these scenarios, for example `R01,R22`.
-    #[arg(long, value_delimiter = ',')]
-    rows: Vec<String>,
-    /// Inject this many faults per scenario, regardless of the duration.
-    #[arg(long)]
-    count: Option<u64>,
-    /// Use classic groups instead of streams groups.
-    #[arg(long)]
-    classic: bool,
-    /// Use librdkafka instead of the native client.
-    #[arg(long)]
-    librdkafka: bool,
-    /// The seed of all random choices.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Write the outcomes to this file, one JSON line per scenario.
-    #[arg(long)]
-    history: Option<PathBuf>,
-    /// Write the Markdown table to this file after each scenario.
-    #[arg(long)]
-    table: Option<PathBuf>,
-    /// Write the final table between the markers of this file.
-    #[arg(long)]
-    write: Option<PathBuf>,
-    /// List the scenarios and exit.
-    #[arg(long)]
-    list: bool,
-    /// Run mutation tests: each injected bug must make its scenario fail.
-    #[cfg(feature = "mutants")]
-    #[arg(long)]
-    teeth: bool,
-}
+use options::Options;
 
 /// An injected bug, the scenario that must detect it, and the first variant and number of faults to run.
 #[cfg(feature = "mutants")]
 struct Mutation {
     mutant: &'static str,
-    row: &'static str,
+    scenario: &'static str,
     first: u64,
     count: u64,
     /// The recovery bound, which can be short because the scenario is expected to fail.
@@ -63,10 +30,10 @@ struct Mutation {
 }
 
 #[cfg(feature = "mutants")]
-const fn mutation(mutant: &'static str, row: &'static str, first: u64, count: u64) -> Mutation {
+const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, count: u64) -> Mutation {
     Mutation {
         mutant,
-        row,
+        scenario,
         first,
         count,
         within: MUTATION_RECOVERY_BOUND,
@@ -109,7 +76,7 @@ fn main() -> ExitCode {
                 .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("warn")),
         )
         .init();
-    match run(&Arguments::parse()) {
+    match run(&Options::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -127,48 +94,53 @@ fn chosen(names: &[String]) -> Attempt<Vec<Scenario>> {
     let known = |name: &&String| all.iter().any(|r| r.id.eq_ignore_ascii_case(name));
     if let Some(unknown) = names.iter().find(|n| !known(n)) {
         let ids: Vec<_> = all.iter().map(|r| r.id).collect();
-        return Err(format!("there is no row {unknown}; there are {}", ids.join(", ")).into());
+        return Err(format!("unknown scenario {unknown}; expected one of {}", ids.join(", ")).into());
     }
-    let wanted = |row: &Scenario| names.iter().any(|n| row.id.eq_ignore_ascii_case(n));
+    let wanted = |scenario: &Scenario| names.iter().any(|n| scenario.id.eq_ignore_ascii_case(n));
     Ok(all.into_iter().filter(wanted).collect())
 }
 
-fn run(arguments: &Arguments) -> Attempt<bool> {
+fn run(options: &Options) -> Attempt<bool> {
     let begin = Instant::now();
     let app = std::env::current_exe()?.with_file_name("counting-app");
-    #[cfg(feature = "mutants")]
-    if arguments.teeth {
-        return teeth(&mut World::start(&app, arguments.seed)?, &arguments.rows);
+    if options.mutants {
+        #[cfg(feature = "mutants")]
+        return detects_mutants(&mut World::start(&app, options.seed)?, &options.scenarios);
+        #[cfg(not(feature = "mutants"))]
+        return Err("--mutants needs the feature `mutants`".into());
     }
-    let rows = chosen(&arguments.rows)?;
-    let limit = Duration::from_secs(60 * arguments.minutes);
-    let share = share_that_fits(&rows, limit);
-    let planned = |row: &Scenario| arguments.count.unwrap_or_else(|| row.count_at(share)).max(1);
-    let estimate: Duration = rows.iter().map(|row| row.estimate(planned(row))).sum();
-    println!("{} rows, about {:.0} minutes", rows.len(), minutes(estimate));
-    for row in &rows {
+    let scenarios = chosen(&options.scenarios)?;
+    let limit = Duration::from_secs(60 * options.minutes);
+    let share = share_that_fits(&scenarios, limit);
+    let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
+    let estimate: Duration = scenarios
+        .iter()
+        .map(|scenario| scenario.estimate(planned(scenario)))
+        .sum();
+    println!("{} scenarios, about {:.0} minutes", scenarios.len(), minutes(estimate));
+    for scenario in &scenarios {
         println!(
             "  {:<4} {:>4} of {:>4}  {}",
-            row.id,
-            planned(row),
-            row.full_count,
-            row.fault
+            scenario.id,
+            planned(scenario),
+            scenario.full_count,
+            scenario.fault
         );
     }
-    if arguments.list {
+    if options.list {
         return Ok(true);
     }
-    let mut world = World::start(&app, arguments.seed)?;
-    if arguments.classic {
+    let mut world = World::start(&app, options.seed)?;
+    if options.classic {
         world.use_classic_groups();
     }
-    if arguments.librdkafka {
+    if options.librdkafka {
         world.use_librdkafka();
     }
-    let outcomes = run_all(&mut world, &rows, arguments, begin, limit)?;
-    let text = document(&facts(arguments, &outcomes, begin), &outcomes);
+    let outcomes = run_all(&mut world, &scenarios, options, begin, limit)?;
+    let text = document(&facts(options, &outcomes, begin), &outcomes);
     println!("\n{text}");
-    if let Some(path) = &arguments.write {
+    if let Some(path) = &options.write {
         write_between(path, &text)?;
         println!("written to {}", path.display());
     }
@@ -186,23 +158,23 @@ fn minutes(time: Duration) -> f64 {
 }
 
 /// Collects the details needed to interpret and reproduce the run.
-fn facts(arguments: &Arguments, outcomes: &[Outcome], begin: Instant) -> RunFacts {
+fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
     let mut command = "cargo xtask chaos".to_owned();
-    match arguments.count {
+    match options.count {
         Some(count) => write!(command, " --count {count}"),
-        None => write!(command, " --minutes {}", arguments.minutes),
+        None => write!(command, " --minutes {}", options.minutes),
     }
     .unwrap_or_default();
-    if !arguments.rows.is_empty() {
-        let _ = write!(command, " --rows {}", arguments.rows.join(","));
+    if !options.scenarios.is_empty() {
+        let _ = write!(command, " --scenarios {}", options.scenarios.join(","));
     }
-    if arguments.classic {
+    if options.classic {
         command.push_str(" --classic");
     }
-    if arguments.librdkafka {
+    if options.librdkafka {
         command.push_str(" --librdkafka");
     }
-    let _ = write!(command, " --seed {}", arguments.seed);
+    let _ = write!(command, " --seed {}", options.seed);
     let injected: u64 = outcomes.iter().map(|o| o.injected).sum();
     let full: u64 = outcomes.iter().map(|o| o.full_count).sum();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -220,41 +192,43 @@ fn facts(arguments: &Arguments, outcomes: &[Outcome], begin: Instant) -> RunFact
 
 /// Checks that each injected bug fails its scenario, and that the same faults pass without it.
 #[cfg(feature = "mutants")]
-fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
+fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
     let begin = Instant::now();
     let mut all = true;
-    let mut harmless = Vec::new();
-    let wanted = |mutation: &&Mutation| rows.is_empty() || rows.iter().any(|r| r.eq_ignore_ascii_case(mutation.row));
+    let mut controls = Vec::new();
+    let wanted = |mutation: &&Mutation| {
+        scenarios.is_empty() || scenarios.iter().any(|r| r.eq_ignore_ascii_case(mutation.scenario))
+    };
     let selected: Vec<&Mutation> = MUTATIONS.iter().filter(wanted).collect();
     for (index, mutation) in selected.iter().enumerate() {
         let Mutation {
             mutant,
-            row: id,
+            scenario: id,
             first,
             count,
             within,
         } = **mutation;
-        let row = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such row")?;
+        let scenario = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such scenario")?;
         world.set_recovery_bound(within);
-        if !harmless.contains(&(id, first, count)) {
-            let outcome = row.run_from(world, first, count);
+        if !controls.contains(&(id, first, count)) {
+            let outcome = scenario.run_from(world, first, count);
             let violation = outcome.violations.first();
             match violation {
-                None => println!("{id} from {first}, {count} times, without a mistake: green"),
-                Some(violation) => println!("{id} from {first} FAILS WITHOUT A MISTAKE: {violation}"),
+                None => println!("{id} from {first}, {count} times, without a bug: passed"),
+                Some(violation) => println!("{id} from {first} FAILS WITHOUT A BUG: {violation}"),
             }
             all &= violation.is_none();
-            harmless.push((id, first, count));
+            controls.push((id, first, count));
         }
         world.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
-        let outcome = row.run_from(world, first, count);
+        let outcome = scenario.run_from(world, first, count);
         world.set_environment(&[]);
         match outcome.violations.first() {
             Some(violation) => println!(
-                "  {mutant}: {id} is red, {} violations: {violation}",
+                "  {mutant}: {id} failed as expected, {} violations: {violation}",
                 outcome.violations.len()
             ),
-            None => println!("  {mutant}: {id} NOTICED NOTHING"),
+            None => println!("  {mutant}: {id} DID NOT DETECT IT"),
         }
         all &= !outcome.violations.is_empty();
         println!(
@@ -264,7 +238,7 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
             minutes(begin.elapsed())
         );
     }
-    let verdict = if all { "every mistake was noticed" } else { "FAILED" };
+    let verdict = if all { "every bug was detected" } else { "FAILED" };
     println!("{verdict}, {:.1} min", minutes(begin.elapsed()));
     Ok(all)
 }
@@ -272,28 +246,28 @@ fn teeth(world: &mut World, rows: &[String]) -> Attempt<bool> {
 /// Runs the scenarios in order, redistributing the remaining time before each.
 fn run_all(
     world: &mut World,
-    rows: &[Scenario],
-    arguments: &Arguments,
+    scenarios: &[Scenario],
+    options: &Options,
     begin: Instant,
     limit: Duration,
 ) -> Attempt<Vec<Outcome>> {
-    let mut history = open(arguments.history.as_deref())?;
+    let mut history = open(options.history.as_deref())?;
     let mut outcomes: Vec<Outcome> = Vec::new();
     let (mut took, mut estimated) = (Duration::ZERO, Duration::ZERO);
-    for (index, row) in rows.iter().enumerate() {
+    for (index, scenario) in scenarios.iter().enumerate() {
         // The ratio of actual to estimated duration.
         let pace = if estimated.is_zero() {
             1.0
         } else {
             (took.as_secs_f64() / estimated.as_secs_f64()).clamp(0.5, 3.0)
         };
-        let rest = rows.get(index..).unwrap_or_default();
+        let rest = scenarios.get(index..).unwrap_or_default();
         let share = share_that_fits(rest, limit.saturating_sub(begin.elapsed()).div_f64(pace));
-        let count = arguments.count.unwrap_or_else(|| row.count_at(share)).max(1);
+        let count = options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
         let started = Instant::now();
-        let outcome = row.run(world, count);
+        let outcome = scenario.run(world, count);
         took += started.elapsed();
-        estimated += row.estimate(count);
+        estimated += scenario.estimate(count);
         println!("{}", outcome.line());
         for violation in &outcome.violations {
             println!("    VIOLATION {violation}");
@@ -301,11 +275,11 @@ fn run_all(
         let to_go = rest
             .iter()
             .skip(1)
-            .map(|r| r.estimate(arguments.count.unwrap_or_else(|| r.count_at(share))));
+            .map(|r| r.estimate(options.count.unwrap_or_else(|| r.count_at(share))));
         println!(
             "    {} of {} rows, {:.1} min so far, about {:.1} min to go",
             index + 1,
-            rows.len(),
+            scenarios.len(),
             minutes(begin.elapsed()),
             minutes(to_go.sum::<Duration>().mul_f64(pace))
         );
@@ -313,7 +287,7 @@ fn run_all(
             writeln!(file, "{}", serde_json::to_string(&outcome)?)?;
         }
         outcomes.push(outcome);
-        if let Some(path) = &arguments.table {
+        if let Some(path) = &options.table {
             std::fs::write(path, table(&outcomes))?;
         }
     }

@@ -1,11 +1,14 @@
 //! Simulates applications under faults for a range of seeds, on all cores. `cargo xtask simulate` builds and runs this.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
-use std::path::{Path, PathBuf};
+#[path = "options/simulate.rs"]
+mod options;
+
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use millstream_integration_tests::applications::Application;
 use millstream_integration_tests::history::{History, Invariant, check};
 use millstream_integration_tests::simulation::{
@@ -16,70 +19,21 @@ use millstream_integration_tests::simulation::{
     run_batch, scenario,
 };
 
-/// A batch of at least this many seeds must contain every kind of event.
-const LARGE: u64 = 1_000;
+use options::Options;
 
-#[derive(Clone, Parser)]
-#[command(group = clap::ArgGroup::new("models").args(["operators", "combinations"]))]
-struct Arguments {
-    /// The number of seeds.
-    #[arg(long, default_value_t = 1_000)]
-    seeds: u64,
-    /// The first seed.
-    #[arg(long, default_value_t = 0)]
-    from: u64,
-    /// Use classic groups, which have a separate range of seeds.
-    #[arg(long)]
-    classic: bool,
-    /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
-    #[arg(long, conflicts_with_all = ["classic", "history"])]
-    lifecycle: bool,
-    /// The same as --combinations --mode ordered.
-    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
-    event_time: bool,
-    /// Compare async operators, timers and rolling features with naive models. Each suite runs all the seeds.
-    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time"])]
-    operators: bool,
-    /// With --operators: run only this suite.
-    #[arg(long, requires = "operators")]
-    suite: Option<String>,
-    /// Compare random combinations of all operators with a model. Each mode runs all the seeds.
-    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
-    combinations: bool,
-    /// With --combinations: run only this mode.
-    #[arg(long, requires = "combinations")]
-    mode: Option<Mode>,
-    /// Print the topology and the input of the first seed of a combination instead, and a minimal case if it fails.
-    #[arg(long, conflicts_with = "trace")]
-    plan: bool,
-    /// Threads; 0: one for each core.
-    #[arg(long, default_value_t = 0)]
-    threads: usize,
-    /// Continue after a seed has failed.
-    #[arg(long)]
-    keep_going: bool,
-    /// Print every step of the first seed instead.
-    #[arg(long)]
-    trace: bool,
-    /// With --trace: write the history of the seed to this file. Without: check the history in this file, and nothing else.
-    #[arg(long)]
-    history: Option<PathBuf>,
-    /// Run mutation tests: each injected bug must be detected within the seeds.
-    #[cfg_attr(not(feature = "mutants"), arg(requires = "models"))]
-    #[arg(long)]
-    teeth: bool,
-}
+/// A batch of at least this many seeds must contain every kind of event.
+const FULL_COVERAGE_SEEDS: u64 = 1_000;
 
 fn main() -> ExitCode {
-    let mut arguments = Arguments::parse();
-    if arguments.classic {
-        arguments.from += CLASSIC_SEEDS;
+    let mut options = Options::parse();
+    if options.classic {
+        options.from += CLASSIC_SEEDS;
     }
-    if arguments.event_time && !arguments.teeth {
-        (arguments.combinations, arguments.mode) = (true, Some(Mode::Ordered));
+    if options.event_time && !options.mutants {
+        (options.combinations, options.mode) = (true, Some("ordered".into()));
     }
-    if arguments.lifecycle {
-        arguments.from += lifecycle::FIRST_SEED;
+    if options.lifecycle {
+        options.from += lifecycle::FIRST_SEED;
     }
     if std::env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt()
@@ -88,59 +42,68 @@ fn main() -> ExitCode {
             .without_time()
             .init();
     }
-    if arguments.teeth && !millstream::dsl::engine::mutants::AVAILABLE {
-        println!("FAILED: --teeth needs the feature `mutants` in an optimized build");
+    // A debug build has the injected bugs of operators, but not those of the runtime.
+    let has_mutants = match options.operators || options.combinations {
+        true => millstream::dsl::engine::mutants::AVAILABLE,
+        false => cfg!(feature = "mutants"),
+    };
+    if options.mutants && !has_mutants {
+        println!("FAILED: --mutants needs the feature `mutants`");
         return ExitCode::FAILURE;
     }
-    if arguments.combinations {
-        return code(combinations(&arguments));
+    if options.combinations {
+        return code(combinations(&options));
     }
-    if arguments.operators {
-        return code(operators(&arguments));
+    if options.operators {
+        return code(operators(&options));
     }
     #[cfg(feature = "mutants")]
-    if arguments.teeth {
-        let seeds = arguments.from..arguments.from + arguments.seeds;
+    if options.mutants {
+        let seeds = options.from..options.from + options.seeds;
         return code(millstream_integration_tests::simulation::mutants::detects_all(&seeds));
     }
-    code(run(&arguments))
+    code(run(&options))
 }
 
-fn combinations(arguments: &Arguments) -> bool {
-    let passes = |mode: Mode| match arguments.teeth {
-        true => mode.detects_all(&(arguments.from..arguments.from + arguments.seeds)),
-        false => run(&Arguments {
-            from: arguments.from + mode.first_seed(),
-            ..arguments.clone()
+fn combinations(options: &Options) -> bool {
+    let passes = |mode: Mode| match options.mutants {
+        true => mode.detects_all(&(options.from..options.from + options.seeds)),
+        false => run(&Options {
+            from: options.from + mode.first_seed(),
+            ..options.clone()
         }),
     };
-    let modes = Mode::ALL
-        .into_iter()
-        .filter(|mode| arguments.mode.is_none_or(|chosen| chosen == *mode));
+    let is_chosen = |mode: &Mode| {
+        options
+            .mode
+            .as_ref()
+            .is_none_or(|name| Mode::from_str(name, false) == Ok(*mode))
+    };
+    let modes = Mode::ALL.into_iter().filter(is_chosen);
     modes.filter(|mode| !passes(*mode)).count() == 0
 }
 
-fn operators(arguments: &Arguments) -> bool {
-    let is_chosen = |suite: &&Suite| arguments.suite.as_ref().is_none_or(|name| name == suite.name);
+fn operators(options: &Options) -> bool {
+    let is_chosen = |suite: &&Suite| options.suite.as_ref().is_none_or(|name| name == suite.name);
     if !SUITES.iter().any(|suite| is_chosen(&suite)) {
         let names: Vec<_> = SUITES.iter().map(|suite| suite.name).collect();
         println!("FAILED: unknown suite; expected one of {}", names.join(", "));
         return false;
     }
-    let passes = |suite: &Suite| match arguments.teeth {
-        true => suite.detects_all(&(arguments.from..arguments.from + arguments.seeds)),
-        false => run(&Arguments {
-            from: arguments.from + suite.first_seed(),
-            ..arguments.clone()
+    let passes = |suite: &Suite| match options.mutants {
+        true => suite.detects_all(&(options.from..options.from + options.seeds)),
+        false => run(&Options {
+            from: options.from + suite.first_seed(),
+            ..options.clone()
         }),
     };
     SUITES.iter().filter(is_chosen).filter(|suite| !passes(suite)).count() == 0
 }
 
-fn run(arguments: &Arguments) -> bool {
-    match &arguments.history {
-        _ if arguments.plan => {
-            let text = Combination::of(arguments.from).map(Combination::explain);
+fn run(options: &Options) -> bool {
+    match &options.history {
+        _ if options.plan => {
+            let text = Combination::of(options.from).map(Combination::explain);
             println!(
                 "{}",
                 text.as_deref()
@@ -148,25 +111,25 @@ fn run(arguments: &Arguments) -> bool {
             );
             text.is_some_and(|text| !text.contains("FAILED"))
         }
-        Some(file) if !arguments.trace => checked(file),
-        _ if arguments.trace && arguments.from >= lifecycle::FIRST_SEED => {
-            let (text, passed) = traced(arguments.from);
+        Some(file) if !options.trace => check_history_file(file),
+        _ if options.trace && options.from >= lifecycle::FIRST_SEED => {
+            let (text, passed) = traced(options.from);
             println!("{text}");
             passed
         }
-        file if arguments.trace => trace(arguments.from, file.as_deref()),
-        _ => repeats(arguments.from, arguments.seeds.min(5)) && many(arguments),
+        file if options.trace => trace(options.from, file.as_deref()),
+        _ => is_deterministic(options.from, options.seeds.min(5)) && run_seeds(options),
     }
 }
 
-fn code(fine: bool) -> ExitCode {
-    if fine { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn code(passed: bool) -> ExitCode {
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Checks a history file from a simulation or a chaos test.
-fn checked(file: &Path) -> bool {
+fn check_history_file(file: &Path) -> bool {
     match History::read(file) {
-        Ok(history) => verdict_on(&history),
+        Ok(history) => check_history(&history),
         Err(error) => {
             println!("FAILED: {error}");
             false
@@ -174,7 +137,7 @@ fn checked(file: &Path) -> bool {
     }
 }
 
-fn verdict_on(history: &History) -> bool {
+fn check_history(history: &History) -> bool {
     let report = check(history);
     let about = &history.about;
     println!(
@@ -186,7 +149,7 @@ fn verdict_on(history: &History) -> bool {
     for invariant in Invariant::ALL {
         match report.elements().get(&invariant) {
             Some(elements) => println!("  {elements:>10}  {invariant}"),
-            None => println!("           -  {invariant}: the history has nothing to check it with"),
+            None => println!("           -  {invariant}: no relevant events in the history"),
         }
     }
     for violation in report.violations() {
@@ -198,8 +161,8 @@ fn verdict_on(history: &History) -> bool {
 fn trace(seed: u64, file: Option<&Path>) -> bool {
     let scenario = match scenario(seed) {
         Ok(scenario) => scenario,
-        Err(refused) => {
-            println!("FAILED: {refused}");
+        Err(error) => {
+            println!("FAILED: {error}");
             return false;
         }
     };
@@ -225,7 +188,7 @@ fn trace(seed: u64, file: Option<&Path>) -> bool {
         println!("FAILED: {failure}");
         return false;
     }
-    verdict_on(&history)
+    check_history(&history)
 }
 
 /// Returns the trace of a seed, and whether the simulation passed.
@@ -257,12 +220,12 @@ fn traced(seed: u64) -> (String, bool) {
 }
 
 /// Checks that each seed produces the same trace twice. Without that, a failure could not be reproduced.
-fn repeats(from: u64, seeds: u64) -> bool {
+fn is_deterministic(from: u64, seeds: u64) -> bool {
     for seed in from..from + seeds {
         let [first, second] = [(); 2].map(|()| traced(seed).0);
         if first != second || first.is_empty() {
             let at = first.lines().zip(second.lines()).position(|(a, b)| a != b);
-            println!("FAILED: seed {seed} does not repeat itself: line {at:?}");
+            println!("FAILED: seed {seed} is not deterministic: line {at:?}");
             if let Some(at) = at {
                 for text in [&first, &second] {
                     for line in text.lines().skip(at.saturating_sub(3)).take(5) {
@@ -274,36 +237,32 @@ fn repeats(from: u64, seeds: u64) -> bool {
             return false;
         }
     }
-    println!("{seeds} seeds repeat themselves byte for byte");
+    println!("{seeds} seeds are deterministic");
     true
 }
 
-fn many(arguments: &Arguments) -> bool {
+fn run_seeds(options: &Options) -> bool {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let batch = Batch {
-        seeds: arguments.from..arguments.from + arguments.seeds,
-        threads: if arguments.threads == 0 {
-            cores
-        } else {
-            arguments.threads
-        },
-        stop_at_first: !arguments.keep_going,
+        seeds: options.from..options.from + options.seeds,
+        threads: if options.threads == 0 { cores } else { options.threads },
+        stop_at_first: !options.keep_going,
     };
     let start = Instant::now();
     let progress = |done: u64, failed: u64| {
         let seconds = start.elapsed().as_secs_f64();
         let rate = done as f64 / seconds;
-        let left = (arguments.seeds - done.min(arguments.seeds)) as f64 / rate.max(0.001);
+        let left = (options.seeds - done.min(options.seeds)) as f64 / rate.max(0.001);
         println!("{done:>8} seeds, {failed} failed, {rate:.1} a second, about {left:.0} s left");
     };
     let tally = run_batch(&batch, progress, |seed, violation| {
         println!("FAILED seed {seed}: {violation}")
     });
     report(&tally, start.elapsed().as_secs_f64());
-    if let Some(mode) = Mode::of(arguments.from) {
+    if let Some(mode) = Mode::of(options.from) {
         println!("{}", tally.pairs.report(mode == Mode::Ordered));
     }
-    verdict(arguments, &tally)
+    verdict(options, &tally)
 }
 
 fn report(tally: &Tally, seconds: f64) {
@@ -333,7 +292,7 @@ fn report(tally: &Tally, seconds: f64) {
     }
 }
 
-fn verdict(arguments: &Arguments, tally: &Tally) -> bool {
+fn verdict(options: &Options, tally: &Tally) -> bool {
     for (seed, (scenario, violation)) in &tally.failures {
         println!("FAILED {scenario}: {violation}");
         println!("  replay: cargo xtask simulate --from {seed} --trace");
@@ -341,8 +300,10 @@ fn verdict(arguments: &Arguments, tally: &Tally) -> bool {
             println!("  minimal case: cargo xtask simulate --from {seed} --plan");
         }
     }
-    let draws_applications = arguments.from < lifecycle::FIRST_SEED;
-    if tally.compared == 0 || (draws_applications && tally.runs >= LARGE / 2 && tally.compared <= 100 * tally.runs) {
+    let draws_applications = options.from < lifecycle::FIRST_SEED;
+    if tally.compared == 0
+        || (draws_applications && tally.runs >= FULL_COVERAGE_SEEDS / 2 && tally.compared <= 100 * tally.runs)
+    {
         println!("FAILED: only {} results were compared", tally.compared);
         return false;
     }
@@ -357,8 +318,12 @@ fn verdict(arguments: &Arguments, tally: &Tally) -> bool {
         let list: Vec<String> = unchecked.iter().map(ToString::to_string).collect();
         println!("never checked: {}", list.join(", "));
     }
-    if arguments.seeds >= LARGE && tally.failures.is_empty() && !(never.is_empty() && unchecked.is_empty()) {
-        println!("FAILED: a batch of {} seeds must have met everything", arguments.seeds);
+    if options.seeds >= FULL_COVERAGE_SEEDS && tally.failures.is_empty() && !(never.is_empty() && unchecked.is_empty())
+    {
+        println!(
+            "FAILED: a batch of {} seeds must cover every event and invariant",
+            options.seeds
+        );
         return false;
     }
     tally.failures.is_empty()
