@@ -1,4 +1,4 @@
-# Alarms for Prometheus; docs/metrics.md says why these.
+# Prometheus alerts. docs/metrics.md explains each.
 groups:
   - name: millstream
     rules:

@@ -22,7 +22,7 @@ metadata:
   name: card-decisions
   labels: { app: card-decisions }
 spec:
-  # Instances ask each other by the names of their pods, also while they start.
+  # Instances query each other by pod name, even during start-up.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: card-decisions }

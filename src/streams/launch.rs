@@ -201,7 +201,7 @@ impl KafkaStreams {
                     .ok();
                 Err(Error::new(
                     ErrorKind::BrokerUnavailable,
-                    format!("the group coordinator did not answer within {limit:?}{cause}"),
+                    format!("the group coordinator did not respond within {limit:?}{cause}"),
                 ))
             }
         }

@@ -227,14 +227,14 @@ async fn corruption_at_startup_is_repaired_from_the_changelogs() {
         let mut lines = Lines::new(&cluster);
         leave_state(&cluster, dir.path(), &mut lines).await;
         let targets = files(dir.path(), |name| name.contains(part));
-        assert!(!targets.is_empty(), "no {part} to be damaged");
+        assert!(!targets.is_empty(), "no {part} to corrupt");
         targets.iter().for_each(|file| corruption(file));
         let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
         lines.send_many(100);
         assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
         assert!(
             app.metrics().records_restored > 0,
-            "{part} was damaged, and nothing restored"
+            "{part} was corrupted, but nothing was restored"
         );
         app.close(CloseOptions::default()).await.unwrap();
     }
@@ -256,6 +256,6 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     let metrics = app.metrics();
     assert!(metrics.records_restored > 0 && metrics.aborts > 0, "{metrics:?}");
-    assert_eq!(metrics.failed_threads, 0, "the thread goes on");
+    assert_eq!(metrics.failed_threads, 0, "the thread keeps running");
     app.close(CloseOptions::default()).await.unwrap();
 }

@@ -202,7 +202,7 @@ async fn catching_up_waits_until_results_are_readable() {
         let left = u64::from(topic.starts_with("late-"));
         assert_eq!(app.lag().await.unwrap(), left, "{topic}");
         let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
-        assert!(soon.await.is_err(), "nobody can read yet what is in {topic}");
+        assert!(soon.await.is_err(), "the records of {topic} are not readable yet");
         mark(results);
         app.until_caught_up(TIMEOUT).await.unwrap();
     }

@@ -140,7 +140,7 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
             break;
         }
         refused += missing;
-        assert!(start.elapsed() < TIMEOUT, "{refused} answers were refused");
+        assert!(start.elapsed() < TIMEOUT, "{refused} requests were rejected");
     }
     for app in apps {
         app.close(CloseOptions::default()).await.unwrap();
@@ -156,7 +156,7 @@ async fn probes_respond_before_start_and_after_shutdown() {
     until_listening(port).await;
     let status = |path: &'static str, headers: &'static str| async move { get(port, path, headers).await.0 };
     assert_eq!((status("/live", "").await, status("/ready", "").await), (200, 503));
-    assert_eq!(status("/tables", "").await, 503, "nobody can say yet who may ask");
+    assert_eq!(status("/tables", "").await, 503, "the token is not known yet");
     let app = starting.start_on(cluster(&["in"], 1), topology).await.unwrap();
     app.until_running(TIMEOUT).await.unwrap();
     assert_eq!((status("/live", "").await, status("/ready", "").await), (200, 200));

@@ -278,8 +278,11 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
             .into_iter()
             .filter_map(|task| task.holdup)
     };
-    let holdup = until(|| blockers().find(|holdup| holdup.records == 3_000)).await;
-    assert_eq!((&*holdup.topic, holdup.writer.as_deref()), (ORDERED_TOPIC, Some("0_2")));
+    let blocked = until(|| blockers().find(|blocked| blocked.records == 3_000)).await;
+    assert_eq!(
+        (&*blocked.topic, blocked.writer.as_deref()),
+        (ORDERED_TOPIC, Some("0_2"))
+    );
     assert!(first.lag().await.unwrap() >= 3_000);
     assert!(received(&cluster).is_empty());
     first.close(CloseOptions::default()).await.unwrap();

@@ -238,7 +238,7 @@ async fn standbys_serve_queries(protocol: GroupProtocol) {
             .collect::<Vec<_>>()
     };
     let is_known = |freshness: &Freshness| matches!(freshness, Freshness::Copy(Some(behind)) if *behind < TIMEOUT);
-    until("the copy answers, too", || {
+    until("the standby replica serves queries", || {
         let seen = with_standbys(&keys[0]);
         seen.len() == 2 && seen.contains(&Freshness::Current) && seen.iter().any(is_known)
     })

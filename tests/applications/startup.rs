@@ -102,7 +102,7 @@ async fn missing_source_topic_fails_start() {
         .start_on(MemoryCluster::new(), word_count())
         .await
         .unwrap_err();
-    assert!(start.elapsed() < LIMIT, "also with the default patience");
+    assert!(start.elapsed() < LIMIT, "also with the default timeout");
     assert_says(
         &error,
         ErrorKind::MissingSourceTopic,

@@ -200,7 +200,7 @@ fn until_done(mut step: impl FnMut() -> Result<Step<()>, BoxError>) -> Result<()
     let start = Instant::now();
     while let Step::Pending = step()? {
         if start.elapsed() > LIMIT {
-            return Err("the broker does not answer".into());
+            return Err("the broker does not respond".into());
         }
         thread::sleep(Duration::from_micros(200));
     }

@@ -119,7 +119,7 @@ async fn each_letter_is_replayed_once_across_runs_and_filters() {
     let cluster = letters().await;
     succeed(&cluster, &["dead-letters", "replay", "failed", "--dry-run"]);
     let (outcome, _) = command(&cluster, &["dead-letters", "replay", "failed"]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "nobody has said yes");
+    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "not confirmed");
     assert_eq!(values(&cluster), Vec::<String>::new());
 
     for _ in 0..2 {

@@ -37,7 +37,7 @@ async fn after_a_reset_everything_is_counted_again_exactly_once() {
     );
     assert_eq!((cluster.topics(), cluster.committed_offsets(APP)), (before, offsets));
     let (outcome, _) = command(&cluster, &["reset", APP]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "nobody has said yes");
+    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "not confirmed");
 
     for _ in 0..2 {
         succeed(&cluster, &["reset", APP, "--yes", "--state-dir", state]);

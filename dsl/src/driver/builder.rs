@@ -160,7 +160,7 @@ impl<'t> DriverBuilder<'t> {
     /// for time in [0, 10_000, 20_000] {
     ///     input.at_ms(time).pipe("a", 1)?;
     /// }
-    /// assert!(out.is_empty(), "two windows are closed, but the clock stands still");
+    /// assert!(out.is_empty(), "two windows are closed, but the clock has not advanced");
     /// driver.advance_wall_clock(seconds(1))?;
     /// input.at_ms(20_001).pipe("a", 1)?;
     /// assert_eq!(out.len(), 2);

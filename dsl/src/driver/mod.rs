@@ -150,7 +150,7 @@ impl TopologyTestDriver {
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.pipe("a", 1)?;
     /// assert_eq!(driver.produced_to("out").len(), 1);
-    /// assert!(driver.input("typo", StringSerde, I64Serde).is_err(), "nobody reads it");
+    /// assert!(driver.input("typo", StringSerde, I64Serde).is_err(), "not a source topic");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
@@ -178,7 +178,7 @@ impl TopologyTestDriver {
     /// let output = driver.output("out", StringSerde, I64Serde)?;
     /// input.pipe("a", 1)?;
     /// assert_eq!(output.read_key_values()?, [("a".to_owned(), 1)]);
-    /// assert!(driver.output("typo", StringSerde, I64Serde).is_err(), "nobody writes it");
+    /// assert!(driver.output("typo", StringSerde, I64Serde).is_err(), "not a sink topic");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///

@@ -93,8 +93,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("customers", 7i64, Some("Ann".to_owned()))?;
     /// runner.pipe("orders", "o17".to_owned(), Some(7i64))?;
-    /// let answer = runner.written().into_iter().find(|r| r.topic.ends_with("response-topic")).ok_or("none")?;
-    /// assert_eq!(answer.partition, Some(3));
+    /// let response = runner.written().into_iter().find(|r| r.topic.ends_with("response-topic")).ok_or("none")?;
+    /// assert_eq!(response.partition, Some(3));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "withPartitioner")]
@@ -119,8 +119,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// orders.join_on_with(&customers, customer, name, joined, Materialized::new());
     /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("orders", "o17".to_owned(), Some(6i64))?;
-    /// let question = runner.written().into_iter().find(|r| r.topic.ends_with("registration-topic")).ok_or("none")?;
-    /// assert_eq!(question.partition, Some(2), "of four");
+    /// let subscription = runner.written().into_iter().find(|r| r.topic.ends_with("registration-topic")).ok_or("none")?;
+    /// assert_eq!(subscription.partition, Some(2), "of four");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "withOtherPartitioner")]

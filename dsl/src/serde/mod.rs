@@ -107,7 +107,7 @@ impl SerdeError {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
-    /// assert!(SerdeError::unavailable("the registry does not answer").is_unavailable());
+    /// assert!(SerdeError::unavailable("the registry is unreachable").is_unavailable());
     /// ```
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self {

@@ -280,7 +280,7 @@ impl StreamsBuilder {
     /// };
     /// struct Tell {
     ///     operator: Arc<str>,
-    ///     told: Arc<Mutex<Vec<String>>>,
+    ///     seen: Arc<Mutex<Vec<String>>>,
     /// }
     /// impl Around for Tell {
     ///     fn around(
@@ -290,20 +290,20 @@ impl StreamsBuilder {
     ///         process: &mut dyn FnMut() -> ProcessResult,
     ///     ) -> ProcessResult {
     ///         let value = record.value::<i64>().copied();
-    ///         self.told
+    ///         self.seen
     ///             .lock()
     ///             .unwrap()
     ///             .push(format!("{} {value:?}", self.operator));
     ///         process()
     ///     }
     /// }
-    /// let told = Arc::new(Mutex::new(Vec::new()));
+    /// let seen = Arc::new(Mutex::new(Vec::new()));
     /// let builder = StreamsBuilder::new();
-    /// let teller = told.clone();
+    /// let shared = seen.clone();
     /// builder.wrap_processors(move |operator: &Arc<str>, _: &str| {
     ///     Some(Rc::new(Tell {
     ///         operator: operator.clone(),
-    ///         told: teller.clone(),
+    ///         seen: shared.clone(),
     ///     }) as Rc<dyn Around>)
     /// });
     /// builder
@@ -313,7 +313,7 @@ impl StreamsBuilder {
     ///     .to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
-    /// assert_eq!(*told.lock().unwrap(), ["twice Some(1)", "big Some(2)"]);
+    /// assert_eq!(*seen.lock().unwrap(), ["twice Some(1)", "big Some(2)"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "ProcessorWrapper")]

@@ -263,7 +263,7 @@ impl Runner {
             ProcessError::new(
                 ProcessErrorKind::Other,
                 &"input".into(),
-                format!("nobody reads {topic}"),
+                format!("no source reads {topic}"),
             )
         })?;
         let offset = {

@@ -43,7 +43,7 @@ impl SessionWindows {
     /// }
     /// let visits = driver.session_store("visits", StringSerde, I64Serde)?.fetch(&"a".into())?;
     /// let clicks: Vec<i64> = visits.into_iter().map(|(_, clicks)| clicks).collect();
-    /// assert_eq!(clicks, [3, 1], "half an hour of silence goes on, 40 minutes begin another visit");
+    /// assert_eq!(clicks, [3, 1], "a gap of 30 minutes extends a visit, and one of 40 starts another");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "ofInactivityGapWithNoGrace")]

@@ -589,7 +589,7 @@ fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
         let close =
             |driver: &TopologyTestDriver| driver.pipe_bytes("other", Some(b"x"), Some(b"good"), 1_000, &Headers::new());
         let Err(DriverError::Process(error)) = close(&driver(Handlers::default())?) else {
-            return Err("it went on".into());
+            return Err("it did not fail".into());
         };
         assert_eq!((&*error.node, &*error.message), ("it-outer-other-join", "it is bad"));
         let driver = driver(continuing())?;

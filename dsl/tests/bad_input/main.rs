@@ -54,7 +54,7 @@ fn check_or_panic(value: &str) {
 /// Returns the error of a run that is expected to fail.
 fn stopped<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {
-        Ok(_) => Err(format!("{what}: it went on").into()),
+        Ok(_) => Err(format!("{what}: it did not fail").into()),
         Err(error) => Ok(error),
     }
 }

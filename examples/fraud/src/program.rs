@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     if summary.covers(&injected) {
         Ok(summary)
     } else {
-        Err("some of the planted fraud was not found".into())
+        Err("some of the injected fraud was not found".into())
     }
 }
 
@@ -125,7 +125,7 @@ fn report(records: u64, summary: &Summary, injected: &InjectedFraud, took: Durat
     println!("\n");
     println!("records   {records} in {seconds:.1} s");
     println!(
-        "planted   {} unlike the customer, {} bursts, {} elsewhere",
+        "injected  {} unlike the customer, {} bursts, {} elsewhere",
         injected.profile, injected.burst, injected.elsewhere
     );
     println!("found     {summary}");

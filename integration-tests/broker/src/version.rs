@@ -42,7 +42,7 @@ impl FromStr for Version {
         match version.map(Self) {
             None => Err(format!("{text} is not a version such as {KAFKA_VERSION}")),
             Some(version) if version < Self([2, 8, 0]) => Err(format!(
-                "Kafka {text} is too old for the protocols that are spoken here: take 2.8.0 or newer"
+                "Kafka {text} is too old for the supported protocols: use 2.8.0 or newer"
             )),
             Some(version) => Ok(version),
         }

@@ -254,7 +254,7 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
         response
             .first()
             .copied()
-            .ok_or_else(|| too_late("an answer for the partition"))
+            .ok_or_else(|| too_late("a response for the partition"))
     };
     let (start, stable) = of(&mut *admin, Isolation::ReadCommitted)?;
     let (_, end) = of(&mut *admin, Isolation::ReadUncommitted)?;
@@ -275,7 +275,7 @@ pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i6
 /// Sends one request and returns its response, without retries.
 pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
-    eventually("an answer of the coordinator", || {
+    eventually("a response from the coordinator", || {
         Ok(client.poll().filter(|(response_id, _)| *response_id == id))
     })?
     .1

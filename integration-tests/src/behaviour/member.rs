@@ -61,7 +61,7 @@ impl Member {
                 }
                 Ok(response)
             }
-            _ => Err(too_late("an answer to a heartbeat")),
+            _ => Err(too_late("a heartbeat response")),
         }
     }
 

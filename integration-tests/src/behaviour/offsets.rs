@@ -146,7 +146,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
                 assert_eq!(settled, round - 1, "the open transaction does not count yet");
             }
             Err(error) => assert_eq!(error.class, ErrorClass::Retry, "{error}"),
-            Ok(_) => return Err("another answer than asked for".into()),
+            Ok(_) => return Err("unexpected response type".into()),
         }
         end(&mut *producer, &[offset(&source, round, "")], &identity)?;
         let settled = committed(&mut *member.client, None, std::slice::from_ref(&source))?;

@@ -27,7 +27,7 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
     for _ in 0..5 {
         first.beat_silently()?;
         second.beat()?;
-        assert!(second.owned.active.is_empty(), "nothing was given back yet");
+        assert!(second.owned.active.is_empty(), "nothing has been revoked yet");
     }
     let kept = first.owned.active.clone();
     settle(&mut [&mut first, &mut second], &[2, 2])?;
@@ -77,7 +77,7 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
     // Allow for a small difference between the client and broker clocks.
     assert!(
         last_beat.elapsed() + Duration::from_millis(200) > names.session_timeout(),
-        "not before the time-out"
+        "not before the timeout"
     );
     let woken = silent.beat();
     assert!(
@@ -105,11 +105,7 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
         );
     }
     let response = member.join()?;
-    assert_eq!(
-        member.owned.active,
-        tasks(0..2),
-        "complete lists in the answer to the join"
-    );
+    assert_eq!(member.owned.active, tasks(0..2), "complete lists in the join response");
     assert_eq!(response.member_epoch, epoch, "nothing else has changed");
     settle(&mut [&mut member], &[2])?;
     Ok(())
@@ -135,10 +131,7 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
         std::thread::sleep(Duration::from_millis(50));
     };
     assert_eq!((refused.class, refused.code), (ErrorClass::Migrated, 25), "{refused}");
-    assert!(
-        start.elapsed() > Duration::from_millis(1_500),
-        "not before the time-out"
-    );
+    assert!(start.elapsed() > Duration::from_millis(1_500), "not before the timeout");
     beat_until(&mut [&mut other], "the tasks", |members, _| {
         members.iter().all(|m| m.owned.active.len() == 2)
     })?;
@@ -168,7 +161,10 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     }
     assert_eq!(believed(&mut member)?, (epoch, late.owned.active.clone()));
     member.join()?;
-    assert_eq!(member.owned.active, late.owned.active, "a join is told everything");
+    assert_eq!(
+        member.owned.active, late.owned.active,
+        "a join gets the whole assignment"
+    );
     settle(&mut [&mut member, &mut other], &[2, 2])?;
 
     // Tasks to acquire.
@@ -200,7 +196,7 @@ fn late_beats(
     while late.owned.active.len() != count {
         late.beat_silently()?;
         meanwhile()?;
-        assert!(start.elapsed() < LIMIT, "the group never answered with {count} tasks");
+        assert!(start.elapsed() < LIMIT, "the group never assigned {count} tasks");
         std::thread::sleep(Duration::from_millis(20));
     }
     Ok(late)

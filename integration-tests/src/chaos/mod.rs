@@ -85,7 +85,9 @@ impl Scenario {
         let done = (self.run)(&mut scenario);
         let mut outcome = scenario.outcome;
         if let Err(error) = done {
-            outcome.violations.push(format!("the row could not go on: {error}"));
+            outcome
+                .violations
+                .push(format!("the scenario could not continue: {error}"));
         }
         outcome.finish(started.elapsed());
         outcome

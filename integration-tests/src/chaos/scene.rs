@@ -108,7 +108,7 @@ impl Execution<'_> {
 
     /// Injects the scenario's number of faults, waiting for recovery after each. `inject` receives the injection index,
     /// which selects the variant, and returns once the fault is cleared.
-    #[expect(clippy::print_stdout, reason = "a row may take long, and somebody is waiting")]
+    #[expect(clippy::print_stdout, reason = "reports the progress of a long scenario")]
     pub(super) fn rounds(
         &mut self,
         scene: &mut Scene,

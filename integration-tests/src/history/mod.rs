@@ -22,7 +22,7 @@
 //! }
 //! assert_eq!(check(&history).compared_records(), 2);
 //!
-//! // The verifier is itself verified: a planted duplicate must be found.
+//! // The checkers must detect an injected duplicate.
 //! history.add(0, Event::Found(Record::new("out", 0, 2, Some(b"key"), Some(b"b"))));
 //! assert_eq!(check(&history).violations().len(), 1);
 //! ```

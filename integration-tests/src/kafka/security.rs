@@ -261,7 +261,7 @@ fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, shown: Shown) -> R
     }
     let made = match shown {
         Shown::SelfSigned => wanted.self_signed(&key),
-        Shown::Foreign => wanted.signed_by(&key, &*authority("Somebody else")?),
+        Shown::Foreign => wanted.signed_by(&key, &*authority("Untrusted CA")?),
         _ => wanted.signed_by(&key, signed_by),
     };
     Ok(key.serialize_pem() + &made.map_err(unmade)?.pem())

@@ -213,7 +213,7 @@ impl Link {
                     Some(Action::Rewrite(code)) => match rewrite(head.api_key, head.version, &response, code) {
                         Ok(rewritten) => response = rewritten,
                         Err(error) => {
-                            tracing::error!(%error, api = head.api_key, version = head.version, "an answer could not be rewritten");
+                            tracing::error!(%error, api = head.api_key, version = head.version, "a response could not be rewritten");
                             rule.iter().for_each(|rule| rule.not_done());
                             return None;
                         }

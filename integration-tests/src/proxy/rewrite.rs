@@ -13,9 +13,9 @@ use super::frame::api;
 /// The reason why a response was not rewritten.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotRewritten {
-    #[error("answers of this API are not known to the proxy")]
+    #[error("the proxy cannot rewrite responses of this API")]
     UnknownApi,
-    #[error("the answer cannot be read or written: {0}")]
+    #[error("the response cannot be decoded or encoded: {0}")]
     Malformed(String),
 }
 

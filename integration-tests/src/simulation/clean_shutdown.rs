@@ -38,7 +38,7 @@ pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(),
     .all(|what| count(what) == 0);
     if stops > 0 && undisturbed && processed != fed * of_each {
         return Err(format!(
-            "{processed} records were processed, only {} were there: an orderly stop did not commit",
+            "{processed} records were processed, but the input has {}: a clean shutdown did not commit",
             fed * of_each
         ));
     }

@@ -176,7 +176,7 @@ fn kill_twenty_times(config: &ServerConfig, arguments: &[&str]) {
         .unwrap();
     assert!(
         fold::compare(&expected, &committed_counts(&observer)).is_err(),
-        "a planted duplicate went unnoticed"
+        "an injected duplicate was not detected"
     );
 
     for instance in fleet.instances.drain(..).flatten() {

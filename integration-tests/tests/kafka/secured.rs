@@ -38,7 +38,7 @@ fn ask(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResp
         let response = loop {
             match group.poll() {
                 Some((response_id, response)) if response_id == id => break response,
-                _ if start.elapsed() > TIMEOUT => panic!("no answer to {request:?}"),
+                _ if start.elapsed() > TIMEOUT => panic!("no response to {request:?}"),
                 _ => std::thread::sleep(Duration::from_millis(2)),
             }
         };

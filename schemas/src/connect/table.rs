@@ -35,8 +35,8 @@ pub trait DebeziumTables {
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let event = r#"{"before": null, "after": {"id": 7, "name": "Ann"}, "op": "c", "source": {"ts_ms": 5, "table": "people"}}"#;
     /// driver.input("pg.public.people", StringSerde, StringSerde)?.pipe(r#"{"id": 7}"#, event)?;
-    /// driver.input("visits", I64Serde, StringSerde)?.pipe(7, "news")?;
-    /// assert_eq!(driver.output("seen", I64Serde, StringSerde)?.read_values()?, ["Ann saw news"]);
+    /// driver.input("visits", I64Serde, StringSerde)?.pipe(7, "prices")?;
+    /// assert_eq!(driver.output("seen", I64Serde, StringSerde)?.read_values()?, ["Ann saw prices"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn debezium_table<K, R>(&self, topic: &str, keys: impl IntoSerde<K>) -> KTable<K, R>

@@ -48,7 +48,10 @@ impl StreamThread {
                     self.revoke(&lists);
                 }
                 ToThread::Lost => {
-                    tracing::warn!(thread = self.cx.index, "the tasks belong to somebody else now");
+                    tracing::warn!(
+                        thread = self.cx.index,
+                        "tasks were lost in a rebalance; closing them without a commit"
+                    );
                     let is_writing = self.output.is_writing();
                     self.close_all(false);
                     self.link.acknowledge(TaskLists::default());

@@ -105,7 +105,10 @@ mod tests {
         let own = [("a", "2", 8), ("a", "1", 8), ("b", "1", 8)];
         assert!(found(&rows, &expected, &own).is_some(), "its own record is newer");
         let never = [("a", "3", 8), ("a", "1", 5), ("b", "1", 8)];
-        assert!(found(&rows, &expected, &never).is_some(), "nobody wrote such a value");
+        assert!(
+            found(&rows, &expected, &never).is_some(),
+            "no producer wrote this value"
+        );
     }
 
     #[test]

@@ -331,7 +331,7 @@ mod tests {
         assert!(corrupt(disk.open("0_0", 1).map(|_| true)));
         disk.wipe("0_0");
         assert!(disk.open("0_0", 1).is_ok());
-        assert!(!MemoryDisk::new("q").corrupt_task(|_| 0), "nothing to damage");
+        assert!(!MemoryDisk::new("q").corrupt_task(|_| 0), "no task to corrupt");
     }
 
     #[test]

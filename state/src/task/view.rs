@@ -412,7 +412,7 @@ mod tests {
             assert_eq!(
                 (&*sizes[1].store, sizes[1].rows),
                 ("join", 10),
-                "rows, not what they lie in"
+                "counts rows, not their storage"
             );
         }
     }

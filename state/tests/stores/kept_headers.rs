@@ -78,7 +78,7 @@ fn read(state: &TaskState) -> [(Vec<u8>, i64, Headers); 3] {
         (&*of_key.0, time, of_key.2.clone())
     );
     assert_eq!(keys.get(b"k", &mut value).unwrap(), Some(time));
-    assert_eq!(value, of_key.0, "whoever does not ask for headers sees none");
+    assert_eq!(value, of_key.0, "a plain read returns no headers");
     let windows = state.window("windows").unwrap();
     let (time, headers) = windows.get_with_headers(b"k", 10, &mut value).unwrap().unwrap();
     let of_window = (value.clone(), time, headers);

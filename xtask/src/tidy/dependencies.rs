@@ -76,7 +76,7 @@ fn findings(metadata: &Value) -> Vec<Finding> {
             }
             if CLIENTS.contains(&other) && matches!(name, "millstream-state" | "millstream-dsl") {
                 findings.push(format!(
-                    "Cargo.toml of {name}: has never heard of Kafka, must not depend on {other}"
+                    "Cargo.toml of {name}: must not depend on a Kafka client, but depends on {other}"
                 ));
             }
         }

@@ -40,5 +40,5 @@ pub(crate) fn run() -> Result {
         println!("tidy: {} files", files.len());
         return Ok(());
     }
-    Err(format!("{} places to tidy", findings.len()))
+    Err(format!("{} violations", findings.len()))
 }

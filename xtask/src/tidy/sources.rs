@@ -43,26 +43,28 @@ fn check_file(file: &File) -> Vec<Finding> {
     let mut say = |line: usize, what: &str| findings.push(format!("{}:{}: {what}", file.path, line + 1));
     for (number, line) in code.lines().enumerate() {
         if file.path != UNSAFE && has_word(line, "unsafe") {
-            say(number, &format!("`unsafe` belongs into {UNSAFE}"));
+            say(number, &format!("`unsafe` is allowed only in {UNSAFE}"));
         }
         if in_library(&file.path) && !file.path.starts_with(RDKAFKA) && line.contains("rdkafka_sys") {
-            say(number, &format!("librdkafka's names belong into {RDKAFKA}"));
+            say(number, &format!("librdkafka's names are allowed only in {RDKAFKA}"));
         }
         // A test needs the clock to obtain an `Instant`.
         if is_core(&file.path) && !(file.path.contains("tests") && line.contains("Instant::now")) {
             for word in NOT_IN_CORES.iter().filter(|word| line.contains(*word)) {
                 say(
                     number,
-                    &format!("`{word}` in a core: time and chance are arguments there, I/O is an action"),
+                    &format!(
+                        "`{word}` in sans-I/O code: take time and randomness as arguments, and return I/O as an action"
+                    ),
                 );
             }
         }
         if line.contains("#[ignore") {
-            say(number, "a test that is switched off");
+            say(number, "tests must not be ignored");
         }
     }
     if !file.text.starts_with("//!") && !file.text.starts_with("#!") {
-        say(0, "a file begins with what question it answers (`//! ...`)");
+        say(0, "a file must start with a `//!` comment that states its job");
     }
     let lines = file.text.lines().count();
     if lines > MOST_LINES {

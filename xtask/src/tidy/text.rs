@@ -33,7 +33,7 @@ fn check_file(file: &File) -> Vec<Finding> {
             findings.push(format!("{}:{}: `{word}`", file.path, number + 1));
         }
         if has_machine_path(line) {
-            findings.push(format!("{}:{}: a path of one machine", file.path, number + 1));
+            findings.push(format!("{}:{}: a machine-specific path", file.path, number + 1));
         }
     }
     findings
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn paths_of_one_machine_are_found() {
-        let path = |folder: &str| format!("see /{folder}/somebody/notes");
+        let path = |folder: &str| format!("see /{folder}/user/notes");
         assert_eq!(findings(&path("home")), 1);
         assert_eq!(findings(&path("usr")), 0);
         assert_eq!(findings("a/work/b, ~/work/b, ${X}/tmp/b"), 0);

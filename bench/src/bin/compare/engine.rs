@@ -150,7 +150,7 @@ impl Process {
     pub(crate) fn call(&mut self, command: &str, timeout: Duration) -> Result<String, BoxError> {
         self.send(command)?;
         self.read_reply(timeout)?
-            .ok_or_else(|| format!("no answer to `{command:.20}` in {timeout:?}").into())
+            .ok_or_else(|| format!("no reply to `{command:.20}` in {timeout:?}").into())
     }
 }
 

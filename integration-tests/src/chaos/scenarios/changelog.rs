@@ -265,7 +265,7 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
         scene.start(index, &[])?;
         let mut process = scene.take(index)?;
         if !process.wait_until_ended(ENDS_WITHIN) {
-            return Err(format!("instance {index} goes on although its changelog is gone").into());
+            return Err(format!("instance {index} keeps running although its changelog is gone").into());
         }
         let error = process.error().unwrap_or_default();
         if !error.contains("changelog") {

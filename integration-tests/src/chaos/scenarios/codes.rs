@@ -174,7 +174,7 @@ fn error_codes(s: &mut Execution<'_>) -> Attempt {
             scene.start(0, &[])?;
         }
         if !armed.wait_matched(1, MATCH_LIMIT) {
-            return Err(format!("no answer of API {api_key} was seen").into());
+            return Err(format!("no response of API {api_key} was seen").into());
         }
         if class == Fails {
             let mut process = scene.take(0)?;

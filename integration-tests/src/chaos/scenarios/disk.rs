@@ -109,7 +109,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
             files = files_of(&scene.state_dir(0), ".log")?;
         }
         let at = s.world.random(files.len() as u64) as usize;
-        let file = files.get(at).ok_or("there is no file to damage")?;
+        let file = files.get(at).ok_or("there is no file to corrupt")?;
         let random = s.world.random(u64::from(u32::MAX));
         corrupt_file(file, (round as usize / KINDS.len()) % 3, random)?;
         scene.start(0, &[])?;
@@ -118,7 +118,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
             let mut process = scene.take(0)?;
             process.wait_until_ended(Duration::from_secs(1));
             if process.error().is_none_or(|e| e.is_empty()) {
-                s.outcome.violation(format!("{kind} damaged: ended without an error"));
+                s.outcome.violation(format!("{kind} corrupted: ended without an error"));
             }
             refused += 1;
             fs::remove_dir_all(scene.state_dir(0))?;

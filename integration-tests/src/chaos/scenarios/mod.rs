@@ -76,7 +76,7 @@ fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     for index in 0..2 {
         let mut process = scene.take(index)?;
         if !process.wait_until_ended(END_LIMIT) {
-            return Err(format!("instance {index} goes on although it must end").into());
+            return Err(format!("instance {index} keeps running although it must stop").into());
         }
         let error = process.error().unwrap_or_default();
         if error.is_empty() {

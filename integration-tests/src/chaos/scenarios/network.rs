@@ -154,7 +154,9 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         let offsets = s.world.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
         held.release();
-        let reply = held.late_response(MATCH_LIMIT).ok_or("the late commit got no answer")?;
+        let reply = held
+            .late_response(MATCH_LIMIT)
+            .ok_or("the late commit got no response")?;
         // Correlation ID, throttle time, error code. Longer responses have an empty tagged field list after the ID.
         let code = if reply.len() > 10 {
             reply.get(9..11)
@@ -234,7 +236,7 @@ fn response_lost(s: &mut Execution<'_>) -> Attempt {
             scene.start(0, &[])?;
         }
         if !armed.wait_matched(1, MATCH_LIMIT) {
-            return Err(format!("no answer of API {api_key} was seen").into());
+            return Err(format!("no response of API {api_key} was seen").into());
         }
         Ok(())
     })

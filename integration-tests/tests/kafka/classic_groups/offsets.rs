@@ -12,7 +12,7 @@ use crate::support::{TIMEOUT, unique, wait_for, waker};
 
 fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
-    let (response_id, response) = wait_for("an answer about offsets", || client.poll());
+    let (response_id, response) = wait_for("an offset response", || client.poll());
     assert_eq!(response_id, id);
     response
 }

@@ -107,7 +107,7 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     let mut late = begin("of an old generation");
     // Otherwise the rejection may overtake the record, which is then never written.
     done("a flush", || late.poll_flush().unwrap());
-    let refused = wait_for("a refusal", || match late.poll_commit(offsets, &identity(0)) {
+    let refused = wait_for("a rejection", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,
         Ok(Step::Done(())) => panic!("an old generation has committed"),
         Err(error) => Some(error),

@@ -80,7 +80,7 @@ impl Member {
     }
 
     pub(crate) fn await_response(&mut self) -> Result<ClassicResponse> {
-        wait_for("an answer", || self.client.poll())
+        wait_for("a response", || self.client.poll())
     }
 
     /// Retries while the coordinator is loading or does not exist yet.
@@ -109,7 +109,7 @@ impl Member {
                 self.identity.generation = group.generation;
                 group
             }
-            other => panic!("{other:?} lets nobody in"),
+            other => panic!("{other:?} is not a join response"),
         }
     }
 

@@ -85,7 +85,7 @@ impl Member {
             } else if self.heartbeat.take_if(|sent| *sent == id).is_some() {
                 heartbeat_response = Some(result.map(|response| match response {
                     GroupResponse::Heartbeat(response) => response,
-                    other => panic!("{other:?} answers a heartbeat"),
+                    other => panic!("{other:?} is not a heartbeat response"),
                 }));
             }
         }
@@ -143,7 +143,7 @@ impl Member {
     fn ask(&mut self, request: GroupRequest) -> Result<GroupResponse> {
         let id = self.client.send(request);
         let mut responses = Vec::new();
-        until("a request is answered", || {
+        until("a request completes", || {
             responses.extend(self.client.poll());
             responses.iter().any(|(response_id, _)| *response_id == id)
         });
@@ -152,7 +152,7 @@ impl Member {
             .into_iter()
             .partition::<Vec<_>, _>(|(response_id, _)| *response_id == id);
         self.unread.extend(others);
-        assert_eq!(ours.len(), 1, "each request is answered once");
+        assert_eq!(ours.len(), 1, "each request completes once");
         ours.remove(0).1
     }
 

@@ -64,7 +64,7 @@ fn record_round_trips_unchanged() {
             _ => std::thread::sleep(Duration::from_millis(1)),
         }
     };
-    assert!(wakes.0.load(Ordering::Relaxed) > 0, "nobody was woken");
+    assert!(wakes.0.load(Ordering::Relaxed) > 0, "the waker was not called");
     assert_eq!(batch.len(), 5);
     // The batch outlives the consumer.
     drop(consumer);

@@ -227,7 +227,7 @@ mod tests {
         assert!(found(&left, 2, 9, 20) && found(&left, 3, 60, 90));
         assert!(!found(&left, 1, 10, 49) && !found(&left, 2, 10, 100) && !found(&left, 3, 0, 89));
         left.shrink(left.memory() - 1);
-        assert!(found(&left, 4, 9, 9), "nobody knows");
+        assert!(found(&left, 4, 9, 9), "unknown rows must be looked up");
         assert!(!found(&left, 4, 10, 99) && found(&left, 1, 50, 59));
         left.forget_before(60);
         assert!(!found(&left, 1, 50, 59) && found(&left, 3, 90, 99));

@@ -399,10 +399,10 @@ mod tests {
     fn group_is_complete_after_last_evicted_row() {
         let mut groups = Groups::new(12);
         groups.changed(&row(1), Some(1));
-        assert_eq!(groups.bytes(), 0, "nobody reads groups");
+        assert_eq!(groups.bytes(), 0, "no group has been read");
         groups.complete = true;
         groups.changed(&row(2), Some(2));
-        assert_eq!(times(&mut groups, 0, 9), None, "nobody has read it");
+        assert_eq!(times(&mut groups, 0, 9), None, "never read");
         let (from, used) = (suffix(0), true);
         let rows = SmallVec::new();
         groups.known.put(b"group", Group { from, rows, used });
@@ -422,7 +422,7 @@ mod tests {
         assert_eq!(groups.rows, 2, "a dirty row is listed whatever is known");
         groups.sweep(b"");
         groups.sweep(b"");
-        assert_eq!(times(&mut groups, 4, 9), None, "nobody has read it for a while");
+        assert_eq!(times(&mut groups, 4, 9), None, "not read recently");
         assert_eq!(groups.bytes(), 0);
     }
 }

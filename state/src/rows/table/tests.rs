@@ -191,7 +191,7 @@ fn a_row_that_the_database_never_had_is_not_deleted_there() {
     table.put(&key(1), Some(b"v"), -1);
     table.put(&key(1), None, -1);
     table.put(&key(2), None, -1);
-    assert_eq!(deletes(&mut table), (0, 1), "nobody has asked for the second");
+    assert_eq!(deletes(&mut table), (0, 1), "the second was never read");
     table.put(&key(1), Some(b"w"), -1);
     assert_eq!(deletes(&mut table), (1, 1));
     commit(&mut table, &mut database);
