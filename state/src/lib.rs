@@ -15,6 +15,8 @@ mod rows;
 mod spec;
 mod stores;
 mod task;
+#[cfg(test)]
+mod test_random;
 
 pub use database::disk::{DiskCopy, MemoryDisk};
 pub use error::{Result, StateError};

@@ -15,6 +15,7 @@ mod once;
 mod optimization;
 mod own_serdes;
 mod processors;
+mod random;
 mod rolling;
 mod shorthands;
 mod speed_warnings;

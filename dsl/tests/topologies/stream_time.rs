@@ -8,19 +8,17 @@ use millstream_dsl::{
     prelude::*,
 };
 
+use crate::random::Random;
+
 type Stream = KStream<String, i64>;
 type Rows = Vec<(String, i64)>;
 /// Topic, key and timestamp. The value is the timestamp.
 type Event = (&'static str, String, i64);
 
 /// Timestamps are multiples of 10, go back by less than `disorder` steps, and sometimes jump by an hour.
-fn events(mut seed: u64, disorder: i64) -> Vec<Event> {
-    let mut below = |n: i64| {
-        seed = seed
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33).cast_signed() % n
-    };
+fn events(seed: u64, disorder: i64) -> Vec<Event> {
+    let mut random = Random(seed);
+    let mut below = |n| random.below(n);
     let mut time = 10_000;
     let event = |_| {
         time += if below(25) == 0 { 3_600_000 } else { 10 * below(6) };

@@ -153,14 +153,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::test_random::Rng;
 
-    /// A deterministic random number generator.
     fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
-        let mut state = seed;
-        move |below| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (state >> 33) % below
-        }
+        let mut rng = Rng(seed);
+        move |end| rng.below(end)
     }
 
     #[test]

@@ -10,26 +10,7 @@ use std::collections::BTreeMap;
 use millstream_dsl::{driver::ProducedRecord, prelude::*};
 use millstream_state::{ChangelogRecord, MemoryDisk, StateEngine, StoreIndex};
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, n: i64) -> i64 {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as i64 % n
-    }
-
-    fn pick<T: Copy>(&mut self, options: &[T]) -> T {
-        options[self.below(options.len() as i64) as usize]
-    }
-
-    /// Keys that are prefixes of each other, with the byte that ends a key in a row.
-    fn key(&mut self) -> String {
-        self.pick(&["a", "a", "a", "a", "a\0", "ab", ""]).to_owned()
-    }
-}
+use crate::random::Random;
 
 /// The compacted changelogs of earlier drivers.
 #[derive(Default)]

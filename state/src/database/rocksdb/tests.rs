@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::test_random::Rng;
 use crate::{LoggedHeaders, StoreBackend, StoreKind};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -34,13 +35,9 @@ fn specs() -> [StoreSpec; 2] {
     })
 }
 
-/// A deterministic random number generator.
-struct Rng(u64);
-
 impl Rng {
-    fn below(&mut self, n: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) as usize % n
+    fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
     }
 
     /// A value that cannot be compressed.
@@ -139,14 +136,14 @@ impl Both {
         let (models, database) = (&mut self.models, self.database.as_mut().unwrap());
         let fill = &mut |batch: &mut dyn BatchWriter| {
             for _ in 0..rows {
-                let (family, segment) = (rng.below(2), rng.below(SEGMENTS.len()));
-                let time = TIMES[segment] + rng.below(40) as i64;
-                let key = row_key(family, &group(segment, &keys[rng.below(keys.len())]), time);
-                if rng.below(8) == 0 {
+                let (family, segment) = (rng.index(2), rng.index(SEGMENTS.len()));
+                let time = TIMES[segment] + rng.index(40) as i64;
+                let key = row_key(family, &group(segment, &keys[rng.index(keys.len())]), time);
+                if rng.index(8) == 0 {
                     batch.delete(family, &key);
                     models[family].remove(&key);
                 } else {
-                    let bytes = rng.below(300);
+                    let bytes = rng.index(300);
                     let value = rng.value(bytes);
                     batch.put(family, &key, &[], &value);
                     models[family].insert(key, value);
@@ -163,10 +160,10 @@ impl Both {
         for family in 0..2 {
             let mut changes = BTreeMap::new();
             for _ in 0..rows {
-                let segment = rng.below(SEGMENTS.len());
-                let time = TIMES[segment] + rng.below(40) as i64;
-                let key = row_key(family, &group(segment, &keys[rng.below(keys.len())]), time);
-                changes.insert(key, (rng.below(8) > 0).then(|| rng.value(40)));
+                let segment = rng.index(SEGMENTS.len());
+                let time = TIMES[segment] + rng.index(40) as i64;
+                let key = row_key(family, &group(segment, &keys[rng.index(keys.len())]), time);
+                changes.insert(key, (rng.index(8) > 0).then(|| rng.value(40)));
             }
             let rows = &mut changes.iter().map(|(key, value)| (&key[..], value.as_deref()));
             let offset = rows.size_hint().0 as i64;
@@ -248,18 +245,18 @@ fn reads_match_sorted_map_across_sst_files() {
     for seed in 0..2 {
         let (mut both, mut rng) = (Both::new(), Rng(seed));
         for step in 0..12 {
-            match rng.below(4) {
+            match rng.index(4) {
                 0 => both.load(&mut rng, 80),
                 _ => both.put(&mut rng, 150),
             }
-            match rng.below(6) {
-                0 => both.open(rng.below(2) == 0),
+            match rng.index(6) {
+                0 => both.open(rng.index(2) == 0),
                 1 | 2 => both.flush(false),
                 3 | 4 => both.flush(true),
                 _ => {}
             }
             if step == 8 {
-                both.expire(SEGMENTS[1 + rng.below(3)]);
+                both.expire(SEGMENTS[1 + rng.index(3)]);
             }
             both.check();
         }

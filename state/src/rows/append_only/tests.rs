@@ -7,6 +7,7 @@ use crate::database::counting::Counting;
 use crate::database::{BatchWriter, Mark};
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
+use crate::test_random::Rng;
 use crate::{StoreBackend, StoreKind, StoreSpec};
 
 /// A store and its model.
@@ -196,19 +197,6 @@ fn time_of(row: &[u8]) -> i64 {
 
 fn end(time: i64, number: u32) -> Vec<u8> {
     [&time.to_be_bytes()[..], &number.to_be_bytes()].concat()
-}
-
-/// A deterministic random number generator.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
 }
 
 /// Keys whose rows interleave, one that looks like a timestamp, and one too long to be stored inline.

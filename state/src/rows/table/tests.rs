@@ -7,6 +7,7 @@ use std::ops::Bound;
 use crate::database::Mark;
 use crate::database::counting::Counting;
 use crate::format::keys::Suffix;
+use crate::test_random::Rng;
 
 const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
@@ -266,12 +267,10 @@ fn group_reads_match_model_with_any_budget() {
         let mut database = Counting::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
         let mut model = BTreeMap::new();
-        let mut random = 1_u64;
+        let mut rng = Rng(1);
         let mut known = 0;
         for step in 0..20_000_u64 {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
+            let random = rng.bits();
             let (group, time) = ((random >> 60) as u8 % 4, step / 50 + (random >> 40) % 10);
             let key = row(group, time);
             match (random >> 33) % 16 {
@@ -341,12 +340,10 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
     for budget_rows in [20, 10_000] {
         let mut database = Counting::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
-        let (mut model, mut random, mut given) = (BTreeMap::new(), 1_u64, 0);
+        let (mut model, mut rng, mut given) = (BTreeMap::new(), Rng(1), 0);
         let mut emitted = 0;
         for step in 0..20_000_u64 {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
+            let random = rng.bits();
             let (key, time) = ((random >> 40) % 20, step / 20 + (random >> 50) % 30);
             let row_key = row(key, time);
             match (random >> 33) % 16 {
