@@ -1,82 +1,182 @@
-//! Keeps nonstandard terms out of the manual, and stops their number from growing elsewhere.
+//! Keeps nonstandard terms out of the manual, comments, messages and identifiers.
+//!
+//! Text that must not change is exempt by rule: released identifiers, string literals that are names or test data,
+//! the released messages below, and the changelog, which lists former names.
+use std::collections::BTreeSet;
+
 use super::Finding;
 use super::files::File;
 
-/// The uses that remain outside the manual. Lower this number when you remove some; never raise it.
-const ALLOWED: usize = 87;
-
-/// Each term and its replacement.
-const TERMS: [(&str, &str); 8] = [
+/// Terms, separated by commas, and their replacement. Plurals match too.
+const TERMS: [(&str, &str); 22] = [
+    ("somebody,nobody,anybody,everybody,whoever,whomever", "the actor's name"),
     ("anew", "again, recreate or restart"),
-    ("whoever", "the actor's name"),
-    ("somebody", "the actor's name"),
-    ("nobody", "the actor's name"),
-    ("lies in", "is stored in"),
-    ("stands still", "stalls"),
-    ("time-out", "timeout"),
+    ("lie in,lies in", "is stored in"),
+    ("stand still,stands still,stood still,standstill", "stall"),
+    ("holdup,holds up,held up", "block"),
+    ("patience,endurance,time-out", "timeout"),
     ("look-up", "lookup"),
+    ("under way,on its way", "in flight"),
+    ("teeth,planted", "mutation test or injected bug"),
+    ("befall,befell", "inject a fault"),
+    ("dice", "random number generator"),
+    ("crew,reins", "stream threads or thread controls"),
+    ("weather", "network conditions"),
+    ("leftovers", "obsolete files"),
+    ("trouble", "error"),
+    ("damage,damaged", "corrupt"),
+    ("mend,mended,mending", "repair"),
+    ("share out,shares out,shared out", "assign"),
+    (
+        "give back,gives back,given back,giving back,let go,lets go",
+        "revoke or release",
+    ),
+    ("hear,heard", "receive"),
+    ("figures", "metrics or results"),
+    ("rights", "ACLs"),
 ];
 
-pub(crate) fn check(files: &[File]) -> Vec<Finding> {
-    check_with(files, ALLOWED)
-}
+/// Parts of released messages, simulator event names and example output that programs may compare.
+const RELEASED_TEXT: [&str; 6] = [
+    "is damaged",
+    "somebody else's server",
+    "a card of somebody else",
+    "state damaged",
+    "everything stood still",
+    "that nobody waited for",
+];
 
-fn check_with(files: &[File], allowed: usize) -> Vec<Finding> {
-    const THIS_FILE: &str = "xtask/src/tidy/glossary.rs";
-    let (mut findings, mut elsewhere) = (Vec::new(), 0);
-    for file in files
-        .iter()
-        .filter(|f| f.path != THIS_FILE && (f.is_rust() || f.path.ends_with(".md")))
-    {
-        let text = file.text.to_ascii_lowercase();
-        for (term, instead) in TERMS {
-            for before in text_before_uses(&text, term) {
-                if file.path == "README.md" || file.path.starts_with("docs/") {
-                    let line = before.split('\n').count();
-                    findings.push(format!("{}:{line}: replace `{term}` with: {instead}", file.path));
-                } else {
-                    elsewhere += 1;
-                }
+const EXEMPT_FILES: [&str; 2] = ["CHANGELOG.md", "xtask/src/tidy/glossary.rs"];
+
+pub(crate) fn check(files: &[File]) -> Vec<Finding> {
+    let baselines = files.iter().filter(|file| file.path.starts_with("xtask/api/baseline/"));
+    let released: BTreeSet<&str> = baselines.flat_map(|file| identifiers(&file.text)).collect();
+    let is_checked =
+        |file: &&File| (file.is_rust() || file.path.ends_with(".md")) && !EXEMPT_FILES.contains(&&*file.path);
+    let mut findings = Vec::new();
+    for file in files.iter().filter(is_checked) {
+        let mut is_test = file.is_rust() && file.path.contains("tests");
+        for (number, line) in file.text.lines().enumerate() {
+            is_test |= line == "mod tests {";
+            let words = words(line, file.is_rust(), is_test, &released);
+            for (term, standard) in terms_in(&words) {
+                findings.push(format!(
+                    "{}:{}: replace `{term}` with: {standard}",
+                    file.path,
+                    number + 1
+                ));
             }
         }
-    }
-    if elsewhere > allowed {
-        let terms = TERMS.map(|(term, _)| term).join(", ");
-        findings.push(format!(
-            "{THIS_FILE}:1: {elsewhere} uses of these terms, {allowed} allowed: {terms}"
-        ));
     }
     findings
 }
 
-/// Finds the term as a whole word, singular or plural, and returns the text that precedes each use.
-fn text_before_uses<'a>(text: &'a str, term: &'a str) -> impl Iterator<Item = &'a str> {
-    text.match_indices(term).filter_map(move |(at, _)| {
-        let in_word = |c: char| c.is_alphanumeric() || c == '_';
-        let (before, after) = (text.get(..at)?, text.get(at + term.len()..)?);
-        let after = after.strip_prefix('s').unwrap_or(after);
-        (!before.ends_with(in_word) && !after.starts_with(in_word)).then_some(before)
-    })
+fn terms_in(words: &[String]) -> Vec<(&'static str, &'static str)> {
+    static ALL: std::sync::LazyLock<Vec<(&str, Vec<&str>, &str)>> = std::sync::LazyLock::new(|| {
+        let each = |(terms, standard): (&'static str, &'static str)| {
+            terms
+                .split(',')
+                .map(move |term| (term, term.split(' ').collect(), standard))
+        };
+        TERMS.into_iter().flat_map(each).collect()
+    });
+    let is_form_of = |word: &str, part: &str| word.strip_prefix(part).is_some_and(|rest| matches!(rest, "" | "s"));
+    let occurs = |parts: &[&str]| {
+        let mut windows = words.windows(parts.len());
+        windows.any(|window| window.iter().zip(parts).all(|(word, part)| is_form_of(word, part)))
+    };
+    let found = ALL.iter().filter(|(_, parts, _)| occurs(parts));
+    found.map(|(term, _, standard)| (*term, *standard)).collect()
+}
+
+/// Returns the lower-case words of a line that are not exempt.
+fn words(line: &str, is_rust: bool, is_test: bool, released: &BTreeSet<&str>) -> Vec<String> {
+    let mut text = String::new();
+    let mut is_prose = !is_rust;
+    for (index, part) in line.replace("\\\"", "").split('"').enumerate() {
+        if index % 2 == 1 {
+            let is_name = !part.contains(' ');
+            if !(is_name || is_test || RELEASED_TEXT.iter().any(|text| part.contains(text))) {
+                text.extend([part, " "]);
+            }
+            continue;
+        }
+        let comment_at = if is_prose { Some(0) } else { part.find("//") };
+        is_prose = comment_at.is_some();
+        let (code, prose) = part.split_at(comment_at.unwrap_or(part.len()));
+        push_code(&mut text, code, released);
+        for (index, part) in prose.split('`').enumerate() {
+            match index % 2 {
+                0 => text.extend([part, " "]),
+                _ => push_code(&mut text, part, released),
+            }
+        }
+    }
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '-');
+    words.filter(|word| !word.is_empty()).map(str::to_lowercase).collect()
+}
+
+/// Appends the words of each identifier that no release has made public.
+fn push_code(text: &mut String, code: &str, released: &BTreeSet<&str>) {
+    for identifier in identifiers(code).filter(|name| !released.contains(name)) {
+        for c in identifier.chars() {
+            if c.is_uppercase() && text.ends_with(char::is_lowercase) {
+                text.push(' ');
+            }
+            text.push(c);
+        }
+        text.push(' ');
+    }
+}
+
+fn identifiers(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn findings(path: &str, text: &str, allowed: usize) -> Vec<Finding> {
-        let (path, text) = (path.to_owned(), text.to_owned());
-        check_with(&[File { path, text }], allowed)
+    fn findings(path: &str, text: &str) -> Vec<Finding> {
+        let files = [
+            (path, text),
+            ("xtask/api/baseline/1/a.txt", "pub fn a::B::patience(self)"),
+        ];
+        check(&files.map(|(path, text)| File {
+            path: path.into(),
+            text: text.into(),
+        }))
     }
 
     #[test]
-    fn the_manual_has_no_allowance() {
-        let found = findings("docs/a.md", "It applies in general.\nTime-outs", 9);
+    fn a_term_in_the_manual_is_reported_with_its_line() {
+        let found = findings("docs/a.md", "It applies in general.\nTime-outs");
         assert_eq!(found, ["docs/a.md:2: replace `time-out` with: timeout"]);
     }
 
     #[test]
-    fn other_files_may_not_exceed_the_allowance() {
-        assert_eq!(findings("a.rs", "// Nobody starts anew.", 2).len(), 0);
-        assert_eq!(findings("a.rs", "// Nobody starts anew.", 1).len(), 1);
+    fn comments_messages_and_identifiers_have_no_allowance() {
+        assert_eq!(findings("a.rs", "// Nobody starts anew.").len(), 2);
+        for line in [
+            r#"warn!("nobody reads it");"#,
+            "fn is_under_way()",
+            "struct StormyWeather;",
+            "// More patience.",
+        ] {
+            assert_eq!(findings("a.rs", line).len(), 1, "{line}");
+        }
+    }
+
+    #[test]
+    fn released_identifiers_stored_names_and_test_data_are_exempt() {
+        for line in [
+            "pub fn patience(self) // Was `patience`.",
+            r#"const NAME: &str = "millstream-leftovers";"#,
+            r#"#[error("{} is damaged")]"#,
+            "mod tests {\nlet name = \"nobody at all\";",
+        ] {
+            assert_eq!(findings("a.rs", line), [""; 0], "{line}");
+        }
     }
 }
