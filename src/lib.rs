@@ -18,9 +18,42 @@
 //! assert_eq!(topology.subtopologies().len(), 2); // re-keyed records go through a repartition topic
 //! ```
 //!
-//! [`KafkaStreams`] runs a topology on a real cluster or on the in-process
-//! [`MemoryCluster`](cluster::memory::MemoryCluster), and [`testing::TopologyTestDriver`] tests it record by record.
-//! See [`dsl`] for operators, [`state`] for state stores and [`cluster`] for Kafka clients.
+//! # Where to start
+//!
+//! Most applications need only the types below, and [`prelude`] imports them. You can also search this documentation
+//! by Kafka Streams names.
+//!
+//! ## Build a topology
+//!
+//! - [`StreamsBuilder`](prelude::StreamsBuilder) reads topics as streams and tables, and builds a
+//!   [`Topology`](prelude::Topology).
+//! - [`KStream`](prelude::KStream) is a stream of events. Filter, map, join and group it, or write it to a topic.
+//! - [`KTable`](prelude::KTable) has the latest value of each key, and [`GlobalKTable`](prelude::GlobalKTable) is a
+//!   table that every instance holds in full.
+//! - [`Consumed`](prelude::Consumed) and [`Produced`](prelude::Produced) configure a source and a sink.
+//! - A [`Serde`](prelude::Serde) converts keys and values to bytes. [`json_serde!`] gives a type a default one.
+//!
+//! ## Aggregate and join over time
+//!
+//! - [`KGroupedStream`](prelude::KGroupedStream) counts, reduces and aggregates by key.
+//! - [`TimeWindows`](prelude::TimeWindows) and [`SessionWindows`](prelude::SessionWindows) divide an aggregation into
+//!   windows, and [`JoinWindows`](prelude::JoinWindows) bounds a join of two streams.
+//! - [`Materialized`](prelude::Materialized) names and configures the store of a table.
+//!
+//! ## Write your own operator
+//!
+//! - A [`Processor`](prelude::Processor) handles one record at a time, with punctuations, timers and stores.
+//! - [`Store`](prelude::Store) defines such a store.
+//!
+//! ## Run and query an application
+//!
+//! - [`KafkaStreams`] runs a topology, with the settings of a [`StreamsConfig`]. It fails with an [`Error`].
+//! - [`StreamsHandle`] gives other tasks and threads access to its state, [`metrics`] and interactive [`queries`].
+//!
+//! ## Test without Kafka
+//!
+//! - [`TopologyTestDriver`](testing::TopologyTestDriver) runs a topology record by record.
+//! - [`MemoryCluster`](cluster::memory::MemoryCluster) is an in-process cluster for a whole application.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
@@ -52,14 +85,17 @@ pub use error::{Error, ErrorKind, Result};
 pub use handle::StreamsHandle;
 pub use metrics::{MetricsHandle, MetricsSnapshot};
 use millstream_cluster::{failpoint, log_throttle};
-use millstream_core::{assignor, commit, mutants, restore, task};
 #[doc(inline)]
-pub use millstream_core::{error, membership};
+pub use millstream_core::error;
+#[doc(hidden)]
+pub use millstream_core::membership;
+use millstream_core::{assignor, commit, mutants, restore, task};
 pub use millstream_dsl as dsl;
 pub use millstream_dsl::json_serde;
 pub use millstream_state as state;
 pub use runtime::{Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
+#[doc(inline)]
 pub use task::partition_of;
 
 /// The former name of [`Stall`].

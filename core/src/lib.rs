@@ -4,20 +4,23 @@
 //! threads and in the simulator. Only what the crate `millstream` re-exports is a stable API.
 #![forbid(unsafe_code)]
 
-#[expect(missing_docs, reason = "internal to the runtime")]
+#[doc(hidden)]
 pub mod assignor;
+#[doc(hidden)]
 pub mod clock;
-#[expect(missing_docs, reason = "internal to the runtime")]
+#[doc(hidden)]
 pub mod commit;
 pub mod error;
+#[doc(hidden)]
 pub mod membership;
+#[doc(hidden)]
 pub mod mutants;
 #[cfg(test)]
 #[path = "../../fuzz/replay.rs"]
 mod replay;
-#[expect(missing_docs, reason = "internal to the runtime")]
+#[doc(hidden)]
 pub mod restore;
-#[expect(missing_docs, reason = "internal to the runtime")]
+#[doc(hidden)]
 pub mod task;
 
 use millstream_cluster::{self as cluster, failpoint, log_throttle};

@@ -21,6 +21,7 @@ pub(crate) mod thread;
 
 pub use crate::cluster::UnreadablePartition;
 pub use crate::dsl::engine::{CallMetrics, DropReason, DroppedRecords};
+#[doc(inline)]
 pub use crate::task::order::BlockedTask;
 pub use counters::{MetricsHandle, MetricsSnapshot};
 pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};

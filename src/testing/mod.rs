@@ -64,4 +64,5 @@ pub use self::{
 };
 pub use crate::dsl::driver::*;
 #[cfg(feature = "mutants")]
+#[doc(inline)]
 pub use crate::mutants::Mutant;

@@ -2,7 +2,7 @@
 //!
 //! Each task has one database with a column family per store. Uncommitted writes go to a per-store overlay, which
 //! serves as write buffer, record cache and transaction buffer. A commit writes the overlay and its changelog offsets
-//! in one atomic batch. The crate does not depend on Kafka: changelog records go to a [`ChangeLogger`].
+//! in one atomic batch. The crate does not depend on Kafka: changelog records go to a `ChangeLogger`.
 #![forbid(unsafe_code)]
 mod database;
 #[cfg(test)]
@@ -18,36 +18,36 @@ mod task;
 #[cfg(test)]
 mod test_random;
 
-pub use database::disk::{DiskCopy, MemoryDisk};
 pub use error::{Result, StateError};
-pub use headers::{Header, Headers, RecordContext, SourceRecord, UpdateContext};
+pub use headers::{Header, Headers};
 pub use instance::engine::{StateEngine, clean_up};
-pub use rows::{
-    row_headers::keep_headers,
-    row_list::RowList,
-    window_list::{ListedRow, WindowList},
-};
-pub use spec::{
-    Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreBackend, StoreIndex, StoreKind,
-    StoreSpec, row_cache_bytes,
-};
-pub use stores::{
-    core::CachedUpdate,
-    key_value::{KeyValueStore, Row, Rows},
-    record_buffer::{RecordBuffer, Waited},
-    session::{SessionRow, SessionRows, SessionStore},
-    suppress::{BufferTotals, Evicted, SuppressBuffer},
-    versioned::{VersionedRow, VersionedStore},
-    window::{RowOrder, WindowRow, WindowRows, WindowStore},
-};
+pub use spec::{StoreBackend, StoreKind, StoreSpec};
+
+// Public only for the DSL and the runtime. Applications use the typed stores of the DSL.
 #[doc(hidden)]
-pub use stores::{
-    core::Refresh,
-    rekey::{MergeValues, Rekeying, StoredKey},
-};
-pub use task::{
-    committed::TaskDatabase,
-    global::{GlobalReader, GlobalState},
-    live::{STATE_MEMORY_BYTES, TaskOptions, TaskState},
-    view::{CommittedStore, CommittedView, StoreSize},
+pub use self::{
+    database::disk::{DiskCopy, MemoryDisk},
+    headers::{RecordContext, SourceRecord, UpdateContext},
+    rows::{
+        row_headers::keep_headers,
+        row_list::RowList,
+        window_list::{ListedRow, WindowList},
+    },
+    spec::{Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreIndex, row_cache_bytes},
+    stores::{
+        core::{CachedUpdate, Refresh},
+        key_value::{KeyValueStore, Row, Rows},
+        record_buffer::{RecordBuffer, Waited},
+        rekey::{MergeValues, Rekeying, StoredKey},
+        session::{SessionRow, SessionRows, SessionStore},
+        suppress::{BufferTotals, Evicted, SuppressBuffer},
+        versioned::{VersionedRow, VersionedStore},
+        window::{RowOrder, WindowRow, WindowRows, WindowStore},
+    },
+    task::{
+        committed::TaskDatabase,
+        global::{GlobalReader, GlobalState},
+        live::{STATE_MEMORY_BYTES, TaskOptions, TaskState},
+        view::{CommittedStore, CommittedView, StoreSize},
+    },
 };

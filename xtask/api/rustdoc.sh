@@ -1,3 +1,3 @@
 #!/bin/sh
-# The interface as data is not stable in rustdoc. Said to rustdoc alone: to dependencies it would mean another build.
+# JSON output is unstable in rustdoc. Enable it only here, because setting the variable for cargo rebuilds dependencies.
 RUSTC_BOOTSTRAP=1 exec rustdoc "$@"

@@ -11,19 +11,20 @@ const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allo
 const BASELINES: &str = "xtask/api/baseline";
 
 pub(crate) fn check() -> Result {
-    run_on_api(&[BASELINES])
+    // A released item stays promised after it has been hidden from the documentation.
+    run_on_api(&format!("{AS_JSON} --document-hidden-items"), &[BASELINES])
 }
 
-/// Records the current API as that of `release`.
+/// Records the current API as that of `release`. Hidden items are internal, so they are left out.
 pub(crate) fn record(release: &str) -> Result {
-    run_on_api(&["--write", &format!("{BASELINES}/{release}")])
+    run_on_api(AS_JSON, &["--write", &format!("{BASELINES}/{release}")])
 }
 
-fn run_on_api(arguments: &[&str]) -> Result {
+fn run_on_api(rustdoc_flags: &str, arguments: &[&str]) -> Result {
     let mut rustdoc = cargo_for_tests("doc");
     rustdoc.env("RUSTDOC", paths::root().join("xtask/api/rustdoc.sh"));
     rustdoc.args(["--features", "millstream/mutants,millstream/failpoints"]);
-    run::run(rustdoc.env("RUSTDOCFLAGS", AS_JSON).args(["--lib", "--no-deps"]))?;
+    run::run(rustdoc.env("RUSTDOCFLAGS", rustdoc_flags).args(["--lib", "--no-deps"]))?;
     let files = CRATES.map(|name| paths::target().join(format!("doc/millstream{name}.json")));
     let mut tool = lean::program("millstream-api", "millstream-api", &[]);
     run::run(tool.args(arguments).args(files))

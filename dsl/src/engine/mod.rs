@@ -1,4 +1,4 @@
-//! The execution engine: typed edges, the task context, the operator graph and error handlers.
+//! Records, error handlers and processor wrappers, and the internal engine that runs the operator graph of a task.
 mod acknowledged;
 mod caches;
 mod call_timer;
@@ -35,27 +35,33 @@ mod wrapper;
 
 // Re-exported for compatibility.
 pub use crate::topology::{StoreDefinition, Subtopology, Topology};
-pub use caches::TableCache;
 #[doc(inline)]
 pub use calls::CallMetrics;
-pub use collector::{Collector, CollectorError, OutgoingRecord, SinkIndex, SinkTopic};
-pub use context::TaskContext;
 pub use dropped::{DropReason, DroppedRecords};
-pub use environment::TaskEnvironment;
 pub(crate) use error::Asked;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
-pub use factory::{AnyPort, NodeFactory, NodeScope, port, table_port};
-pub use graph::{SourceIndex, TaskGraph};
 pub use handlers::{
     DeserializationHandler, ErrorContext, Handlers, LogAndContinue, LogAndFail, ProcessingHandler, ProductionHandler,
     Response,
 };
-pub use poll::Holding;
 pub use punctuation::{Cancellable, PunctuationType, Punctuator};
-pub use raw::{HeaderSource, RawHeaders, RawRecord, Upcoming};
-pub use receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver};
+pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
-pub use source::{SourceFactory, SourcePort};
-pub use time::Timing;
 pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
+
+// Public only for the runtime and for tests.
+#[doc(hidden)]
+pub use self::{
+    caches::TableCache,
+    collector::{Collector, CollectorError, OutgoingRecord, SinkIndex, SinkTopic},
+    context::TaskContext,
+    environment::TaskEnvironment,
+    factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
+    graph::{SourceIndex, TaskGraph},
+    poll::Holding,
+    raw::Upcoming,
+    receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
+    source::{SourceFactory, SourcePort},
+    time::Timing,
+};
