@@ -74,7 +74,8 @@ fn unit(unit: &'static str) -> &'static str {
         "seconds" => "s",
         "bytes" => "By",
         "records" => "{record}",
-        _ => "1",
+        // All other metrics are counts. The unit `1` would mean a ratio, and Prometheus exporters add `_ratio` for it.
+        _ => "{count}",
     }
 }
 
@@ -101,17 +102,38 @@ mod tests {
         }
     }
 
-    #[test]
-    fn reader_collects_current_values() {
-        let metrics = Arc::new(Metrics::default());
-        metrics.records_processed.store(7, Relaxed);
+    fn collect(metrics: Arc<Metrics>) -> Vec<ResourceMetrics> {
         let exporter = InMemoryMetricExporter::default();
         let reader = PeriodicReader::builder(exporter.clone()).build();
         let provider = SdkMeterProvider::builder().with_reader(reader).build();
         MetricsHandle(metrics).observe_with(&provider.meter("shop"));
         provider.force_flush().unwrap();
         let collected = exporter.get_finished_metrics().unwrap();
-        assert_eq!(sum(&collected, "millstream_processed_records"), Some(7.0));
         provider.shutdown().unwrap();
+        collected
+    }
+
+    #[test]
+    fn reader_collects_current_values() {
+        let metrics = Arc::new(Metrics::default());
+        metrics.records_processed.store(7, Relaxed);
+        let collected = collect(metrics);
+        assert_eq!(sum(&collected, "millstream_processed_records"), Some(7.0));
+    }
+
+    #[test]
+    fn counts_do_not_have_the_unit_of_ratios() {
+        let collected = collect(Arc::default());
+        let scopes = collected.iter().flat_map(ResourceMetrics::scope_metrics);
+        let units: Vec<_> = scopes
+            .flat_map(|scope| scope.metrics())
+            .map(|m| (m.name(), m.unit()))
+            .collect();
+        assert!(units.contains(&("millstream_commits", "{count}")), "{units:?}");
+        assert!(
+            units.contains(&("millstream_processed_records", "{record}")),
+            "{units:?}"
+        );
+        assert!(units.iter().all(|(_, unit)| *unit != "1"), "{units:?}");
     }
 }
