@@ -8,6 +8,10 @@ use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
 use crate::subject::{SubjectName, context_of, in_context_of, of_content};
 
+/// Protobuf files that Confluent's registry has built in, so Java clients register no subject for them. Other
+/// registries may lack them, so they are still referenced if they have a subject or can be registered.
+pub(crate) const CONFLUENT_IMPORTS: [&str; 2] = ["confluent/meta.proto", "confluent/type/decimal.proto"];
+
 /// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
 pub trait Format: Send + Sync + 'static {
     /// The type.
@@ -310,14 +314,17 @@ impl<F: Format> SchemaSerde<F> {
             schema.references = found.collect();
             schema
         };
-        let ask = |subject: &str, schema: &Schema| match source {
+        let resolve = |subject: &str, schema: &Schema| match source {
             Source::Registered => self.registry.registered(subject, schema, normalize),
             _ => self.registry.found(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
             let schema = with_places(schema, &placed);
             let qualified = in_context_of(subject, name);
-            ask(&qualified, &schema)?;
+            match resolve(&qualified, &schema) {
+                Err(RegistryError::Missing { .. }) if CONFLUENT_IMPORTS.contains(&name.as_str()) => continue,
+                result => result?,
+            };
             // Only a lookup returns the version.
             let version = self
                 .registry
@@ -330,7 +337,7 @@ impl<F: Format> SchemaSerde<F> {
                 version,
             });
         }
-        ask(subject, &with_places(self.format.schema(), &placed))
+        resolve(subject, &with_places(self.format.schema(), &placed))
     }
 
     fn read_with(

@@ -10,7 +10,7 @@ use prost::{Message, Name};
 use prost_types::{DescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
 use crate::registry::{Reference, RegistryError, Schema, SchemaKind, SchemaRegistry};
-use crate::serde::{Format, SchemaSerde};
+use crate::serde::{CONFLUENT_IMPORTS, Format, SchemaSerde};
 pub use variants::ProtobufEnum;
 
 /// Prefixes of the files that are built into every registry.
@@ -73,7 +73,11 @@ fn add_imports(
         if needed.iter().any(|(name, _)| name == import) {
             continue;
         }
-        let other = files.iter().find(|file| file.name() == import).ok_or_else(|| {
+        let other = files.iter().find(|file| file.name() == import);
+        if other.is_none() && CONFLUENT_IMPORTS.contains(&import.as_str()) {
+            continue;
+        }
+        let other = other.ok_or_else(|| {
             format!("the descriptors lack the import `{import}`: let protoc write them with --include_imports")
         })?;
         add_imports(other, files, needed)?;

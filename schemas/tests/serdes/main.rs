@@ -10,6 +10,7 @@ mod connect_written;
 mod debezium_tables;
 mod keys;
 mod protobuf_enum;
+mod protobuf_imports;
 mod recorded;
 mod registry_settings;
 mod released;
