@@ -2,6 +2,19 @@
 groups:
   - name: millstream
     rules:
+      # A dead application exports nothing, so these two recognize its job by the metrics of the last day.
+      - alert: MillstreamInstanceDown
+        expr: up == 0 and on (job) last_over_time(millstream_commits_total[1d])
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot be scraped"
+      - alert: MillstreamApplicationAbsent
+        expr: >-
+          count by (job) (last_over_time(millstream_commits_total[1d])) unless on (job) millstream_commits_total
+          or absent_over_time(millstream_commits_total[1d])
+        for: 5m
+        annotations:
+          summary: 'No instance of {{ or $labels.job "any application" }} reports metrics'
       - alert: MillstreamIsLate
         expr: max by (job) (millstream_task_lag_seconds) > 300
         for: 5m
