@@ -32,7 +32,7 @@ pub fn extent(cluster: &impl Cluster, topics: &[String]) -> Result<(Vec<TopicPar
     let mut admin = cluster.admin("bench")?;
     let counts = admin.partition_counts(topics, LIMIT)?;
     if counts.len() < topics.len() {
-        return Err(format!("not all of these topics are there: {}", topics.join(", ")).into());
+        return Err(format!("some of these topics are missing: {}", topics.join(", ")).into());
     }
     let partitions_of = |(topic, count): &(String, i32)| {
         let topic: std::sync::Arc<str> = topic.as_str().into();

@@ -202,7 +202,7 @@ impl Stopwatch {
         let (Some((first, at_first)), Some((half, at_half)), Some((last, at_last))) =
             (&self.first, &self.half, &self.last)
         else {
-            return Err("the workload did not come to its end".into());
+            return Err("the workload did not finish".into());
         };
         results.put("processed", *last);
         results.phase("whole", last - first, at_first, at_last);

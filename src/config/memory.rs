@@ -65,7 +65,7 @@ impl StreamsConfig {
                 key if key.ends_with("buffer.memory") && name == PRODUCE => 1,
                 _ => return None,
             };
-            // The client rejects what is not a number.
+            // The client rejects an invalid number.
             Some(property.value.trim().parse::<usize>().unwrap_or(0).saturating_mul(unit))
         });
         let share = match name {

@@ -93,7 +93,7 @@ fn read(
         }
         consumer.serve()?;
         if done == before && bell.recv_timeout(LIMIT).is_err() {
-            return Err(format!("nothing has come for {LIMIT:?}, after {done} records").into());
+            return Err(format!("no record has arrived for {LIMIT:?}, after {done} records").into());
         }
     }
     Ok(digest)

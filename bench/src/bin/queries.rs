@@ -1,5 +1,5 @@
 //! Measures the latency of local and remote interactive queries, and their effect on processing.
-#![expect(clippy::print_stdout, reason = "its output is what it is for")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::path::Path;
 use std::time::{Duration, Instant};

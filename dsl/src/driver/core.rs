@@ -250,7 +250,7 @@ impl Core {
         self.follow_clock()
     }
 
-    /// Processes what is queued, and runs the work that is due by the clock, each step with all its consequences.
+    /// Processes the queued records and the work that is due, each with all its downstream effects.
     fn follow_clock(&self) -> Result<()> {
         self.complete_work()?;
         let Some(clock) = &self.clock else { return Ok(()) };

@@ -229,7 +229,7 @@ impl NodeScope<'_> {
     pub fn on_init(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
         self.hooks.init.push(Box::new(f));
     }
-    /// Calls `f` before every commit, in topology order: to forward what the cache of the operator holds.
+    /// Calls `f` before every commit, in topology order, to flush the operator's cache.
     pub fn on_flush(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
         self.hooks.flush.push(Box::new(f));
     }

@@ -79,8 +79,8 @@ impl PunctuationQueue {
         entries.first().filter(|due| *due <= now)?;
         entries.pop()
     }
-    /// Runs what is due at `now`, earliest first; a punctuator may schedule and cancel. A cancelled one keeps its place
-    /// until its time comes, as in Kafka Streams, where that decides the order of others.
+    /// Runs the punctuations that are due at `now`, earliest first. A punctuator may schedule and cancel others. As in
+    /// Kafka Streams, a cancelled one stays in the queue until it is due, which affects the order of the rest.
     #[inline]
     pub(crate) fn run(
         &self,

@@ -40,7 +40,7 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
                 let start = out.len();
                 self.0.serialize(new, out)?;
                 let length = out.len() - start;
-                // The length goes before what was just written, which spares a second buffer.
+                // Inserts the length before the bytes just written, which avoids a second buffer.
                 out.extend(varint(length)?);
                 let written = out.len() - start;
                 if let Some(change) = out.get_mut(start..) {

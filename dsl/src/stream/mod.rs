@@ -36,7 +36,7 @@ pub struct KStream<K, V> {
     pub(crate) key_serde: Option<SharedSerde<K>>,
     /// The serde the value came with, while the value's type is unchanged.
     pub(crate) value_serde: Option<SharedSerde<V>>,
-    /// Sources of the sub-topology so far: what a join must co-partition.
+    /// The sources of the sub-topology so far, which a join must co-partition.
     pub(crate) sources: Arc<BTreeSet<Arc<str>>>,
     /// Whether the key may have changed since the partitioning was made.
     pub(crate) repartition_required: bool,

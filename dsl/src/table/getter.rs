@@ -21,7 +21,7 @@ type Found = Result<Option<i64>, Box<ProcessError>>;
 pub(crate) trait ValueGetter<K, V> {
     /// `key_bytes`: the serialized key, if the caller has it.
     fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V>, Box<ProcessError>>;
-    /// Reads the value of a key that was valid at a time; tables without history know only the current one.
+    /// Reads the value of a key as of a time. An unversioned table returns its current value.
     fn get_as_of(
         &self,
         cx: &TaskContext,

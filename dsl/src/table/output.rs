@@ -480,7 +480,7 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) key: SharedSerde<K>,
     pub(crate) value: SharedSerde<V>,
     pub(crate) reuse_key_bytes: bool,
-    /// Length of the windows, to know the end of a row read from the store.
+    /// The window size, from which the end of a stored window is computed.
     pub(crate) size_ms: i64,
     /// The definition of aligned windows, which may give a row another end.
     pub(crate) windows: Option<SharedWindows>,

@@ -1,4 +1,4 @@
-//! A hash of what the state of an application depends on: structure, names, stores.
+//! Hashes the structure, names and stores of a topology, on which its state depends.
 use super::Subtopology;
 
 pub(super) fn fingerprint(description: &str, subtopologies: &[Subtopology]) -> u64 {

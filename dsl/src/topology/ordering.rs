@@ -1,4 +1,4 @@
-//! Plans ordered repartition: which inputs a task processes in step, and who writes to each repartition topic.
+//! Plans ordered repartition: the inputs that a task processes in step, and the writers of each repartition topic.
 //!
 //! The inputs of a *lane* wait for each other. A sub-topology has one lane unless it is part of a cycle: an input that waited
 //! for a topic that it feeds would need one round trip through Kafka per record. The lanes therefore form an acyclic graph,

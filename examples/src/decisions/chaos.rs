@@ -40,7 +40,7 @@ impl Chaos {
                     counted.fetch_add(1, Ordering::Relaxed);
                     match copy(&program, &arguments, folder.join(next.to_string())) {
                         Ok(again) => *victim = again,
-                        Err(error) => tracing::error!(%error, "a copy does not start again"),
+                        Err(error) => tracing::error!(%error, "an instance failed to restart"),
                     }
                 }
                 next = (next + 1) % COPIES;

@@ -98,7 +98,7 @@ fn user_code(value: &str, patched: bool) -> Result<String, String> {
     match value {
         _ if patched && value.starts_with('!') => Err("not supported".to_owned()),
         "!error" => Err("user code fails".to_owned()),
-        #[expect(clippy::panic, reason = "this is what the scenario is about")]
+        #[expect(clippy::panic, reason = "the scenario injects this failure")]
         "!panic" => panic!("user code panics"),
         "!hang" => loop {
             std::thread::sleep(Duration::from_secs(60));

@@ -202,7 +202,7 @@ const END: &str = "<!-- chaos:end -->";
 /// When the file cannot be read or written, or has no markers.
 pub fn write_between(file: &Path, text: &str) -> Attempt {
     let old = std::fs::read_to_string(file).map_err(|error| format!("reading {}: {error}", file.display()))?;
-    let new = between(&old, text).ok_or_else(|| format!("{} has no marks {BEGIN} and {END}", file.display()))?;
+    let new = between(&old, text).ok_or_else(|| format!("{} lacks the markers {BEGIN} and {END}", file.display()))?;
     std::fs::write(file, new).map_err(|error| format!("writing {}: {error}", file.display()))?;
     Ok(())
 }

@@ -152,7 +152,7 @@ impl Execution<'_> {
         }
         for (index, error) in scene.ended_by_themselves() {
             self.outcome
-                .violation(format!("instance {index} ended by itself: {error}"));
+                .violation(format!("instance {index} exited unexpectedly: {error}"));
         }
         let seen = std::mem::take(&mut scene.checker.seen().violations);
         self.outcome.violations.extend(seen);
@@ -273,7 +273,7 @@ impl Scene {
             .join("kafka-streams-process-metadata");
         let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(file)?)?;
         let process = identity.get("processId").and_then(|p| p.as_str());
-        let process = process.ok_or("the state directory knows no process id")?;
+        let process = process.ok_or("the state directory has no process ID")?;
         Ok(format!("{}-{process}-1", self.id))
     }
 

@@ -95,7 +95,10 @@ fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &m
             report.compared(Invariant::NoDuplicates, 1);
             let there = found.get(&record.offset).is_some_and(|f| alike(f, record));
             if record.offset <= last || !there {
-                let what = format!("what was seen at {topic}-{partition}@{} did not stay", record.offset);
+                let what = format!(
+                    "the record that was visible at {topic}-{partition}@{} has changed",
+                    record.offset
+                );
                 report.violated(Invariant::NoDuplicates, what);
                 break;
             }

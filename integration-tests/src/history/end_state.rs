@@ -137,7 +137,7 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
         let rows = rows.get(&(*who, *place)).unwrap_or(&nothing);
         let of = format!("store {store}-{partition} of {who}");
         if mark > end {
-            let what = format!("{of} claims to stand for {mark}, but its changelog ends at {end}");
+            let what = format!("{of} has the checkpoint {mark}, but its changelog ends at {end}");
             report.violated(Invariant::ChangelogIsStore, what);
         }
         let changes = changes.get(place).map_or(&[][..], Vec::as_slice);

@@ -40,7 +40,7 @@ pub enum HistoryError {
         source: serde_json::Error,
     },
     /// The file is empty.
-    #[error("the history {0} is empty: it must begin with what ran")]
+    #[error("the history {0} is empty: it must begin with a description of the run")]
     Empty(PathBuf),
 }
 

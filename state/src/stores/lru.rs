@@ -16,7 +16,7 @@ pub(crate) struct Recency {
     by_turn: BTreeMap<u64, Arc<[u8]>>,
     /// For each key used or evicted since the last commit, its position in the order at that commit.
     before: FxHashMap<Arc<[u8]>, Option<u64>>,
-    /// The same for a commit that is in flight.
+    /// The equivalent of `before` for a commit that is in flight.
     staged: FxHashMap<Arc<[u8]>, Option<u64>>,
 }
 

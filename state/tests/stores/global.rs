@@ -63,7 +63,7 @@ fn readers_see_exactly_the_committed_rows() {
                 put(&written, b"k", Some(&[round]));
                 for store in &stores {
                     assert_eq!(get(store, b"k"), before, "not committed yet");
-                    // Once more, from what the reader keeps.
+                    // The second read comes from the reader's cache.
                     assert_eq!(get(store, b"k"), before);
                 }
                 globals.commit().unwrap();

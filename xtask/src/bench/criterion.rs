@@ -45,7 +45,7 @@ pub(crate) fn saved(home: &Path, id: &Id) -> Result<Option<f64>> {
     }
     let benchmark = json(&saved.join("benchmark.json"))?;
     let estimates = json(&saved.join("estimates.json"))?;
-    let rate = rate(&benchmark, &estimates).ok_or_else(|| format!("{}: no rate in what criterion saved", id.full));
+    let rate = rate(&benchmark, &estimates).ok_or_else(|| format!("{}: no rate in criterion's results", id.full));
     rate.map(Some)
 }
 

@@ -188,10 +188,10 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
             return Err("the instance did not stop in order within 10 s".into());
         }
         if s.world.proxy.in_transaction(&scene.client(0)) {
-            s.outcome.violation("an orderly stop has left a transaction open");
+            s.outcome.violation("a clean shutdown has left a transaction open");
         }
         let processed = process.processed_at_its_end(Duration::from_secs(2));
-        let processed = processed.ok_or("the instance has not said what it has processed")?;
+        let processed = processed.ok_or("the instance has not reported its record count")?;
         let mut end = begin.clone();
         let mut stands_for = 0;
         // Brokers write transaction markers shortly after they acknowledge the commit.
@@ -202,7 +202,7 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
         })?;
         // Records of aborted transactions are processed more than once.
         if stands_for != processed && mentions(&log, UNDONE) == undone {
-            let sentence = format!("{processed} records processed at an orderly stop, {stands_for} committed");
+            let sentence = format!("{processed} records processed at a clean shutdown, {stands_for} committed");
             s.outcome.violation(sentence);
         }
         s.outcome.sometimes("committed during shutdown", before != end);
@@ -210,7 +210,7 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
         scene.start(0, &[])?;
         let (_, restored) = scene.wait_until_running(0)?;
         if restored > 0 {
-            let sentence = format!("{restored} records restored after an orderly stop");
+            let sentence = format!("{restored} records restored after a clean shutdown");
             s.outcome.violation(sentence);
         }
         Ok(())

@@ -68,7 +68,7 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
             }
         }
         if !scene.process(0)?.wait_until_ended(DEATH_LIMIT) {
-            return Err(format!("the process did not come to {point}:{crossing} (built without failpoints?)").into());
+            return Err(format!("the process did not reach {point}:{crossing} (built without failpoints?)").into());
         }
         s.outcome.sometimes(point, true);
         drop(scene.take(0)?);

@@ -207,7 +207,7 @@ fn dies_restoring(s: &mut Execution<'_>, scene: &mut Scene, batch: u64) -> Attem
     let point = format!("restore.batch:{batch}");
     scene.start(0, &[small, ("MILLSTREAM_FAILPOINT", &point)])?;
     if !scene.process(0)?.wait_until_ended(Duration::from_secs(30)) {
-        return Err(format!("the process did not come to {point} (built without failpoints?)").into());
+        return Err(format!("the process did not reach {point} (built without failpoints?)").into());
     }
     drop(scene.take(0)?);
     restart(scene, 0)?;

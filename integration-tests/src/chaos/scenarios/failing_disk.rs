@@ -190,5 +190,5 @@ fn run(command: &mut Command) -> Attempt {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(format!("{command:?}: {said} (this row needs to be root)").into())
+    Err(format!("{command:?}: {said} (this scenario needs root)").into())
 }

@@ -144,7 +144,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
             let renewed = s.world.proxy.arm(renewed);
             await_match(&held, "no commit was seen")?;
             if !renewed.wait_matched(1, GIVEN_UP) {
-                return Err("the client did not give its commit up".into());
+                return Err("the client did not abandon its commit".into());
             }
             drop(lost);
         }

@@ -211,7 +211,7 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
     let mut arrived: Vec<(i64, i64)> = arrived.map(|r| (r.offset, r.timestamp_ms)).collect();
     arrived.reverse();
     if !arrived.iter().map(|(_, time)| time).eq(&TIMES) {
-        return Err(format!("the records have come to the topic with other times: {arrived:?}").into());
+        return Err(format!("the records reached the topic with other timestamps: {arrived:?}").into());
     }
     let first = arrived.first().map_or(-1, |(offset, _)| *offset);
     for error in both_fail(s, scene)? {
