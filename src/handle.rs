@@ -13,7 +13,7 @@ use crate::{
     metrics::{StoreReport, counters::Metrics},
     queries::{Local, Queries},
     runtime::{
-        Standstill, State,
+        Stall, State,
         spawn::{ThreadControls, blocking},
         state_machine::StateMachine,
     },
@@ -33,7 +33,7 @@ pub(crate) struct Running {
     pub(crate) commit_interval: Duration,
     pub(crate) progress: Arc<Progress>,
     pub(crate) queries: Arc<Queries>,
-    pub(crate) reins: ThreadControls,
+    pub(crate) controls: ThreadControls,
 }
 
 /// A non-owning handle to an instance, for interactive queries, health probes and waiting. Cheap to clone.
@@ -95,13 +95,13 @@ impl StreamsHandle {
 
     /// Returns `false` if the instance needs a restart: it has stopped, is stopping after an error, or has been stuck in
     /// a function of the topology for the commit interval plus 30 s. Use it for liveness probes. Waiting for brokers or
-    /// partitions does not count, because a restart would not help; [`standstill`](Self::standstill) reports that.
+    /// partitions does not count, because a restart would not help; [`stall`](Self::stall) reports that.
     pub fn is_live(&self) -> bool {
-        self.what_is_wrong().is_none()
+        self.liveness_failure().is_none()
     }
 
     /// Returns why [`is_live`](Self::is_live) is false.
-    pub fn what_is_wrong(&self) -> Option<String> {
+    pub fn liveness_failure(&self) -> Option<String> {
         let running = self.0.get()?;
         let state = running.state.state();
         match running.state.error() {
@@ -112,6 +112,12 @@ impl StreamsHandle {
                 .stuck_thread(running.clock.now().elapsed, running.commit_interval)
                 .map(|still| still.to_string()),
         }
+    }
+
+    /// The former name of [`liveness_failure`](Self::liveness_failure).
+    #[deprecated(note = "renamed to `liveness_failure`")]
+    pub fn what_is_wrong(&self) -> Option<String> {
+        self.liveness_failure()
     }
 
     /// Returns whether every thread is processing its tasks; `false` during restoration.
@@ -134,14 +140,20 @@ impl StreamsHandle {
         metrics.report().restoring().cloned().collect()
     }
 
-    /// See [`KafkaStreams::standstill`](crate::KafkaStreams::standstill).
-    pub fn standstill(&self) -> Option<Standstill> {
+    /// See [`KafkaStreams::stall`](crate::KafkaStreams::stall).
+    pub fn stall(&self) -> Option<Stall> {
         let running = self.0.get()?;
         let commits = running
             .state
             .stall(running.clock.now().elapsed, running.commit_interval);
-        let still = Standstill::of(commits, running.metrics.unreadable());
-        Standstill::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
+        let still = Stall::of(commits, running.metrics.unreadable());
+        Stall::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
+    }
+
+    /// The former name of [`stall`](Self::stall).
+    #[deprecated(note = "renamed to `stall`")]
+    pub fn standstill(&self) -> Option<Stall> {
+        self.stall()
     }
 
     /// Returns a handle to the instance's metrics.
@@ -207,7 +219,7 @@ impl StreamsHandle {
                 };
                 return Err(Error::new(ErrorKind::Timeout, message));
             }
-            self.running()?.reins.request_commit();
+            self.running()?.controls.request_commit();
             tokio::time::sleep(BETWEEN_LOOKS).await;
         }
     }
@@ -228,7 +240,7 @@ impl StreamsHandle {
         let asked = progress.clone();
         let results = Arc::new(blocking(move || asked.results()).await?);
         // The end offsets may include uncommitted results of newer records.
-        self.running()?.reins.request_commit();
+        self.running()?.controls.request_commit();
         loop {
             let (asked, results) = (progress.clone(), results.clone());
             let Some(hidden) = blocking(move || asked.hidden(&results)).await? else {
@@ -258,7 +270,7 @@ impl StreamsHandle {
     /// # Errors
     /// `Retry` before start-up.
     pub fn pause(&self) -> Result<()> {
-        self.running()?.reins.pause(true);
+        self.running()?.controls.pause(true);
         Ok(())
     }
 
@@ -267,7 +279,7 @@ impl StreamsHandle {
     /// # Errors
     /// `Retry` before start-up.
     pub fn resume(&self) -> Result<()> {
-        self.running()?.reins.pause(false);
+        self.running()?.controls.pause(false);
         Ok(())
     }
 
@@ -284,14 +296,14 @@ impl StreamsHandle {
             let what = format!("an instance has 1 to 1,024 stream threads, not {threads}");
             return Err(Error::new(ErrorKind::Configuration, what).advised("pause() stops processing"));
         }
-        self.running()?.reins.want_threads(threads);
+        self.running()?.controls.want_threads(threads);
         Ok(())
     }
 
     /// Returns whether [`pause`](Self::pause) is in effect.
     #[doc(alias = "isPaused")]
     pub fn is_paused(&self) -> bool {
-        self.0.get().is_some_and(|running| running.reins.is_paused())
+        self.0.get().is_some_and(|running| running.controls.is_paused())
     }
 
     /// See [`KafkaStreams::local`](crate::KafkaStreams::local).

@@ -1,4 +1,4 @@
-//! Applications on the cluster in memory, in one program: what each file compares is independent of the others.
+//! Independent tests of applications on the in-memory cluster, compiled as one program.
 
 mod asynchronous;
 mod at_least_once;
@@ -11,6 +11,7 @@ mod closing;
 mod commit_overlap;
 mod decoded_aggregates;
 mod deferred_results;
+mod deprecated_names;
 mod due_work;
 mod early_queries;
 mod failures;

@@ -14,11 +14,18 @@ pub mod failpoint;
 mod group_admin;
 #[doc(hidden)]
 pub mod layout;
+#[doc(hidden)]
+pub mod log_throttle;
 mod read_failures;
 mod record_size;
 mod rejected;
+
+/// The former name of [`log_throttle`].
 #[doc(hidden)]
-pub mod repeated;
+#[deprecated(note = "renamed to `log_throttle`")]
+pub mod repeated {
+    pub use crate::log_throttle::*;
+}
 
 use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
 
@@ -368,12 +375,18 @@ pub struct GroupIdentity {
 }
 impl GroupIdentity {
     /// Returns the identity for committing offsets to a group without members.
-    pub fn nobody(group_id: &str) -> Self {
+    pub fn non_member(group_id: &str) -> Self {
         Self {
             group_id: group_id.to_owned(),
             member_id: String::new(),
             member_epoch: -1,
         }
+    }
+
+    /// The former name of [`non_member`](Self::non_member).
+    #[deprecated(note = "renamed to `non_member`")]
+    pub fn nobody(group_id: &str) -> Self {
+        Self::non_member(group_id)
     }
 }
 

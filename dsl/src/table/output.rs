@@ -149,7 +149,7 @@ impl<K, V: 'static> Forwarder<K, V> {
             .map_err(failed)?
             .map(|timestamp| (value.as_slice(), timestamp));
         store.delete_uncached(key, time).map_err(failed)?;
-        if crate::engine::mutants::planted("ExpiryNotForwarded") {
+        if crate::engine::mutants::is_injected("ExpiryNotForwarded") {
             return Ok(());
         }
         let context = &cx.update_context(time, cx.no_headers()).to_record_context();
@@ -488,7 +488,7 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) key: SharedSerde<K>,
     pub(crate) value: SharedSerde<V>,
     pub(crate) reuse_key_bytes: bool,
-    /// Length of the windows, to know the end of a row read from the store.
+    /// The window size, from which the end of a stored window is computed.
     pub(crate) size_ms: i64,
     /// The definition of aligned windows, which may give a row another end.
     pub(crate) windows: Option<SharedWindows>,

@@ -1,4 +1,4 @@
-//! Plans ordered repartition: which inputs a task processes in step, and who writes to each repartition topic.
+//! Plans ordered repartition: the inputs that a task processes in step, and the writers of each repartition topic.
 //!
 //! The inputs of a *lane* wait for each other. A sub-topology has one lane unless it is part of a cycle: an input that waited
 //! for a topic that it feeds would need one round trip through Kafka per record. The lanes therefore form an acyclic graph,
@@ -128,7 +128,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
             continue;
         };
         if store.default_caching {
-            store.spec.caching = crate::engine::mutants::planted("CacheBeforeFilter");
+            store.spec.caching = crate::engine::mutants::is_injected("CacheBeforeFilter");
         } else {
             writer.warnings.push(format!(
                 "commits decide which updates of {} reach {}, so results can differ on a backlog; remove caching(true) to \

@@ -1,5 +1,5 @@
-//! A function of the user that fails or panics, in every kind of operator on streams: the error has the name of the
-//! operator; with a handler that goes on, one record is dropped and the next one is processed.
+//! User functions that fail or panic, in every stream operator. The error names the operator. If the handler continues,
+//! one record is dropped and the next is processed.
 use millstream_dsl::{
     driver::{DriverError, TopologyTestDriver},
     engine::ProcessErrorKind,
@@ -13,17 +13,17 @@ use millstream_dsl::{
 use super::*;
 
 type Stream = KStream<String, String>;
-/// A topology around the stream `in`; what comes out is written to `out`.
+/// Builds a topology from the stream `in` to the topic `out`.
 type Make = fn(&StreamsBuilder, &Stream, Way);
 
-/// An operator, and how records reach its function.
+/// An operator, and the input that reaches its function.
 pub(super) struct Case {
     pub(super) what: &'static str,
     /// The operator that the error names.
     pub(super) node: &'static str,
-    /// Topic, value and time of the records before.
+    /// Topic, value and timestamp of the preceding records.
     pub(super) before: &'static [(&'static str, &'static str, i64)],
-    /// Topic, value and time of the record that goes wrong.
+    /// Topic, value and timestamp of the failing record.
     pub(super) bad: (&'static str, &'static str, i64),
     /// Functions that cannot return an error can only panic.
     pub(super) fallible: bool,
@@ -100,7 +100,7 @@ pub(super) fn check_key(way: Way, value: &str) -> Result<String, String> {
 }
 
 #[test]
-fn in_operators_without_state() -> TestResult {
+fn failure_in_a_stateless_operator_names_it() -> TestResult {
     run_all(&[
         case("filter", |_, s, way| {
             s.try_filter_with(move |_, v| check(way, v).map(|()| true), "it")
@@ -200,7 +200,7 @@ impl FixedKeyProcessor<String, String, String> for Touchy {
     }
 }
 
-/// Goes wrong when time has reached 10.
+/// Fails once time has reached 10.
 struct Ticking(Way);
 impl Processor<String, String, String, String> for Ticking {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -223,7 +223,7 @@ impl Processor<String, String, String, String> for Ticking {
 }
 
 #[test]
-fn in_processors() -> TestResult {
+fn failure_in_a_processor_names_it() -> TestResult {
     run_all(&[
         case("process", |_, s, way| {
             s.process_with(move || Touchy(way), Processing::new().named("it"))
@@ -241,7 +241,7 @@ fn in_processors() -> TestResult {
     ])
 }
 
-/// A processor that cannot start or cannot stop.
+/// A processor whose `init` or `close` fails.
 struct Edges(Option<Way>, Option<Way>);
 impl Processor<String, String, String, String> for Edges {
     fn init(&mut self, _: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -260,7 +260,7 @@ impl Processor<String, String, String, String> for Edges {
 }
 
 #[test]
-fn in_processors_that_start_or_stop() -> TestResult {
+fn failure_in_init_or_close_names_the_processor() -> TestResult {
     for way in [Failing, Panicking] {
         let topology = |start, stop| {
             let builder = StreamsBuilder::new();
@@ -289,7 +289,7 @@ impl Partitioner<String, String> for TouchyPartitioner {
 }
 
 #[test]
-fn in_sources_and_sinks() -> TestResult {
+fn failure_in_a_source_or_sink_names_it() -> TestResult {
     run_all(&[
         infallible("to_dynamic", |_, s, _| {
             let topic = |_: &String, v: &String| {
@@ -312,7 +312,7 @@ fn in_sources_and_sinks() -> TestResult {
 }
 
 #[test]
-fn in_a_sink_right_behind_a_source_it_stops_the_task() -> TestResult {
+fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
     stream.to(Produced::topic("out").partitioner(TouchyPartitioner).named("it"));
@@ -323,7 +323,7 @@ fn in_a_sink_right_behind_a_source_it_stops_the_task() -> TestResult {
 }
 
 #[test]
-fn of_a_sink_the_operator_in_front_goes_on_with_the_next_record() -> TestResult {
+fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
     let builder = StreamsBuilder::new();
     let words = builder
         .stream::<String, String>("in")
@@ -345,7 +345,7 @@ fn of_a_sink_the_operator_in_front_goes_on_with_the_next_record() -> TestResult 
 }
 
 #[test]
-fn in_a_timestamp_extractor_it_stops_the_task() -> TestResult {
+fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
     let builder = StreamsBuilder::new();
     let extractor = TimestampExtractor::custom(|input: ExtractInput<'_, String, String>| {
         check_or_panic(input.value);
@@ -384,7 +384,7 @@ fn hopping() -> TimeWindows {
     TimeWindows::of(millis(20)).advance_by(millis(5)).grace(millis(100))
 }
 
-/// Goes wrong at time 10.
+/// Fails at time 10.
 #[derive(Clone, Copy)]
 struct TouchyWindows;
 impl Windows for TouchyWindows {
@@ -410,7 +410,7 @@ impl Windows for TouchyWindows {
 }
 
 #[test]
-fn in_aggregations() -> TestResult {
+fn failure_in_an_aggregation_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("reduce", |_, s, way| {
@@ -471,18 +471,18 @@ fn in_aggregations() -> TestResult {
     ])
 }
 
-/// Goes wrong the first time.
+/// Fails on the first call.
 pub(super) fn touchy_initial() -> String {
     use std::cell::Cell;
     thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
-    // Each case makes two runs: one stops at the first record, the other goes on to a second one.
+    // Each case runs twice: one run stops at the first record, and the other continues with a second.
     let call = CALLS.replace(CALLS.get() + 1) % 3;
     assert!(call == 2, "it is bad");
     String::new()
 }
 
 #[test]
-fn in_cogrouped_streams() -> TestResult {
+fn failure_in_a_cogroup_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("cogroup", |b, s, way| {
@@ -529,7 +529,7 @@ fn outer_joined<'a>(
 }
 
 #[test]
-fn in_joins_of_streams() -> TestResult {
+fn failure_in_a_stream_join_names_it() -> TestResult {
     run_all(&[
         case("join, from the left", |b, s, way| {
             let named = StreamJoined::named("it");
@@ -551,7 +551,7 @@ fn in_joins_of_streams() -> TestResult {
             s.try_left_join_stream_with(&b.stream("other"), left_joined(way), JoinWindows::of(millis(5)), named).to("out");
         })
         .at("it-this-join")
-        // A record that is too late to wait has its result at once.
+        // A record that is too late to be buffered is joined immediately.
         .after(&[("other", "late", 100)]),
         case("outer join, from the right", |b, s, way| {
             let named = StreamJoined::named("it");
@@ -571,7 +571,7 @@ fn in_joins_of_streams() -> TestResult {
 }
 
 #[test]
-fn in_a_result_of_an_outer_join_that_has_waited() -> TestResult {
+fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
     for way in [Failing, Panicking] {
         let builder = StreamsBuilder::new();
         let (one, two) = (builder.stream::<String, String>("in"), builder.stream("other"));
@@ -589,7 +589,7 @@ fn in_a_result_of_an_outer_join_that_has_waited() -> TestResult {
         let close =
             |driver: &TopologyTestDriver| driver.pipe_bytes("other", Some(b"x"), Some(b"good"), 1_000, &Headers::new());
         let Err(DriverError::Process(error)) = close(&driver(Handlers::default())?) else {
-            return Err("it went on".into());
+            return Err("it did not fail".into());
         };
         assert_eq!((&*error.node, &*error.message), ("it-outer-other-join", "it is bad"));
         let driver = driver(continuing())?;
@@ -600,7 +600,7 @@ fn in_a_result_of_an_outer_join_that_has_waited() -> TestResult {
 }
 
 #[test]
-fn in_joins_of_streams_and_tables() -> TestResult {
+fn failure_in_a_stream_table_join_names_it() -> TestResult {
     let rows = &[("rows", "row", 0)];
     run_all(&[
         case("join with a table", |b, s, way| {

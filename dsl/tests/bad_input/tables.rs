@@ -1,4 +1,4 @@
-//! A function of the user that fails or panics, in every kind of operator on tables.
+//! User functions that fail or panic, in every table operator.
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use millstream_dsl::grouped::KGroupedTable;
@@ -21,7 +21,7 @@ fn named() -> Materialized<String, String> {
 }
 
 #[test]
-fn in_operators_on_one_table() -> TestResult {
+fn failure_in_a_table_operator_names_it() -> TestResult {
     run_all(&[
         case("filter", |b, _, way| {
             let _ = table(b).try_filter_with(move |_, v| check(way, v).map(|()| true), Some(named()));
@@ -41,7 +41,7 @@ fn in_operators_on_one_table() -> TestResult {
         .with(BAD),
         case("a view that is looked into", |b, s, way| {
             let view = Materialized::new().operator("view").not_stored();
-            // An update of the table is the first to call the function, a look-up the second.
+            // The function is called first by an update of the table, and then by a lookup.
             let calls = AtomicU32::new(0);
             let view_of = move |_: &String, v: &String| match calls.fetch_add(1, Ordering::Relaxed) % 2 {
                 0 => Ok(Some(v.clone())),
@@ -66,7 +66,7 @@ fn keep(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
 }
 
 #[test]
-fn in_grouped_tables() -> TestResult {
+fn failure_in_a_table_aggregation_names_it() -> TestResult {
     run_all(&[
         case("group_by", |b, _, way| {
             let selector = move |k: &String, v: &String| Ok::<_, String>((k.clone(), check_key(way, v)?));
@@ -110,7 +110,7 @@ fn outer_joined<'a>(
 }
 
 #[test]
-fn in_joins_of_tables() -> TestResult {
+fn failure_in_a_table_join_names_it() -> TestResult {
     run_all(&[
         case("join, from the left", |b, _, way| {
             let _ = table(b).try_join_with(&b.table("others"), joined(way), Some(named()));

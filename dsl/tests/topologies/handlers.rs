@@ -1,4 +1,4 @@
-//! What happens to records that cannot be read, processed or written.
+//! Handlers for records that cannot be deserialized, processed or produced.
 use std::{cell::Cell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
@@ -48,7 +48,7 @@ fn a_failing_branch_is_dropped_and_its_siblings_still_run() -> TestResult {
 }
 
 #[test]
-fn the_rest_of_a_flat_map_goes_on_after_a_failure_below() -> TestResult {
+fn flat_map_continues_after_a_downstream_failure() -> TestResult {
     let builder = StreamsBuilder::new();
     let words = builder
         .stream::<String, String>("in")
@@ -139,7 +139,7 @@ fn a_dead_letter_has_the_source_bytes_and_where_they_came_from() -> TestResult {
 }
 
 #[test]
-fn a_dead_letter_behind_a_repartition_topic_comes_from_there() -> TestResult {
+fn dead_letter_after_a_repartition_names_the_repartition_topic() -> TestResult {
     let builder = StreamsBuilder::new();
     let moved = builder
         .stream::<String, String>("in")
@@ -160,7 +160,7 @@ fn a_dead_letter_behind_a_repartition_topic_comes_from_there() -> TestResult {
 }
 
 #[test]
-fn null_meets_only_option() -> TestResult {
+fn null_requires_an_option_type() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("strict").to("out");
     builder.stream::<Option<String>, Option<String>>("nullable").to("out");
@@ -205,7 +205,7 @@ fn negative_timestamps_fail_or_are_skipped() -> TestResult {
     Ok(())
 }
 
-/// Checks which bytes of the record it is shown.
+/// Checks the raw record that the handler receives.
 struct Watch(Option<(&'static [u8], &'static [u8])>);
 impl ProcessingHandler for Watch {
     fn on_processing_error(
@@ -257,7 +257,7 @@ fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestR
     Ok(())
 }
 
-/// A cluster that does not take the first record.
+/// A cluster that rejects the first record.
 #[derive(Default)]
 struct LosesOne(Cell<bool>);
 impl Collector for LosesOne {
@@ -272,7 +272,7 @@ impl Collector for LosesOne {
     }
 }
 #[test]
-fn a_dead_letter_that_cannot_be_sent_stops_the_task_whatever_the_handler_says() -> TestResult {
+fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
     struct Refuses;
     impl Serde<String> for Refuses {
         fn serialize(&self, _: &String, _: &mut Vec<u8>) -> Result<(), SerdeError> {
@@ -355,7 +355,7 @@ fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
     Ok(())
 }
 
-/// Writes numbers below ten; is for nothing else than numbers below a hundred.
+/// Serializes numbers below ten. Fails for larger ones, with a type error from a hundred on.
 #[derive(Clone)]
 struct SmallSerde;
 impl Serde<i64> for SmallSerde {
@@ -373,7 +373,7 @@ impl Serde<i64> for SmallSerde {
 }
 
 #[test]
-fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says() -> TestResult {
+fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResult {
     let builder = StreamsBuilder::new();
     builder
         .stream::<String, i64>("in")
@@ -384,7 +384,7 @@ fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says
     };
     let runner = Runner::with(&builder.build()?, handlers, 0)?;
     runner.pipe("in", text("a"), 7i64)?;
-    // One that cannot be written is left out.
+    // A record that cannot be serialized is skipped.
     runner.pipe("in", text("a"), 70i64)?;
     let error = runner.pipe("in", text("a"), 700i64).unwrap_err();
     assert_eq!(error.kind, ProcessErrorKind::Serialization);
@@ -392,7 +392,7 @@ fn a_value_of_the_wrong_type_stops_the_task_whatever_the_production_handler_says
     Ok(())
 }
 
-/// Needs something that is away.
+/// A serde whose registry is unavailable.
 #[derive(Clone)]
 struct AwaySerde;
 impl Serde<i64> for AwaySerde {
@@ -405,7 +405,7 @@ impl Serde<i64> for AwaySerde {
 }
 
 #[test]
-fn no_handler_gives_up_a_record_for_what_its_serde_lacks() -> TestResult {
+fn unavailable_serde_never_skips_a_record() -> TestResult {
     let read = StreamsBuilder::new();
     read.stream(Consumed::topic("in").with(StringSerde, AwaySerde))
         .to("out");

@@ -1,4 +1,4 @@
-//! What topologies do, where the recorded cases of Kafka Streams do not reach.
+//! Topology behaviour that the recorded Kafka Streams cases do not cover.
 
 mod asynchronous;
 mod build_errors;
@@ -15,6 +15,7 @@ mod once;
 mod optimization;
 mod own_serdes;
 mod processors;
+mod random;
 mod rolling;
 mod shorthands;
 mod speed_warnings;

@@ -1,4 +1,4 @@
-//! Topology optimisation where the recorded cases cannot see: serdes of shared topics, settings, the wish for none.
+//! Topology optimisation beyond the recorded cases: serdes of shared topics, settings, and disabling it.
 use std::error::Error;
 
 use millstream_dsl::{
@@ -22,7 +22,7 @@ fn optimized() -> StreamsBuilder {
     })
 }
 
-/// Text backwards.
+/// Serializes text in reverse.
 #[derive(Clone)]
 struct Backwards;
 impl Serde<String> for Backwards {
@@ -37,7 +37,7 @@ impl Serde<String> for Backwards {
 }
 
 #[test]
-fn aggregations_behind_a_shared_topic_keep_their_own_key_serdes() -> TestResult {
+fn aggregations_after_a_shared_topic_keep_their_key_serdes() -> TestResult {
     let builder = optimized();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, v| v.clone());
     let forwards = Grouped::new().with(StringSerde, StringSerde);
@@ -53,7 +53,7 @@ fn aggregations_behind_a_shared_topic_keep_their_own_key_serdes() -> TestResult 
     assert_eq!(topology.subtopologies().len(), 2);
     let driver = millstream_dsl::driver::TopologyTestDriver::new(&topology)?;
     driver.pipe_bytes("in", Some(b"k"), Some(b"ab"), 0, &Headers::new())?;
-    // Internal topics have the application's id in front.
+    // Internal topics are prefixed with the application ID.
     let keys = |topic: &str| -> Vec<_> {
         let records = driver.produced().into_iter().filter(|r| r.topic.ends_with(topic));
         records.filter_map(|r| r.key).collect()
@@ -109,7 +109,7 @@ fn a_self_join_sees_the_types_of_both_sides() -> TestResult {
 }
 
 #[test]
-fn stores_live_where_the_application_says_unless_they_say_otherwise() -> TestResult {
+fn stores_use_the_default_backend_unless_overridden() -> TestResult {
     let builder = StreamsBuilder::with_config(TopologyConfig {
         default_backend: StoreBackend::InMemory,
         store_format: StoreFormat::Headers,
@@ -139,7 +139,7 @@ fn versions_are_major_and_minor() {
 }
 
 #[test]
-fn an_optimization_that_nobody_knows_is_named() {
+fn unknown_optimization_is_named_in_the_error() {
     let error = Optimizations::parse("all,merge.repartition.topics").unwrap_err();
     assert_eq!(error, "`all` cannot stand beside other topology optimizations");
     assert_eq!(Optimizations::parse("none"), Ok(Optimizations::NONE));

@@ -1,4 +1,4 @@
-//! What a processor finds in its stores: every look-up, forward and backward, over one key and over several.
+//! Store lookups from a processor: forward and reverse, over one key and over a range.
 use std::error::Error;
 
 use millstream_dsl::{prelude::*, store::StoreFailure, testing::Runner};
@@ -12,7 +12,7 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
     rows.collect()
 }
 
-/// Runs `look` once with a store of a processor. What it finds comes back as text.
+/// Runs `look` once on a processor's store, and returns its result as text.
 fn looked_up<F>(store: Store<String, i64>, look: F) -> Result<Vec<String>, Box<dyn Error>>
 where
     F: Fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError> + Send + Sync + Copy + 'static,
@@ -45,7 +45,7 @@ where
 }
 
 #[test]
-fn rows_of_keys() -> TestResult {
+fn key_value_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::key_value("rows"), |ctx| {
         let rows = ctx.store::<KeyValueStore<String, i64>>("rows")?;
         let (a, ab, b, c) = (text("a"), text("ab"), text("b"), text("c"));
@@ -74,7 +74,7 @@ fn rows_of_keys() -> TestResult {
 }
 
 #[test]
-fn windows_of_keys() -> TestResult {
+fn window_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::window("windows", hours(1), millis(10), false), |ctx| {
         let windows = ctx.store::<WindowStore<String, i64>>("windows")?;
         let (a, b) = (text("a"), text("b"));
@@ -105,7 +105,7 @@ fn windows_of_keys() -> TestResult {
 }
 
 #[test]
-fn sessions_of_keys() -> TestResult {
+fn session_store_lookups_and_scans() -> TestResult {
     let found = looked_up(Store::session("sessions", hours(1)), |ctx| {
         let sessions = ctx.store::<SessionStore<String, i64>>("sessions")?;
         let (a, b) = (text("a"), text("b"));
@@ -147,9 +147,9 @@ fn sessions_of_keys() -> TestResult {
     Ok(())
 }
 
-/// The newest row was told, although it stayed.
+/// A rejected deletion used to return the newest row, although that row remained.
 #[test]
-fn what_is_too_old_to_be_deleted_is_not_told() -> TestResult {
+fn deletion_older_than_the_history_returns_no_row() -> TestResult {
     let found = looked_up(Store::versioned("versions", millis(10)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let (a, b) = (text("a"), text("b"));
@@ -165,13 +165,13 @@ fn what_is_too_old_to_be_deleted_is_not_told() -> TestResult {
 }
 
 #[test]
-fn versions_of_keys() -> TestResult {
+fn versioned_store_lookups() -> TestResult {
     let found = looked_up(Store::versioned("versions", hours(1)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let key = text("a");
         let mut puts = vec![versions.put(&key, Some(&1), 10)?];
         puts.push(versions.put(&key, Some(&2), 30)?);
-        // What comes late is valid until what has been there already.
+        // A late version is valid until the next existing one.
         puts.push(versions.put(&key, Some(&3), 20)?);
         let value_at = |time| versions.get_as_of(&key, time).map(|found| found.map(|row| row.value));
         let mut found = vec![

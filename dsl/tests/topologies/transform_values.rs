@@ -1,4 +1,4 @@
-//! Values of a table made by something with state and time.
+//! `transform_values` on tables, with stores and timestamps.
 use std::error::Error;
 
 use millstream_dsl::{prelude::*, testing::Runner};
@@ -9,7 +9,7 @@ fn text(s: &str) -> String {
     s.to_owned()
 }
 
-/// Shows what it was called with.
+/// Returns its arguments as text.
 struct Show;
 impl ValueTransformer<String, String, String> for Show {
     fn transform(
@@ -46,7 +46,7 @@ fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestRes
 }
 
 #[test]
-fn whoever_reads_the_table_has_a_transformer_of_its_own_that_sees_missing_rows_too() -> TestResult {
+fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, String>("table").transform_values(|| Show);
     builder
@@ -93,7 +93,7 @@ fn calls() -> Processing {
         .with_store(Store::<String, i64>::key_value("calls"))
 }
 
-/// The numbers that a grouping behind adds and takes away.
+/// The numbers that a downstream aggregation adds and subtracts.
 fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     builder
@@ -116,18 +116,18 @@ fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String
 }
 
 #[test]
-fn with_a_store_of_the_result_old_values_come_from_there_and_not_from_another_call() -> TestResult {
+fn materialized_result_supplies_old_values_without_a_second_call() -> TestResult {
     assert_eq!(
         added_and_taken(Materialized::named("result"))?,
         ["+1", "+1-1+2", "+1-1+2-2+3"]
     );
-    // Without one the transformer runs for the old value, too.
+    // Without a result store, the transformer also runs for the old value.
     assert_eq!(added_and_taken(Materialized::new())?, ["+1", "+1-4+3", "+1-4+3-6+5"]);
     Ok(())
 }
 
 #[test]
-fn a_transformer_that_fails_is_a_matter_of_the_processing_handler() -> TestResult {
+fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
     let build = || -> Result<Topology, BuildError> {
         let builder = StreamsBuilder::new();
         builder

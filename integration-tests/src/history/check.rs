@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::event::{Event, Record};
 use super::file::History;
 use super::report::{Invariant, Report};
-use super::{compare, rest};
+use super::{compare, end_state};
 use crate::applications::{self, Inputs, OUTPUT};
 
 type Partitions<'a> = BTreeMap<(&'a str, i32), Vec<&'a Record>>;
@@ -49,9 +49,9 @@ pub fn check(history: &History) -> Report {
     nothing_acknowledged_is_lost(&produced, &found, &mut report);
     what_was_seen_stays(&seen, &found, &mut report);
     replaced_producers_commit_nothing(&found, &mut report);
-    rest::offsets(history, &mut report);
-    rest::recovery(history, &mut report);
-    rest::stores(history, &expected, &mut report);
+    end_state::offsets(history, &mut report);
+    end_state::recovery(history, &mut report);
+    end_state::stores(history, &expected, &mut report);
     report
 }
 
@@ -95,7 +95,10 @@ fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &m
             report.compared(Invariant::NoDuplicates, 1);
             let there = found.get(&record.offset).is_some_and(|f| alike(f, record));
             if record.offset <= last || !there {
-                let what = format!("what was seen at {topic}-{partition}@{} did not stay", record.offset);
+                let what = format!(
+                    "the record that was visible at {topic}-{partition}@{} has changed",
+                    record.offset
+                );
                 report.violated(Invariant::NoDuplicates, what);
                 break;
             }

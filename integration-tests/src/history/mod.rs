@@ -22,16 +22,16 @@
 //! }
 //! assert_eq!(check(&history).compared_records(), 2);
 //!
-//! // The verifier is itself verified: a planted duplicate must be found.
+//! // The checkers must detect an injected duplicate.
 //! history.add(0, Event::Found(Record::new("out", 0, 2, Some(b"key"), Some(b"b"))));
 //! assert_eq!(check(&history).violations().len(), 1);
 //! ```
 mod check;
 mod compare;
+mod end_state;
 mod event;
 mod file;
 mod report;
-mod rest;
 mod tamper;
 
 pub use check::check;

@@ -3,7 +3,6 @@
 
 mod avro_resolution;
 mod avro_types;
-mod away;
 mod changed;
 mod connect;
 mod connect_columns;
@@ -11,9 +10,11 @@ mod connect_written;
 mod debezium_tables;
 mod keys;
 mod protobuf_enum;
+mod protobuf_imports;
 mod recorded;
 mod registry_settings;
 mod released;
+mod remote_registry;
 mod shop;
 mod state_subjects;
 mod support;

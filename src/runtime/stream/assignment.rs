@@ -12,7 +12,7 @@ use crate::{
     dsl::engine::{ProcessError, Subtopology, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    mutants::{Mutant, planted},
+    mutants::{Mutant, is_injected},
     runtime::{
         link::ToThread,
         source_tables::in_source,
@@ -28,14 +28,14 @@ pub(super) type Asking = Option<(RequestId, Vec<TaskId>)>;
 impl StreamThread {
     /// Handles group events. Returns true if the step must end because a commit began or the thread stopped.
     pub(super) fn handle_events(&mut self, now: Now) -> Result<bool> {
-        while let Some(news) = self.events.pop_front() {
-            match news {
+        while let Some(event) = self.events.pop_front() {
+            match event {
                 ToThread::Assign(lists) => self.take_over(lists, now),
                 ToThread::Revoke(lists) => {
                     fail_point("revoke.start");
-                    let skipped =
-                        planted(Mutant::NoCommitOnRevoke) || (self.leaving.is_some() && planted(Mutant::NoLastCommit));
-                    if self.leaving.is_some() && planted(Mutant::LastBatchDropped) {
+                    let skipped = is_injected(Mutant::NoCommitOnRevoke)
+                        || (self.leaving.is_some() && is_injected(Mutant::NoLastCommit));
+                    if self.leaving.is_some() && is_injected(Mutant::LastBatchDropped) {
                         self.slots
                             .values_mut()
                             .filter_map(Slot::running_mut)
@@ -48,7 +48,10 @@ impl StreamThread {
                     self.revoke(&lists);
                 }
                 ToThread::Lost => {
-                    tracing::warn!(thread = self.cx.index, "the tasks belong to somebody else now");
+                    tracing::warn!(
+                        thread = self.cx.index,
+                        "tasks were lost in a rebalance; closing them without a commit"
+                    );
                     let is_writing = self.output.is_writing();
                     self.close_all(false);
                     self.link.acknowledge(TaskLists::default());
@@ -182,7 +185,7 @@ impl StreamThread {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.become_(Slot::Created);
-            self.let_go(before, false);
+            self.release_slot(before, false);
         }
     }
 
@@ -190,11 +193,11 @@ impl StreamThread {
     pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.remove(&id) {
-            self.let_go(slot, clean);
+            self.release_slot(slot, clean);
         }
     }
 
-    fn let_go(&mut self, slot: Slot, clean: bool) {
+    fn release_slot(&mut self, slot: Slot, clean: bool) {
         match slot {
             Slot::Running(task) => {
                 self.key_migrations.remove(&task.id());
@@ -262,11 +265,11 @@ impl StreamThread {
 
     fn offsets_arrived(&mut self, now: Now) -> Result<()> {
         let Some((id, _)) = &self.asking else { return Ok(()) };
-        let Some(answer) = self.offsets.response(*id) else {
+        let Some(response) = self.offsets.response(*id) else {
             return Ok(());
         };
         let tasks = self.asking.take().map(|(_, tasks)| tasks).unwrap_or_default();
-        let committed = match answer {
+        let committed = match response {
             Ok(GroupResponse::FetchOffsets(committed)) => committed,
             Ok(_) => Vec::new(),
             Err(e) if e.class == ErrorClass::Fatal => return Err(e.into()),
@@ -352,7 +355,7 @@ impl StreamThread {
             Err(e) => {
                 // After a recoverable error, the task is opened again.
                 if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| wanted) {
-                    if !planted(Mutant::FailedRestoreForgotten) {
+                    if !is_injected(Mutant::FailedRestoreForgotten) {
                         slot.become_(Slot::Created);
                     }
                     return Err(e);

@@ -73,7 +73,7 @@ const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// Streams.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a thread shares with the rest of the instance.
+/// The resources that a thread shares with the rest of the instance.
 #[derive(Clone)]
 pub(crate) struct ThreadContext {
     pub(crate) index: usize,
@@ -411,7 +411,7 @@ fn may_reopen(error: &Error) -> bool {
 }
 
 fn is_corruption(error: &Error) -> bool {
-    error.state_error().is_some_and(StateError::is_damage)
+    error.state_error().is_some_and(StateError::is_corruption)
 }
 
 fn state_failed(error: &Error) -> ClusterError {

@@ -2,12 +2,12 @@
 mod binary;
 mod consume;
 mod criterion;
-mod figures;
 mod instructions;
 mod operators;
 mod ordering;
 mod peer;
 mod processes;
+mod statistics;
 mod tables;
 
 use clap::{Args, Subcommand};
@@ -47,7 +47,7 @@ enum What {
     },
     /// Interactive queries and their effect on processing.
     Queries {
-        /// Passed on to the benchmark; `-- --help` lists what it takes.
+        /// Passed on to the benchmark; `-- --help` lists its options.
         #[arg(last = true)]
         arguments: Vec<String>,
     },

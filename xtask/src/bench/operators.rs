@@ -1,9 +1,9 @@
-//! `cargo xtask bench operators`: each kind of operator several times, best and median of the runs.
+//! `cargo xtask bench operators`: runs each operator benchmark several times, and reports the best and median rates.
 use clap::Args;
 
 use super::binary::Binary;
 use super::criterion::Id;
-use super::figures::figure;
+use super::statistics::format_number;
 use super::tables::{self, Row};
 use crate::prerequisites::{self, Need};
 use crate::run::Result;
@@ -60,8 +60,8 @@ fn measure(binaries: &[Binary], ids: &[Id], runs: u32) -> Result<Vec<Row>> {
             }
             for (binary, rates) in pairs {
                 let rate = binary.measure(&row.id)?;
-                let told = figure(rate);
-                println!("{turn}/{runs} {}, {}: {told}", row.id.full, binary.name);
+                let formatted = format_number(rate);
+                println!("{turn}/{runs} {}, {}: {formatted}", row.id.full, binary.name);
                 rates.extend(rate);
             }
         }

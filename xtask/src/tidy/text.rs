@@ -1,16 +1,16 @@
-//! Rules about every text file: nothing left over, no path of one machine.
+//! Rules for all text files: no markers of unfinished work, and no machine-specific paths.
 use super::Finding;
 use super::files::File;
 
-/// Written in two parts, so that this file does not find itself.
-const LEFTOVERS: [&str; 4] = [
+/// Each marker is split, so that this file does not match it.
+const UNFINISHED_MARKERS: [&str; 4] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
     concat!("to", "do!("),
     concat!("unimple", "mented!("),
 ];
 
-/// Folders that exist on somebody's machine.
+/// Top-level directories whose contents are specific to a machine.
 const MACHINE_FOLDERS: [&str; 5] = ["home", "root", "work", "farm", "tmp"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
@@ -29,17 +29,17 @@ fn is_data(path: &str) -> bool {
 fn check_file(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in file.text.lines().enumerate() {
-        for word in LEFTOVERS.iter().filter(|word| line.contains(*word)) {
+        for word in UNFINISHED_MARKERS.iter().filter(|word| line.contains(*word)) {
             findings.push(format!("{}:{}: `{word}`", file.path, number + 1));
         }
         if has_machine_path(line) {
-            findings.push(format!("{}:{}: a path of one machine", file.path, number + 1));
+            findings.push(format!("{}:{}: a machine-specific path", file.path, number + 1));
         }
     }
     findings
 }
 
-/// A slash that begins a path, one of the folders, a slash, a name.
+/// Matches an absolute path with a name below one of `MACHINE_FOLDERS`.
 fn has_machine_path(line: &str) -> bool {
     let inside_path = |c: char| c.is_ascii_alphanumeric() || "_.~$}".contains(c);
     line.match_indices('/').any(|(at, _)| {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_are_found() {
+    fn markers_of_unfinished_work_are_found() {
         assert_eq!(findings(concat!("x // FIX", "ME later")), 1);
         assert_eq!(findings(concat!("to", "do!()")), 1);
         assert_eq!(findings("a to-do list"), 0);
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn paths_of_one_machine_are_found() {
-        let path = |folder: &str| format!("see /{folder}/somebody/notes");
+        let path = |folder: &str| format!("see /{folder}/user/notes");
         assert_eq!(findings(&path("home")), 1);
         assert_eq!(findings(&path("usr")), 0);
         assert_eq!(findings("a/work/b, ~/work/b, ${X}/tmp/b"), 0);

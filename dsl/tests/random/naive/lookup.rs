@@ -1,4 +1,4 @@
-//! Rows that a record of a stream finds: in a table, now or as of its time, and in a global table.
+//! Stream-table joins: with the current row, with the row as of the record's timestamp, and with a global table.
 use std::collections::BTreeMap;
 
 use super::{
@@ -6,11 +6,11 @@ use super::{
     Message, World,
 };
 
-/// Records that wait for the table to be complete up to their time.
+/// Records that are buffered until the table is complete up to their timestamp.
 #[derive(Debug)]
 pub(super) struct Waiting {
     grace: i64,
-    /// The latest time among them.
+    /// The highest timestamp among them.
     now: i64,
     /// By time, then key, then arrival.
     records: BTreeMap<(i64, Text, usize), Message>,
@@ -25,7 +25,7 @@ impl Waiting {
             count: 0,
         }
     }
-    /// The records that are joined now.
+    /// The records that are due to be joined.
     fn pass(&mut self, m: &Message) -> Vec<Message> {
         if m.time < self.now - self.grace {
             return vec![m.clone()];
@@ -59,7 +59,7 @@ impl World {
                 .key
                 .as_ref()
                 .and_then(|_| self.row_as_of(table, &record.key, record.time));
-            self.answer(node, left, &record, row.map(|(value, _)| value));
+            self.emit_join_result(node, left, &record, row.map(|(value, _)| value));
         }
     }
     pub(super) fn join_global(&mut self, node: usize, global: usize, by: Key, left: bool, m: &Message) {
@@ -70,9 +70,9 @@ impl World {
             return;
         }
         let row = found.and_then(|key| self.globals[global].get(&Some(key)).cloned());
-        self.answer(node, left, m, row);
+        self.emit_join_result(node, left, m, row);
     }
-    fn answer(&mut self, node: usize, left: bool, m: &Message, row: Text) {
+    fn emit_join_result(&mut self, node: usize, left: bool, m: &Message, row: Text) {
         if left || row.is_some() {
             self.forward(node, &m.with_value(Some(joined(m.new.as_deref(), row.as_deref()))));
         }

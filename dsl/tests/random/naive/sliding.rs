@@ -1,4 +1,4 @@
-//! Sliding windows: one that ends with each record, and one that starts behind each, if there is something in it.
+//! Sliding windows. One window ends at each record, and one starts just after it unless it would be empty.
 use super::{
     Message,
     windows::{Added, Input, Windows},
@@ -6,7 +6,7 @@ use super::{
 
 type Row = (String, i64);
 
-/// A record on its way into the windows of its key.
+/// A record that is being added to the windows of its key.
 struct Arrival<'a> {
     m: &'a Message,
     input: Input,
@@ -28,7 +28,7 @@ impl Windows {
         added
     }
 
-    /// Starts of the rows of the key from `from` on, up to the one that starts behind the record.
+    /// Returns the starts of the key's windows, from `from` up to the window that starts just after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
         let rows = self.seen(&arrival.m.key).into_iter();
         let rows = rows.map(|(place, row)| (place.start, row));
@@ -44,8 +44,8 @@ impl Windows {
         let place = self.place(&arrival.m.key, start, end);
         self.fold(place, base, arrival.input, arrival.m, added);
     }
-    /// The window behind the record has what others have that hold the record and later ones.
-    fn start_behind(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
+    /// The window after the record takes its aggregate from the windows that contain the record and later ones.
+    fn add_right_window(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {
             return;
@@ -54,7 +54,7 @@ impl Windows {
         if !self.set(&place, Some((value.clone(), newest))) {
             added.dropped += 1;
         }
-        self.tell(place, Some(value), newest, arrival.m, added);
+        self.emit(place, Some(value), newest, arrival.m, added);
     }
 
     fn add_late(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
@@ -76,7 +76,7 @@ impl Windows {
             }
         }
         if left.is_some_and(|newest| newest >= time) {
-            // A record at this time was here before: all windows exist.
+            // An earlier record had the same timestamp, so all windows exist.
             return;
         }
         let before = rows
@@ -96,7 +96,7 @@ impl Windows {
             let base = before.filter(|_| reached).map(|(value, _)| (value, time));
             self.slide(time - size, base, arrival, added);
         }
-        self.start_behind(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, added);
     }
 
     /// Before one size has passed, all records share the window that starts at zero.
@@ -111,7 +111,7 @@ impl Windows {
             later = Some(row.clone());
         }
         let later = later.or_else(|| shared.clone());
-        self.start_behind(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, added);
         if let Some((_, newest)) = &shared
             && *newest < time
             && !exists(newest + 1)

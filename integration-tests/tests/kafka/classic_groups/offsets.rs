@@ -12,12 +12,12 @@ use crate::support::{TIMEOUT, unique, wait_for, waker};
 
 fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
-    let (response_id, response) = wait_for("an answer about offsets", || client.poll());
+    let (response_id, response) = wait_for("an offset response", || client.poll());
     assert_eq!(response_id, id);
     response
 }
 
-pub(crate) fn they_are_fenced_by_the_generation(kafka: &KafkaCluster) {
+pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     let (group, topic) = (unique("offsets"), topics::create(kafka, 2));
     let mut member = Member::new(kafka, &group).settled(b"all");
     let mut client = kafka.group("some-client", &group, waker()).unwrap();

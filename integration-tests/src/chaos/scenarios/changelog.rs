@@ -1,0 +1,311 @@
+//! Restoration from unusual changelogs, and a deleted changelog.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use super::super::polling::becomes;
+use super::super::scene::Scene;
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::{abort_once, restart, stop};
+use crate::kafka::{NewRecord, ObservedRecord, View};
+use crate::proxy::{Action, Rule, Side, Wall, api};
+
+pub(super) const ROWS: &[Scenario] = &[Scenario {
+    id: "R35",
+    fault: "restoration from a changelog that has aborted transactions, ends in a control record, is compacted, is \
+            truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
+    full_count: 60,
+    seconds_each: 16.0,
+    seconds_around: 15.0,
+    run: odd_changelogs,
+}];
+
+const LIMIT: Duration = Duration::from_secs(30);
+/// The application rechecks a changelog that appears too short for 10 s.
+const ENDS_WITHIN: Duration = Duration::from_secs(60);
+/// An active instance commits, and a throttled restoration advances, within this time.
+const STILL_AT_WORK: Duration = Duration::from_secs(5);
+
+fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
+    let mut scene = s.scene(SceneOptions::default())?;
+    // Ensure that there is state to restore, whichever variant runs first.
+    scene.wait_for_results(1)?;
+    s.rounds(&mut scene, |s, scene, round| {
+        s.world.random_pause(200, 800);
+        match round % 6 {
+            0 => aborted_inside(s, scene),
+            1 => control_record_last(s, scene),
+            2 => compacted(s, scene),
+            3 => cut_off(s, scene),
+            4 => out_of_range(s, scene),
+            _ => deleted(s, scene),
+        }
+    })?;
+    s.close(scene)
+}
+
+/// Kills both instances, so that the first one gets every task when it restarts without state.
+fn lose_state_and_company(scene: &mut Scene) -> Attempt {
+    scene.kill(1)?;
+    lose_state(scene)
+}
+
+/// Kills the first instance and deletes its state.
+fn lose_state(scene: &mut Scene) -> Attempt {
+    scene.kill(0)?;
+    Ok(fs::remove_dir_all(scene.state_dir(0))?)
+}
+
+fn aborted_inside(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("aborted transactions");
+    abort_once(s, scene, 0)?;
+    scene.wait_until_running(0)?;
+    lose_state(scene)?;
+    restart(scene, 0)
+}
+
+/// Kills both instances, so that the last transaction is aborted and its marker ends the changelog.
+fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("control record last");
+    scene.wait_for_results(1)?;
+    let topic = scene.topic(s.world, "-changelog")?;
+    // A producer that sends EndTxn has written all its records. Dropping the request aborts them after
+    // `transaction_timeout`. This applies to both instances, because one may have no stateful task.
+    let commits = || Rule::new(api::END_TXN, Side::Request, Action::Drop).commits(true);
+    let of = |index| commits().client(&scene.client(index)).times(u64::MAX);
+    let no_commits = [0, 1].map(|index| s.world.proxy.arm(of(index)));
+    let dropped = no_commits.iter().filter(|rule| rule.wait_matched(1, STILL_AT_WORK));
+    if dropped.count() == 0 {
+        return Err("nothing was to be committed".into());
+    }
+    scene.kill(1)?;
+    lose_state(scene)?;
+    drop(no_commits);
+    if !becomes(LIMIT, || every_end_is_a_marker(s, &topic))? {
+        return Err(format!("{topic} does not end with control records within {LIMIT:?}").into());
+    }
+    s.outcome.sometimes("the log ended in a control record", true);
+    let rolled_back = last_of_each(s, &topic, View::Everything)? != last_of_each(s, &topic, View::Committed)?;
+    s.outcome.sometimes("the last transaction was aborted", rolled_back);
+    restart(scene, 0)?;
+    restart(scene, 1)
+}
+
+/// Offset of the last record of each partition.
+fn last_of_each(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
+    let all = s.world.observer.read_all(topic, view)?;
+    Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
+}
+
+/// Returns whether the topic has records and every non-empty partition ends with a control record.
+fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> Attempt<bool> {
+    let last = last_of_each(s, topic, View::Everything)?;
+    let ends = s.world.observer.watermarks(topic)?;
+    let marker = |partition: i32, end: i64| last.get(&partition).map_or(end == 0, |last| last + 1 < end);
+    Ok(!last.is_empty() && (0..).zip(&ends).all(|(p, (_, end))| marker(p, *end)))
+}
+
+/// Compacts the changelog while a restoration is blocked after its first batches.
+fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("compacted");
+    let topic = scene.topic(s.world, "-changelog")?;
+    let rolled = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1000"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+    ];
+    let not_yet = [rolled.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
+    s.world.observer.configure_topic(&topic, &not_yet)?;
+    // The log cleaner compacts only inactive segments.
+    let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
+    let grown = await_growth(s, &topic, &then)?;
+    await_growth(s, &topic, &grown)?;
+    lose_state_and_company(scene)?;
+    // Delay each batch, or the whole changelog would be read before compaction.
+    let pause = Action::Delay(Duration::from_millis(200));
+    let slowly = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
+    let slowly = s.world.proxy.arm(slowly.times(u64::MAX));
+    scene.start_with(0, &["--property", "consumer.fetch.message.max.bytes=1024"])?;
+    if !slowly.wait_matched(2, LIMIT) {
+        return Err("nothing was restored".into());
+    }
+    let held_back = s.world.proxy.wall(Wall {
+        client: restore_client(scene),
+        ..Wall::default()
+    });
+    await_cleaning(s, &topic, &rolled)?;
+    let read = slowly.matched();
+    drop(held_back);
+    s.outcome.sometimes(
+        "compaction ran during restoration",
+        slowly.wait_matched(read + 2, STILL_AT_WORK),
+    );
+    drop(slowly);
+    scene.wait_until_running(0)?;
+    // Restore the usual setup.
+    stop(scene, 0)?;
+    restart(scene, 0)?;
+    restart(scene, 1)?;
+    s.world
+        .observer
+        .configure_topic(&topic, &[("cleanup.policy", "compact")])
+        .map_err(Into::into)
+}
+
+/// Enables the log cleaner and waits for it to remove records from a partition that is idle during restoration.
+fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
+    let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
+    s.world.observer.configure_topic(topic, settings)?;
+    let cleaned = becomes(LIMIT, || {
+        let (left, now) = (records_of_each(s, topic)?, s.world.observer.watermarks(topic)?);
+        let fewer = |p: i32| left.get(&p) < before.get(&p);
+        let mut partitions = (0..).zip(ends.iter().zip(&now));
+        Ok(partitions.any(|(p, (then, now))| then.1 == now.1 && fewer(p)))
+    })?;
+    if cleaned {
+        Ok(())
+    } else {
+        Err(format!("{topic} was not compacted within {LIMIT:?}").into())
+    }
+}
+
+fn records_of_each(s: &Execution<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
+    let mut counts = BTreeMap::new();
+    for record in s.world.observer.read_all(topic, View::Everything)? {
+        *counts.entry(record.partition).or_default() += 1;
+    }
+    Ok(counts)
+}
+
+fn restore_client(scene: &Scene) -> String {
+    format!("{}restore-consumer", scene.client(0))
+}
+
+/// Deletes the changelog records at the local checkpoint, as retention would. Every key has been rewritten since.
+fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("truncated by retention");
+    let topic = scene.topic(s.world, "-changelog")?;
+    scene.kill(0)?;
+    let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
+    let grown = await_growth(s, &topic, &then)?;
+    await_growth(s, &topic, &grown)?;
+    // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
+    if s.world.observer.delete_records(&topic, &grown).is_ok() {
+        s.outcome
+            .violation("the broker cut records off a changelog that is only compacted");
+    }
+    let both = [("cleanup.policy", "compact,delete")];
+    s.world.observer.configure_topic(&topic, &both)?;
+    cut(s, &topic, &grown)?;
+    restart(scene, 0)?;
+    let compacted = [("cleanup.policy", "compact")];
+    Ok(s.world.observer.configure_topic(&topic, &compacted)?)
+}
+
+/// Deletes the records before these offsets. A new cleanup policy takes a moment to reach the brokers.
+fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
+    let mut refused = None;
+    let done = becomes(LIMIT, || {
+        refused = s.world.observer.delete_records(topic, before).err();
+        Ok(refused.is_none())
+    })?;
+    if let (false, Some(error)) = (done, refused) {
+        return Err(error.into());
+    }
+    let firsts: Vec<i64> = s.world.observer.watermarks(topic)?.iter().map(|w| w.0).collect();
+    if firsts != before {
+        return Err(format!("{topic} begins at {firsts:?}, not at {before:?}").into());
+    }
+    Ok(())
+}
+
+/// Waits until every partition has grown by 200 offsets, several rounds of all keys. Returns the end offsets.
+fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
+    let mut now = Vec::new();
+    let grown = becomes(LIMIT, || {
+        now = s.world.observer.watermarks(topic)?.iter().map(|w| w.1).collect();
+        Ok(now.iter().zip(then).all(|(now, then)| *now > then + 200))
+    })?;
+    if grown {
+        Ok(now)
+    } else {
+        Err(format!("{topic} does not grow: {then:?}, then {now:?}").into())
+    }
+}
+
+fn out_of_range(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("OFFSET_OUT_OF_RANGE");
+    lose_state_and_company(scene)?;
+    let refused = Rule::new(api::FETCH, Side::Response, Action::Rewrite(1)).client(&restore_client(scene));
+    let refused = s.world.proxy.arm(refused);
+    scene.start(0, &[])?;
+    if !refused.wait_matched(1, LIMIT) {
+        return Err("nothing was restored".into());
+    }
+    scene.wait_until_running(0)?;
+    restart(scene, 1)
+}
+
+/// Instances with and without local state must report the deleted changelog. It is then restored from a backup.
+fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+    s.outcome.variant("deleted");
+    let topic = scene.topic(s.world, "-changelog")?;
+    for index in 0..2 {
+        let stopped = scene.take(index)?.stop(LIMIT)?;
+        if !stopped {
+            return Err(format!("instance {index} did not stop in order").into());
+        }
+    }
+    let copy = s.world.observer.read_committed(&topic)?;
+    let ends = s.world.observer.watermarks(&topic)?;
+    s.world.observer.delete_topic(&topic)?;
+    fs::remove_dir_all(scene.state_dir(0))?;
+    for index in 0..2 {
+        scene.start(index, &[])?;
+        let mut process = scene.take(index)?;
+        if !process.wait_until_ended(ENDS_WITHIN) {
+            return Err(format!("instance {index} keeps running although its changelog is gone").into());
+        }
+        let error = process.error().unwrap_or_default();
+        if !error.contains("changelog") {
+            s.outcome.violation(format!(
+                "instance {index} ended without naming the changelog: {error:?}"
+            ));
+        }
+    }
+    bring_back(s, &topic, &copy, &ends)?;
+    restart(scene, 0)?;
+    restart(scene, 1)
+}
+
+/// Refills the empty topic that the application has recreated. Writes the last value of each key repeatedly until the
+/// topic is at least as long as the old one.
+fn bring_back(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
+    if s.world.observer.partitions(topic)? == 0 {
+        let partitions = i32::try_from(ends.len())?;
+        let settings = [("cleanup.policy", "compact")];
+        s.world.observer.create_topic_with(topic, partitions, &settings)?;
+    }
+    let mut records = Vec::new();
+    for (partition, (_, end)) in (0..).zip(ends) {
+        let of_partition = || copy.iter().filter(|r| r.partition == partition);
+        let missing = usize::try_from(*end)?.saturating_sub(of_partition().count());
+        let newest = || {
+            let mut seen = std::collections::BTreeSet::new();
+            let mut newest: Vec<&ObservedRecord> =
+                of_partition().rev().filter(|r| seen.insert(r.key.clone())).collect();
+            newest.reverse();
+            newest
+        };
+        let again: Vec<&ObservedRecord> = newest().into_iter().cycle().take(missing).collect();
+        records.extend(of_partition().chain(again).map(|r| NewRecord {
+            partition: Some(partition),
+            key: r.key.clone(),
+            value: r.value.clone(),
+            timestamp_ms: Some(r.timestamp_ms),
+            headers: r.headers.clone(),
+        }));
+    }
+    Ok(s.world.observer.produce(topic, &records)?)
+}

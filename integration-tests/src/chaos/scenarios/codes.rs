@@ -1,0 +1,204 @@
+//! Error codes in broker responses.
+
+use std::time::Duration;
+
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use crate::proxy::{Action, Rule, Side, api};
+
+pub(super) const ROWS: &[Scenario] = &[Scenario {
+    id: "R27",
+    fault: "a response is rewritten to an error: each listed code, for each API that can return it",
+    full_count: 58,
+    seconds_each: 6.0,
+    seconds_around: 15.0,
+    run: error_codes,
+}];
+
+const MATCH_LIMIT: Duration = Duration::from_secs(20);
+
+/// The expected reaction of the application to an error code.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    /// It recovers by retrying, aborting or rejoining.
+    Recovers,
+    /// It terminates with an actionable error.
+    Fails,
+}
+use Class::{Fails, Recovers};
+
+const CODES: [(i16, &[(i16, Class)]); 11] = [
+    (
+        api::PRODUCE,
+        &[
+            (6, Recovers),  // NOT_LEADER_OR_FOLLOWER
+            (7, Recovers),  // REQUEST_TIMED_OUT
+            (19, Recovers), // NOT_ENOUGH_REPLICAS
+            (20, Recovers), // NOT_ENOUGH_REPLICAS_AFTER_APPEND
+            (45, Recovers), // OUT_OF_ORDER_SEQUENCE_NUMBER
+            (47, Recovers), // INVALID_PRODUCER_EPOCH
+            (48, Recovers), // INVALID_TXN_STATE
+            (59, Recovers), // UNKNOWN_PRODUCER_ID
+            (10, Fails),    // MESSAGE_TOO_LARGE
+            (29, Fails),    // TOPIC_AUTHORIZATION_FAILED
+        ],
+    ),
+    (
+        api::FETCH,
+        &[
+            (6, Recovers),
+            (5, Recovers),  // LEADER_NOT_AVAILABLE
+            (74, Recovers), // FENCED_LEADER_EPOCH
+            (29, Fails),
+        ],
+    ),
+    (
+        api::INIT_PRODUCER_ID,
+        &[
+            (14, Recovers), // COORDINATOR_LOAD_IN_PROGRESS
+            (15, Recovers), // COORDINATOR_NOT_AVAILABLE
+            (16, Recovers), // NOT_COORDINATOR
+            (51, Recovers), // CONCURRENT_TRANSACTIONS
+            (53, Fails),    // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        ],
+    ),
+    (
+        api::ADD_PARTITIONS_TO_TXN,
+        &[
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
+        ],
+    ),
+    (
+        api::ADD_OFFSETS_TO_TXN,
+        &[
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
+        ],
+    ),
+    (
+        api::TXN_OFFSET_COMMIT,
+        &[
+            (14, Recovers),
+            (16, Recovers),
+            (22, Recovers),  // ILLEGAL_GENERATION
+            (25, Recovers),  // UNKNOWN_MEMBER_ID
+            (82, Recovers),  // FENCED_INSTANCE_ID
+            (113, Recovers), // STALE_MEMBER_EPOCH
+        ],
+    ),
+    (
+        api::END_TXN,
+        &[
+            (14, Recovers),
+            (16, Recovers),
+            (51, Recovers),
+            (47, Recovers),
+            (48, Recovers),
+            (90, Recovers),
+        ],
+    ),
+    (
+        api::OFFSET_FETCH,
+        &[(88, Recovers)], // UNSTABLE_OFFSET_COMMIT
+    ),
+    (
+        api::FIND_COORDINATOR,
+        &[
+            (14, Recovers),
+            (15, Recovers), // COORDINATOR_NOT_AVAILABLE
+        ],
+    ),
+    (
+        api::STREAMS_GROUP_HEARTBEAT,
+        &[
+            (14, Recovers),
+            (15, Recovers),
+            (16, Recovers),
+            (25, Recovers),  // UNKNOWN_MEMBER_ID: joins again
+            (110, Recovers), // FENCED_MEMBER_EPOCH: joins again
+            (69, Recovers),  // GROUP_ID_NOT_FOUND: joins again
+            (30, Fails),     // GROUP_AUTHORIZATION_FAILED
+            (130, Fails),    // STREAMS_INVALID_TOPOLOGY
+        ],
+    ),
+    (
+        // Sent periodically to verify the assignment. A failed request is repeated later.
+        api::STREAMS_GROUP_DESCRIBE,
+        &[
+            (14, Recovers),
+            (15, Recovers),
+            (16, Recovers),
+            (30, Recovers),
+            (69, Recovers),
+        ],
+    ),
+];
+
+/// Requests that an instance sends at or shortly after start-up, and rarely otherwise.
+const AT_START: [i16; 4] = [
+    api::INIT_PRODUCER_ID,
+    api::OFFSET_FETCH,
+    api::FIND_COORDINATOR,
+    api::STREAMS_GROUP_DESCRIBE,
+];
+
+fn pairs() -> impl Iterator<Item = (i16, i16, Class)> {
+    CODES
+        .iter()
+        .flat_map(|(api_key, codes)| codes.iter().map(|(code, class)| (*api_key, *code, *class)))
+}
+
+fn error_codes(s: &mut Execution<'_>) -> Attempt {
+    let mut scene = s.scene(SceneOptions::default())?;
+    scene.wait_for_results(1)?;
+    // With `transaction.version` 2 some requests are not needed.
+    let proxy = &s.world.proxy;
+    let all: Vec<_> = pairs().filter(|(api_key, ..)| proxy.seen(*api_key) > 0).collect();
+    // Start partial runs at a random position in the list.
+    let first = s.world.random(all.len() as u64);
+    s.rounds(&mut scene, |s, scene, round| {
+        s.world.random_pause(50, 400);
+        let (api_key, code, class) = all[((first + round) as usize) % all.len()];
+        let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.client(0));
+        let armed = s.world.proxy.arm(rule);
+        if AT_START.contains(&api_key) {
+            scene.kill(0)?;
+            scene.start(0, &[])?;
+        }
+        if !armed.wait_matched(1, MATCH_LIMIT) {
+            return Err(format!("no response of API {api_key} was seen").into());
+        }
+        if class == Fails {
+            let mut process = scene.take(0)?;
+            if !process.wait_until_ended(MATCH_LIMIT) {
+                let sentence = format!("code {code} of API {api_key} must stop the instance, and did not");
+                s.outcome.violation(sentence);
+                process.kill()?;
+            } else if process.error().is_none() {
+                let sentence = format!("code {code} of API {api_key}: the instance ended without an error");
+                s.outcome.violation(sentence);
+            }
+            scene.start(0, &[])?;
+        }
+        scene.wait_until_running(0)?;
+        Ok(())
+    })?;
+    s.outcome.notes.push(format!("{} pairs of API and code", all.len()));
+    s.close(scene)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_full_run_covers_every_pair() {
+        assert!(super::pairs().count() as u64 <= super::ROWS[0].full_count + 1);
+    }
+}

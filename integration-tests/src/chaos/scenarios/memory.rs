@@ -1,0 +1,171 @@
+//! An instance under an enforced memory limit.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::super::scene::Scene;
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::restart;
+use crate::app::AppProcess;
+
+pub(super) const ROWS: &[Scenario] = &[Scenario {
+    id: "R08",
+    fault: "memory is limited (cgroup, or else RLIMIT_DATA) to the store budget plus 256 MiB, which must suffice, or \
+            to less than the process needs",
+    full_count: 20,
+    seconds_each: 12.0,
+    seconds_around: 15.0,
+    run: limited,
+}];
+
+/// The configured memory budget for stores.
+const BUDGET: usize = 64 << 20;
+/// The allowance for code, threads and client buffers.
+const OVERHEAD: u64 = 256 << 20;
+/// Limits on resident and allocated memory that are too low for start-up.
+const TOO_LITTLE: u64 = 4 << 20;
+const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
+const UNDER_LOAD: Duration = Duration::from_secs(6);
+const DEATH_LIMIT: Duration = Duration::from_secs(30);
+
+fn limited(s: &mut Execution<'_>) -> Attempt {
+    let options = SceneOptions {
+        state_memory_bytes: BUDGET,
+        ..SceneOptions::default()
+    };
+    let mut peak = 0;
+    s.usual(options, |s, scene, round| {
+        scene.kill(0)?;
+        let limiter = Limiter::find(&scene.id);
+        s.outcome.variant(limiter.name());
+        if round % 2 == 0 {
+            s.outcome.variant("enough");
+            scene.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
+            scene.wait_until_running(0)?;
+            std::thread::sleep(UNDER_LOAD);
+            if scene.process(0)?.has_ended() {
+                s.outcome.violation("died within its memory budget and 256 MiB");
+            } else {
+                peak = peak.max(limiter.peak(scene.process(0)?)?);
+            }
+        } else {
+            s.outcome.variant("too little");
+            scene.start_under(0, &limiter.runner(limiter.too_little())?)?;
+            let died = scene.process(0)?.wait_until_ended(DEATH_LIMIT);
+            s.outcome.sometimes("ran out of memory", died);
+        }
+        end(scene)?;
+        restart(scene, 0)
+    })?;
+    let note = format!(
+        "peak under the limit of {} MiB: {} MiB",
+        (BUDGET as u64 + OVERHEAD) >> 20,
+        peak >> 20
+    );
+    s.outcome.notes.push(note);
+    Ok(())
+}
+
+/// Kills the instance if it is still running.
+fn end(scene: &mut Scene) -> Attempt {
+    let mut process = scene.take(0)?;
+    if process.has_ended() {
+        Ok(())
+    } else {
+        Ok(process.kill()?)
+    }
+}
+
+/// The mechanism that limits the memory of a process.
+enum Limiter {
+    /// Limits resident memory, including the page cache. The kernel kills a process that exceeds it.
+    Group(ControlGroup),
+    /// Limits allocated memory, including stacks, so that allocations fail. This is the fallback, because control
+    /// groups need root and version 2 does not allow them everywhere.
+    Allocations,
+}
+
+impl Limiter {
+    fn find(name: &str) -> Self {
+        match ControlGroup::create(name) {
+            Ok(group) => Self::Group(group),
+            Err(error) => {
+                tracing::info!(%error, "no control group: RLIMIT_DATA instead");
+                Self::Allocations
+            }
+        }
+    }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Group(_) => "limited by a cgroup",
+            Self::Allocations => "by RLIMIT_DATA",
+        }
+    }
+
+    fn too_little(&self) -> u64 {
+        match self {
+            Self::Group(_) => TOO_LITTLE,
+            Self::Allocations => TOO_LITTLE_ALLOCATED,
+        }
+    }
+
+    /// Returns a wrapper command that applies the limit and keeps the process ID.
+    fn runner(&self, bytes: u64) -> Attempt<Vec<String>> {
+        let limit = match self {
+            Self::Group(group) => group.join_with(bytes)?,
+            // In KiB. A C thread reserves a stack as large as the main thread's limit, but uses little of it.
+            Self::Allocations => format!("ulimit -s 1024 && ulimit -d {}", bytes >> 10),
+        };
+        let script = format!("{limit} && exec \"$0\" \"$@\"");
+        Ok(vec!["sh".to_owned(), "-c".to_owned(), script])
+    }
+
+    fn peak(&self, process: &AppProcess) -> Attempt<u64> {
+        match self {
+            Self::Group(group) => group.peak(),
+            Self::Allocations => Ok(process.peak_memory_bytes()?),
+        }
+    }
+}
+
+/// A cgroup v1 memory controller, removed on drop.
+struct ControlGroup {
+    path: PathBuf,
+}
+
+impl ControlGroup {
+    fn create(name: &str) -> Attempt<Self> {
+        let path = Path::new("/sys/fs/cgroup/memory").join(format!("millstream-{}-{name}", std::process::id()));
+        if !path.with_file_name("memory.limit_in_bytes").exists() {
+            return Err("no control groups of version 1 for memory are mounted".into());
+        }
+        fs::create_dir_all(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+        Ok(Self { path })
+    }
+
+    /// Sets the limit and returns a shell command that moves its own process into the group.
+    fn join_with(&self, bytes: u64) -> Attempt<String> {
+        fs::write(self.path.join("memory.limit_in_bytes"), bytes.to_string())?;
+        Ok(format!("echo $$ > '{}'", self.path.join("cgroup.procs").display()))
+    }
+
+    /// Returns the peak memory usage, including the page cache.
+    fn peak(&self) -> Attempt<u64> {
+        let text = fs::read_to_string(self.path.join("memory.max_usage_in_bytes"))?;
+        Ok(text.trim().parse()?)
+    }
+}
+
+impl Drop for ControlGroup {
+    fn drop(&mut self) {
+        // The kernel removes the last process from the group shortly after it exits.
+        for _ in 0..50 {
+            if fs::remove_dir(&self.path).is_ok() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The chaos scenarios, grouped by the component that fails.
+
+mod app;
+mod brokers;
+mod changelog;
+mod codes;
+mod crash_points;
+mod disk;
+mod failing_disk;
+mod formats;
+mod memory;
+mod network;
+mod operation;
+mod user_code;
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::scene::Scene;
+use super::{Attempt, Execution, Scenario};
+use crate::proxy::{Action, Armed, Rule, Side, api};
+
+/// Returns all scenarios, ordered by ID.
+pub(super) fn all() -> Vec<Scenario> {
+    let mut all = [
+        app::ROWS,
+        crash_points::ROWS,
+        user_code::ROWS,
+        brokers::ROWS,
+        network::ROWS,
+        codes::ROWS,
+        disk::ROWS,
+        changelog::ROWS,
+        failing_disk::ROWS,
+        formats::ROWS,
+        memory::ROWS,
+        operation::ROWS,
+    ]
+    .concat();
+    all.sort_by_key(|row| row.id);
+    all
+}
+
+const MATCH_LIMIT: Duration = Duration::from_secs(20);
+/// The time allowed for an instance to exit after a fatal error.
+const END_LIMIT: Duration = Duration::from_secs(30);
+const NO_OFFSETS: &str = "no offsets were sent into a transaction";
+/// The time allowed for tasks to roll back to their committed state.
+const UNDONE: Duration = Duration::from_millis(300);
+
+/// Waits until a proxy rule has matched a frame.
+fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
+    if armed.wait_matched(1, MATCH_LIMIT) {
+        Ok(())
+    } else {
+        Err(otherwise.into())
+    }
+}
+
+/// Injects an error that makes the client abort its transaction. Returns once its next producer is ready.
+fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
+    let (client, unknown_member) = (scene.client(index), Action::Rewrite(25));
+    let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
+    let renewed = s.world.proxy.arm(renewed);
+    let refused = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, unknown_member).client(&client);
+    let refused = s.world.proxy.arm(refused);
+    await_match(&refused, NO_OFFSETS)?;
+    await_match(&renewed, "nothing was aborted")?;
+    std::thread::sleep(UNDONE);
+    Ok(())
+}
+
+/// Waits for both instances to fail, the second after it takes over the task. Returns their errors.
+fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
+    let mut errors = Vec::new();
+    for index in 0..2 {
+        let mut process = scene.take(index)?;
+        if !process.wait_until_ended(END_LIMIT) {
+            return Err(format!("instance {index} keeps running although it must stop").into());
+        }
+        let error = process.error().unwrap_or_default();
+        if error.is_empty() {
+            s.outcome.violation(format!("instance {index} ended without an error"));
+        }
+        errors.push(error);
+    }
+    Ok(errors)
+}
+
+/// Filters `apis` to those that the applications have used. `transaction.version` 2 makes some unnecessary.
+fn spoken(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
+    let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
+    let seen: Vec<i16> = seen.collect();
+    match seen.is_empty() {
+        true => Err(format!("no request of the APIs {apis:?} was seen").into()),
+        false => Ok(seen),
+    }
+}
+
+/// Restarts an instance on its previous state and waits until it is running.
+fn restart(scene: &mut Scene, index: usize) -> Attempt {
+    scene.start(index, &[])?;
+    scene.wait_until_running(index)?;
+    Ok(())
+}
+
+/// Shuts an instance down gracefully with SIGTERM.
+fn stop(scene: &mut Scene, index: usize) -> Attempt {
+    if scene.take(index)?.stop(Duration::from_secs(10))? {
+        Ok(())
+    } else {
+        Err(format!("instance {index} did not stop in order within 10 s").into())
+    }
+}
+
+/// Counts the log lines that contain `words`.
+fn mentions(log: &Path, words: &str) -> usize {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    text.lines().filter(|line| line.contains(words)).count()
+}

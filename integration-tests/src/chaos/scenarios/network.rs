@@ -1,0 +1,335 @@
+//! Faults between applications and brokers.
+
+use std::time::Duration;
+
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::{abort_once, await_match, spoken};
+use crate::proxy::{Action, Line, Rule, Side, Wall, api};
+
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
+        id: "R21",
+        fault: "the EndTxn response to a commit or abort is lost, once or until the outcome is unknown; or the commit \
+                request is lost until the coordinator aborts the transaction",
+        full_count: 100,
+        seconds_each: 8.0,
+        seconds_around: 15.0,
+        run: end_lost,
+    },
+    Scenario {
+        id: "R22",
+        fault: "a delayed commit arrives during the next transaction, then `kill -9`; the commit was either retried \
+                successfully on a new connection or aborted",
+        full_count: 100,
+        seconds_each: 12.0,
+        seconds_around: 15.0,
+        run: late_commit,
+    },
+    Scenario {
+        id: "R20",
+        fault: "the response to a transactional request is lost (InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, \
+                TxnOffsetCommit, Produce), with or without a disconnect",
+        full_count: 100,
+        seconds_each: 10.0,
+        seconds_around: 15.0,
+        run: response_lost,
+    },
+    Scenario {
+        id: "R23",
+        fault: "connection cut in the middle of a frame, either direction",
+        full_count: 100,
+        seconds_each: 4.0,
+        seconds_around: 15.0,
+        run: cut_inside_a_frame,
+    },
+    Scenario {
+        id: "R24",
+        fault: "slow network for 20 s: all frames are delayed by up to 400 ms and limited to 64 KiB/s, or only commit \
+                responses are delayed by 3 s",
+        full_count: 60,
+        seconds_each: 30.0,
+        seconds_around: 15.0,
+        run: slow,
+    },
+    Scenario {
+        id: "R25",
+        fault: "network partition: from all brokers, one broker, the transaction coordinator, one-way; 5, 15 or 30 s",
+        full_count: 60,
+        seconds_each: 25.0,
+        seconds_around: 15.0,
+        run: partition,
+    },
+    Scenario {
+        id: "R45",
+        fault: "records are processed while the response to a successful commit is late, then `kill -9` in the next \
+                transaction; or the response is lost until the producer is replaced",
+        full_count: 20,
+        seconds_each: 12.0,
+        seconds_around: 15.0,
+        run: work_during_a_commit,
+    },
+];
+
+const MATCH_LIMIT: Duration = Duration::from_secs(20);
+/// The client's commit timeout is 30 s.
+const GIVEN_UP: Duration = Duration::from_secs(60);
+
+/// Longer than the transaction timeout.
+const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than an instance waits for a commit response, so that it has to determine the outcome.
+const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
+
+fn end_lost(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        s.world.random_pause(100, 1_000);
+        let client = scene.client(round as usize % 2);
+        let end = |side| Rule::new(api::END_TXN, side, Action::Cut).commits(true).client(&client);
+        match round % 8 {
+            0 | 2 | 4 => {
+                s.outcome.variant("commit response lost");
+                await_match(&s.world.proxy.arm(end(Side::Response)), "no commit was seen")
+            }
+            6 => {
+                s.outcome.variant("all commit responses lost for 8 s");
+                let armed = s.world.proxy.arm(end(Side::Response).times(u64::MAX));
+                await_match(&armed, "no commit was seen")?;
+                std::thread::sleep(BEYOND_TRANSACTION_TIMEOUT);
+                Ok(())
+            }
+            1 | 5 => {
+                s.outcome.variant("commit request lost until the abort");
+                let armed = s.world.proxy.arm(end(Side::Request).times(u64::MAX));
+                await_match(&armed, "no commit was seen")?;
+                std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
+                Ok(())
+            }
+            _ => {
+                // An abort bumps the epoch, and the coordinator aborts the open transaction of the old epoch.
+                s.outcome.variant("abort response lost");
+                let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Cut).client(&client);
+                let abort = s.world.proxy.arm(rule);
+                abort_once(s, scene, round as usize % 2)?;
+                await_match(&abort, "nothing was aborted")
+            }
+        }
+    })
+}
+
+/// The proxy holds the commit of transaction 1 and closes its connection. The client either retries successfully or
+/// times out and aborts. Once transaction 2 has written its records and is about to send its offsets, the held commit
+/// arrives and the instance is killed. The records of transaction 2 must never become visible.
+fn late_commit(s: &mut Execution<'_>) -> Attempt {
+    let options = SceneOptions {
+        instances: 1,
+        ..SceneOptions::default()
+    };
+    s.usual(options, |s, scene, round| {
+        s.world.random_pause(100, 1_000);
+        let client = scene.client(0);
+        let commit = |action| {
+            let rule = Rule::new(api::END_TXN, Side::Request, action);
+            rule.commits(true).client(&client)
+        };
+        let held = s.world.proxy.arm(commit(Action::Hold));
+        if round % 2 == 0 {
+            s.outcome.variant("retried successfully");
+            await_match(&held, "no commit was seen")?;
+            let repeated = Rule::new(api::END_TXN, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
+            await_match(&s.world.proxy.arm(repeated), "the client did not repeat its commit")?;
+        } else {
+            s.outcome.variant("aborted meanwhile");
+            let lost = s.world.proxy.arm(commit(Action::Cut).times(u64::MAX));
+            let renewed =
+                Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
+            let renewed = s.world.proxy.arm(renewed);
+            await_match(&held, "no commit was seen")?;
+            if !renewed.wait_matched(1, GIVEN_UP) {
+                return Err("the client did not abandon its commit".into());
+            }
+            drop(lost);
+        }
+        // If brokers add offsets to the transaction implicitly, TxnOffsetCommit is the first request for them.
+        let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+        let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
+        let offsets = s.world.proxy.arm(offsets);
+        await_match(&offsets, "the next transaction sent no offsets")?;
+        held.release();
+        let reply = held
+            .late_response(MATCH_LIMIT)
+            .ok_or("the late commit got no response")?;
+        // Correlation ID, throttle time, error code. Longer responses have an empty tagged field list after the ID.
+        let code = if reply.len() > 10 {
+            reply.get(9..11)
+        } else {
+            reply.get(8..10)
+        };
+        let refused = code != Some(&[0, 0]);
+        s.outcome.sometimes("late commit rejected by the coordinator", refused);
+        scene.kill(0)?;
+        scene.start(0, &[])?;
+        scene.wait_until_running(0)?;
+        Ok(())
+    })
+}
+
+/// The commit has reached the coordinator, so its repartitioned records arrive and are counted while the instance still waits.
+fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
+    let options = SceneOptions {
+        instances: 1,
+        ..SceneOptions::default()
+    };
+    s.usual(options, |s, scene, round| {
+        s.world.random_pause(500, 1_000);
+        let client = scene.client(0);
+        let response = |action| {
+            let rule = Rule::new(api::END_TXN, Side::Response, action);
+            rule.commits(true).client(&client)
+        };
+        if round % 2 == 1 {
+            s.outcome.variant("producer replaced");
+            let lost = s.world.proxy.arm(response(Action::Cut).times(u64::MAX));
+            await_match(&lost, "no commit was seen")?;
+            std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
+            return Ok(());
+        }
+        s.outcome.variant("killed in the next transaction");
+        let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+        let late = s.world.proxy.arm(response(Action::Delay(Duration::from_secs(1))));
+        await_match(&late, "no commit was seen")?;
+        let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
+        let offsets = s.world.proxy.arm(offsets);
+        await_match(&offsets, "the next transaction sent no offsets")?;
+        scene.kill(0)?;
+        scene.start(0, &[])?;
+        scene.wait_until_running(0)?;
+        Ok(())
+    })
+}
+
+const OF_TRANSACTIONS: [i16; 5] = [
+    api::INIT_PRODUCER_ID,
+    api::ADD_PARTITIONS_TO_TXN,
+    api::ADD_OFFSETS_TO_TXN,
+    api::TXN_OFFSET_COMMIT,
+    api::PRODUCE,
+];
+
+fn response_lost(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        s.world.random_pause(100, 800);
+        let apis = spoken(s, &OF_TRANSACTIONS)?;
+        let api_key = apis[round as usize % apis.len()];
+        let action = if (round / apis.len() as u64).is_multiple_of(2) {
+            Action::Cut
+        } else {
+            Action::Drop
+        };
+        let starts = api_key == api::INIT_PRODUCER_ID;
+        let skip = if starts { 0 } else { s.world.random(4) };
+        let rule = Rule::new(api_key, Side::Response, action)
+            .client(&scene.client(0))
+            .skip(skip);
+        let armed = s.world.proxy.arm(rule);
+        if starts {
+            // This request is sent only when a producer starts.
+            scene.kill(0)?;
+            scene.start(0, &[])?;
+        }
+        if !armed.wait_matched(1, MATCH_LIMIT) {
+            return Err(format!("no response of API {api_key} was seen").into());
+        }
+        Ok(())
+    })
+}
+
+fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
+    const APIS: [i16; 7] = [
+        api::PRODUCE,
+        api::FETCH,
+        api::ADD_PARTITIONS_TO_TXN,
+        api::ADD_OFFSETS_TO_TXN,
+        api::TXN_OFFSET_COMMIT,
+        api::END_TXN,
+        api::STREAMS_GROUP_HEARTBEAT,
+    ];
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        s.world.random_pause(100, 800);
+        let apis = spoken(s, &APIS)?;
+        let api_key = apis[round as usize % apis.len()];
+        let side = if s.world.random(2) == 0 {
+            Side::Request
+        } else {
+            Side::Response
+        };
+        let bytes = 1 + s.world.random(12) as usize;
+        let rule = Rule::new(api_key, side, Action::CutAfter(bytes)).client(&scene.client(0));
+        let armed = s.world.proxy.arm(rule);
+        if !armed.wait_matched(1, MATCH_LIMIT) {
+            return Err(format!("no frame of API {api_key} was seen").into());
+        }
+        Ok(())
+    })
+}
+
+const SLOW_FOR: Duration = Duration::from_secs(20);
+const SLOW: Line = Line {
+    latency: Duration::from_millis(400),
+    bytes_per_second: 64 << 10,
+};
+const SLOW_COMMIT: Duration = Duration::from_secs(3);
+/// More rebalances than this during the fault would mean that the group never stabilizes.
+const REBALANCES: usize = 3;
+
+fn slow(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        s.world.random_pause(300, 1_000);
+        let client = scene.clients();
+        let rules = if round % 2 == 0 {
+            s.outcome.variant("all frames");
+            vec![
+                Rule::every(Side::Request, Action::Slow(SLOW)),
+                Rule::every(Side::Response, Action::Slow(SLOW)),
+            ]
+        } else {
+            s.outcome.variant("commit responses");
+            let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(SLOW_COMMIT));
+            vec![commit.commits(true).times(u64::MAX)]
+        };
+        let before = scene.rebalances();
+        let armed: Vec<_> = rules
+            .into_iter()
+            .map(|r| s.world.proxy.arm(r.client(&client)))
+            .collect();
+        std::thread::sleep(SLOW_FOR);
+        if armed.iter().any(|armed| armed.matched() == 0) {
+            return Err("nothing was slowed down".into());
+        }
+        for (index, (before, after)) in before.into_iter().zip(scene.rebalances()).enumerate() {
+            let times = after - before;
+            if times > REBALANCES {
+                s.outcome
+                    .violation(format!("instance {index} rebalanced {times} times"));
+            }
+        }
+        Ok(())
+    })
+}
+
+fn partition(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        s.world.random_pause(300, 1_000);
+        let client = scene.client(0);
+        let brokers = match round % 4 {
+            1 => Some(vec![s.world.random(3) as usize]),
+            2 => Some(vec![s.world.transaction_coordinator(&scene.transactional_id(0)?)?]),
+            _ => None,
+        };
+        let side = (round % 4 == 3).then_some(Side::Response);
+        let wall = s.world.proxy.wall(Wall { client, brokers, side });
+        std::thread::sleep(Duration::from_secs([5, 15, 30][(round / 4) as usize % 3]));
+        if wall.matched() == 0 {
+            return Err("nothing was held back".into());
+        }
+        Ok(())
+    })
+}

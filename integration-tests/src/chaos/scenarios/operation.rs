@@ -1,0 +1,153 @@
+//! Faults in long-running applications: slow functions, added partitions, deleted records and revoked ACLs.
+
+use super::super::scene::{PARTITIONS, Scene};
+use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::{both_fail, restart, spoken, stop};
+use crate::kafka::NewRecord;
+use crate::proxy::{Action, Rule, Side, api};
+
+pub(super) const ROWS: &[Scenario] = &[
+    Scenario {
+        id: "R41",
+        fault: "functions take 2, 20 or 200 ms per record; then `kill -9` or a graceful shutdown",
+        full_count: 30,
+        seconds_each: 9.0,
+        seconds_around: 15.0,
+        run: slow_functions,
+    },
+    Scenario {
+        id: "R42",
+        fault: "partitions are added to the input: all instances stop, and resume after a restart",
+        full_count: 5,
+        seconds_each: 12.0,
+        seconds_around: 15.0,
+        run: partitions_added,
+    },
+    Scenario {
+        id: "R43",
+        fault: "processed records of the repartition topic are deleted every half second; `kill -9` meanwhile",
+        full_count: 30,
+        seconds_each: 6.0,
+        seconds_around: 15.0,
+        run: purged,
+    },
+    Scenario {
+        id: "R44",
+        fault: "an ACL is revoked temporarily: READ on the group, WRITE on topics, WRITE on the transactional ID",
+        full_count: 12,
+        seconds_each: 14.0,
+        seconds_around: 15.0,
+        run: denied,
+    },
+];
+
+fn slow_functions(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        let index = (round % 2) as usize;
+        let (milliseconds, variant) = [("2", "2 ms"), ("20", "20 ms"), ("200", "200 ms")][round as usize % 3];
+        s.outcome.variant(variant);
+        stop(scene, index)?;
+        scene.start_with(index, &["--slow-ms", milliseconds])?;
+        scene.wait_until_running(index)?;
+        s.world.random_pause(2_000, 5_000);
+        if round.is_multiple_of(4) {
+            stop(scene, index)?;
+        } else {
+            scene.kill(index)?;
+        }
+        restart(scene, index)
+    })
+}
+
+fn partitions_added(s: &mut Execution<'_>) -> Attempt {
+    let options = SceneOptions {
+        // The leader of a classic group refreshes its metadata at the same interval.
+        arguments: ["--skip-failed", "--metadata-max-age-ms", "500"]
+            .map(str::to_owned)
+            .into(),
+        ..SceneOptions::default()
+    };
+    let mut partitions = PARTITIONS;
+    s.usual(options, |s, scene, _| {
+        s.world.random_pause(200, 1_000);
+        let input = scene.topic(s.world, "in")?;
+        partitions += 1;
+        s.world.observer.add_partitions(&input, partitions)?;
+        // In later rounds the repartition topic is already declared with its actual partition count.
+        if partitions == PARTITIONS + 1 {
+            for error in both_fail(s, scene)? {
+                if !error.contains("partitions") {
+                    s.outcome
+                        .violation(format!("an error that does not name the partitions: {error:?}"));
+                }
+            }
+            (0..2).try_for_each(|index| restart(scene, index))?;
+        }
+        // This record produces no result, so only the committed offsets show that it was read.
+        let record = NewRecord::new("new", "!error").to_partition(partitions - 1);
+        Ok(s.world.observer.produce(&input, &[record])?)
+    })
+}
+
+fn purged(s: &mut Execution<'_>) -> Attempt {
+    let options = SceneOptions {
+        arguments: vec!["--purge-interval-ms".to_owned(), "500".to_owned()],
+        ..SceneOptions::default()
+    };
+    s.usual(options, |s, scene, round| {
+        s.world.random_pause(500, 2_500);
+        let index = (round % 2) as usize;
+        scene.kill(index)?;
+        restart(scene, index)?;
+        let topic = scene.topic(s.world, "-repartition")?;
+        let begins = s.world.observer.watermarks(&topic)?;
+        s.outcome
+            .sometimes("records were deleted", begins.iter().any(|(first, _)| *first > 0));
+        Ok(())
+    })
+}
+
+/// GROUP_, TOPIC_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+const ACLS: [(i16, i16, &str); 3] = [
+    (api::STREAMS_GROUP_HEARTBEAT, 30, "the group"),
+    (api::PRODUCE, 29, "topics"),
+    (api::INIT_PRODUCER_ID, 53, "the transactional id"),
+];
+
+fn denied(s: &mut Execution<'_>) -> Attempt {
+    s.usual(SceneOptions::default(), |s, scene, round| {
+        let apis = spoken(s, &ACLS.map(|(api_key, ..)| api_key))?;
+        let acls: Vec<_> = ACLS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();
+        let (api_key, code, what) = *acls[round as usize % acls.len()];
+        s.outcome.variant(what);
+        s.world.random_pause(200, 1_000);
+        let refused = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.clients());
+        let refused = s.world.proxy.arm(refused.times(u64::MAX));
+        if api_key == api::INIT_PRODUCER_ID {
+            // This request is sent only at start-up.
+            (0..2).try_for_each(|index| killed_and_started(scene, index))?;
+        }
+        for error in both_fail(s, scene)? {
+            if !error.contains("grant") {
+                s.outcome
+                    .violation(format!("an error that does not say what to grant: {error:?}"));
+            }
+        }
+        s.world.random_pause(10, 3_000);
+        drop(refused);
+        (0..2).try_for_each(|index| restart(scene, index))
+    })
+}
+
+fn killed_and_started(scene: &mut Scene, index: usize) -> Attempt {
+    scene.kill(index)?;
+    scene.start(index, &[])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn full_run_covers_every_acl() {
+        assert!(super::ROWS[3].full_count >= super::ACLS.len() as u64);
+    }
+}

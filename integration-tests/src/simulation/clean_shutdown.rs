@@ -1,0 +1,46 @@
+//! Checks that a clean shutdown commits all processed records, so that the next owner repeats none.
+
+use millstream::testing::{Observation, Run};
+
+use super::Scenario;
+use crate::applications::Application;
+
+/// Checks that every input record was processed once, if the only faults were clean shutdowns.
+///
+/// # Errors
+/// Reports the expected and actual numbers of processed records.
+pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(), String> {
+    let (mut fed, mut stops) = (0, 0);
+    for observed in run.observed() {
+        match &observed.what {
+            Observation::Produced(_) => fed += 1,
+            Observation::Fault { what, .. } if what.starts_with("stopped in order") => stops += 1,
+            Observation::Fault { .. } => return Ok(()),
+            _ => {}
+        }
+    }
+    let count = |what| run.happened().get(what).copied().unwrap_or(0);
+    // Records of a repartition topic also count as processed, but those of a global table do not.
+    let of_each = match scenario.about.application {
+        Application::RekeyedCount => 2,
+        Application::GlobalTableJoin => return Ok(()),
+        _ => 1,
+    };
+    let processed = count("record processed");
+    let undisturbed = [
+        "abort",
+        "request lost",
+        "answer lost",
+        "session expired",
+        "administration without answer",
+    ]
+    .iter()
+    .all(|what| count(what) == 0);
+    if stops > 0 && undisturbed && processed != fed * of_each {
+        return Err(format!(
+            "{processed} records were processed, but the input has {}: a clean shutdown did not commit",
+            fed * of_each
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! Mutation tests of the simulator: some seed must detect each injected bug.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Instant;
+
+use millstream::dsl::serde::{Serde, SerdeError};
+use millstream::prelude::OptionSerde;
+use millstream::testing::{Faults, Mutant};
+
+use super::combinations::{Combination, Mode};
+use super::scenarios::scenario_with;
+use super::{Scenario, Tally, history, run_seed, scenario};
+use crate::applications::{self, Application, Number};
+use crate::history::{Event, History, Tampering, check};
+
+/// Returns a narrower set of faults for a bug whose trigger is rare or masked when all faults are enabled.
+fn revealing_faults(mutant: Mutant) -> Option<Faults> {
+    let none = Faults::none();
+    Some(match mutant {
+        // Any other fault masks this bug, because uncommitted work is repeated after it anyway.
+        Mutant::NoLastCommit => Faults { restarts: true, ..none },
+        // This bug needs records that have been fetched but not processed.
+        Mutant::LastBatchDropped => Faults {
+            restarts: true,
+            stalls: true,
+            ..none
+        },
+        _ => return None,
+    })
+}
+
+fn scenario_with_bug(seed: u64, mutant: Mutant) -> Result<Scenario, String> {
+    if mutant == Mutant::DecodeErrorIsNull {
+        return scenario_with(seed, |application| {
+            applications::topology_with(application, NullForErrors(OptionSerde::new(Number)))
+        });
+    }
+    let mut mutated = scenario(seed)?;
+    mutated.simulator = mutated.simulator.mutant(mutant);
+    Ok(mutated)
+}
+
+/// Deserializes invalid bytes as null.
+struct NullForErrors(OptionSerde<i64>);
+
+impl Serde<Option<i64>> for NullForErrors {
+    fn serialize(&self, value: &Option<i64>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.0.serialize(value, out)
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<Option<i64>, SerdeError> {
+        self.0.deserialize(bytes).or(Ok(None))
+    }
+
+    fn is_null(&self, value: &Option<i64>) -> bool {
+        value.is_none()
+    }
+
+    fn null(&self) -> Option<Option<i64>> {
+        Some(None)
+    }
+}
+
+/// The result of the search for one injected bug.
+pub struct Detection {
+    /// The injected bug.
+    pub mutant: Mutant,
+    /// The first seed that detected it, and the violation.
+    pub found: Option<(u64, String)>,
+    /// The number of seeds that were run.
+    pub seeds: u64,
+    /// The duration of the search, in seconds.
+    pub seconds: f64,
+}
+
+/// Injects a bug and runs seeds until one detects it.
+pub fn detect(mutant: Mutant, seeds: &Range<u64>) -> Detection {
+    let start = Instant::now();
+    let found = seeds.clone().find_map(|seed| {
+        if Mutant::ORDERING.contains(&mutant) {
+            let combination = Combination::of(Mode::Ordered.first_seed() + seed)?;
+            let violation = combination
+                .run_with(&|simulator| simulator.mutant(mutant), false)
+                .err()?;
+            return combination.run(false).is_ok().then_some((seed, violation));
+        }
+        let mut mutated = scenario_with_bug(seed, mutant).ok()?;
+        if let Some(faults) = revealing_faults(mutant) {
+            // Under at-least-once, some of these faults have the same effect as the bug.
+            if !mutated.about.exactly_once {
+                return None;
+            }
+            mutated.simulator = mutated.simulator.faults(faults);
+        }
+        let violation = run_seed(&mutated, seed, &mut Tally::default()).err()?;
+        Some((seed, violation))
+    });
+    Detection {
+        mutant,
+        seeds: found.as_ref().map_or(seeds.end, |(seed, _)| seed + 1) - seeds.start,
+        found,
+        seconds: start.elapsed().as_secs_f64(),
+    }
+}
+
+/// Injects each bug in turn and prints a table. Returns whether all were detected.
+#[expect(clippy::print_stdout, reason = "the table is for the reader of a command's output")]
+pub fn detects_all(seeds: &Range<u64>) -> bool {
+    println!(
+        "{:<26} {:<5} {:>6} {:>7}  found as",
+        "mutant", "found", "seeds", "seconds"
+    );
+    let mut all = true;
+    for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING).chain(Mutant::OVERLAP) {
+        let detection = detect(mutant, seeds);
+        let (found, how) = match &detection.found {
+            Some((_, violation)) => ("yes", violation.as_str()),
+            None => ("NO", ""),
+        };
+        let how: String = how.chars().take(110).collect();
+        let name = format!("{mutant:?}");
+        println!(
+            "{name:<26} {found:<5} {:>6} {:>7.1}  {how}",
+            detection.seeds, detection.seconds
+        );
+        all &= detection.found.is_some();
+    }
+    for mode in Mode::ALL {
+        all &= mode.detects_all(seeds);
+    }
+    for suite in super::operators::SUITES {
+        all &= suite.detects_all(seeds);
+    }
+    println!("{:<26} {:<5}", "spoiled history", "found");
+    for tampering in Tampering::ALL {
+        let found = detects_tampering(tampering, seeds);
+        println!(
+            "{:<26} {:<5}",
+            format!("{tampering:?}"),
+            if found { "yes" } else { "NO" }
+        );
+        all &= found;
+    }
+    let blind = deduplication_hides_a_duplicate(seeds);
+    println!("{:<26} {:<5}", "VerifierDeduplicates", if blind { "yes" } else { "NO" });
+    all &= blind;
+    let verdict = if all {
+        "every mutant was found"
+    } else {
+        "FAILED: a mutant was not found"
+    };
+    println!("{verdict}");
+    all
+}
+
+/// Returns whether the checkers detect the tampering in the first history to which it applies.
+fn detects_tampering(tampering: Tampering, seeds: &Range<u64>) -> bool {
+    let tampered = seeds.clone().find_map(|seed| {
+        let mut history = valid_history(seed)?;
+        tampering.spoil(&mut history).then_some(history)
+    });
+    let violated = |history: &History| {
+        let report = check(history);
+        report.violations().iter().any(|v| v.invariant == tampering.violates())
+    };
+    tampered.as_ref().is_some_and(violated)
+}
+
+/// Returns whether an injected duplicate is detected, and is missed if the history is deduplicated first.
+fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
+    let Some(mut history) = seeds.clone().find_map(valid_history) else {
+        return false;
+    };
+    let good = check(&history).violations().is_empty();
+    let tampered = Tampering::Duplicate.spoil(&mut history);
+    let sees = |history: &History| {
+        let report = check(history);
+        report
+            .violations()
+            .iter()
+            .any(|v| v.invariant == Tampering::Duplicate.violates())
+    };
+    let mut deduplicated = history.clone();
+    let mut found = BTreeSet::new();
+    deduplicated.events.retain(|timed| match &timed.event {
+        Event::Found(r) => found.insert((r.topic.clone(), r.partition, r.key.clone(), r.value.clone())),
+        _ => true,
+    });
+    good && tampered && sees(&history) && !sees(&deduplicated)
+}
+
+fn valid_history(seed: u64) -> Option<History> {
+    let scenario = scenario(seed).ok()?;
+    // This application produces every kind of event that the checkers inspect.
+    if !scenario.about.exactly_once || scenario.about.application != Application::Count {
+        return None;
+    }
+    let run = scenario.simulator.run(seed).ok()?;
+    Some(history(&scenario.about, run.observed(), run.happened()))
+}

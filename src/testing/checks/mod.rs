@@ -1,0 +1,328 @@
+//! Invariants that are checked during every simulation.
+
+mod changelog;
+mod end_state;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    feed::NoopWaker,
+    observation::Observation,
+    report::SeenRecord,
+    simulator::{Plan, Watch},
+    world::{SharedWorld, lock},
+};
+use crate::{
+    cluster::{
+        Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition,
+        memory::MemoryCluster,
+    },
+    dsl::engine::TopicRef,
+    runtime::topology::repartition_topics,
+    task::{
+        held_records, next_due_time,
+        order::{is_marker, processed_below, time_seen},
+    },
+};
+
+const NO_WAIT: Duration = Duration::ZERO;
+
+pub(super) type Check<T = ()> = Result<T, String>;
+
+/// Inspects the cluster directly, bypassing the simulated network.
+pub(super) struct Checker {
+    pub(super) cluster: MemoryCluster,
+    admin: Box<dyn Admin>,
+    reader: Box<dyn Consumer>,
+    pub(super) watched: Vec<Watched>,
+    pub(super) committed: BTreeMap<TopicPartition, i64>,
+    pub(super) isolation: Isolation,
+    pub(super) application_id: String,
+    pub(super) world: SharedWorld,
+    /// The repartition topics, which are purged, and the start offsets of their partitions.
+    repartitions: Vec<String>,
+    purged: BTreeMap<TopicPartition, i64>,
+    /// The highest offsets that were committed while no record was held and no timer due. None: neither can happen.
+    drained: Option<BTreeMap<TopicPartition, i64>>,
+    /// With ordering, the highest timestamp of the input, and the last offset and next due time of each input.
+    seen: i64,
+    due: BTreeMap<TopicPartition, (i64, i64)>,
+}
+
+pub(super) struct Watched {
+    pub(super) topic: Arc<str>,
+    /// The records read from each partition, in order.
+    pub(super) seen: Vec<Vec<SeenRecord>>,
+    watches: Vec<Watch>,
+}
+
+impl Checker {
+    pub(super) fn new(cluster: &MemoryCluster, plan: &Plan, world: &SharedWorld) -> Check<Self> {
+        let mut reader = consumer(cluster, Isolation::ReadCommitted)?;
+        let mut watched = Vec::new();
+        for (name, partitions) in &plan.topics {
+            let topic: Arc<str> = name.as_str().into();
+            for partition in 0..*partitions {
+                reader
+                    .assign(&at(&topic, partition), StartOffset::Earliest)
+                    .map_err(text)?;
+            }
+            let of_topic = plan.watches.iter().filter(|(t, _)| t == name);
+            watched.push(Watched {
+                seen: (0..*partitions).map(|_| Vec::new()).collect(),
+                watches: of_topic.map(|(_, make)| make()).collect(),
+                topic,
+            });
+        }
+        Ok(Self {
+            admin: cluster.admin("checker").map_err(text)?,
+            cluster: cluster.clone(),
+            reader,
+            watched,
+            committed: BTreeMap::new(),
+            isolation: match plan.config.exactly_once() {
+                true => Isolation::ReadCommitted,
+                false => Isolation::ReadUncommitted,
+            },
+            application_id: plan.config.application_id.clone(),
+            world: world.clone(),
+            repartitions: repartition_topics(&plan.topology, &plan.config.application_id).collect(),
+            purged: BTreeMap::new(),
+            seen: -1,
+            due: BTreeMap::new(),
+            drained: (plan.topology.has_async() || plan.topology.has_deadlines()).then(BTreeMap::new),
+        })
+    }
+
+    /// Starts reading the new partitions of a topic.
+    pub(super) fn has_grown(&mut self, topic: &str, partitions: i32) -> Check {
+        for watched in self.watched.iter_mut().filter(|watched| *watched.topic == *topic) {
+            for partition in (0..partitions).skip(watched.seen.len()) {
+                let place = at(&watched.topic, partition);
+                self.reader.assign(&place, StartOffset::Earliest).map_err(text)?;
+                watched.seen.push(Vec::new());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that committed offsets never decrease and that the visible records satisfy the watchers.
+    pub(super) fn check_progress(&mut self) -> Check {
+        self.check_committed_offsets()?;
+        self.check_purged_offsets()?;
+        for watched in &mut self.watched {
+            let Watched { topic, seen, watches } = watched;
+            for (partition, seen) in (0..).zip(seen.iter_mut()) {
+                let from = seen.len();
+                drain(self.reader.as_mut(), &at(topic, partition), seen)?;
+                for record in seen.get(from..).unwrap_or_default() {
+                    lock(&self.world).observe(Observation::Seen(record.clone()));
+                    for watch in watches.iter_mut() {
+                        watch(record).map_err(|e| format!("{topic}-{partition}@{}: {e}", record.offset))?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that committed offsets never decrease under exactly-once. Called after every possible change, to track
+    /// the highest offsets.
+    pub(super) fn check_committed_offsets(&mut self) -> Check {
+        for committed in self.cluster.committed_offsets(&self.application_id) {
+            let end = self.bounds(&committed.partition, Isolation::ReadUncommitted)?.1;
+            let before = self.committed.get(&committed.partition).copied();
+            let place = || format!("{}-{}", committed.partition.topic, committed.partition.partition);
+            if let Some(before) = before.filter(|before| *before > committed.offset) {
+                // Under at-least-once, a timed-out commit may arrive after its retry. The resulting duplicates are
+                // allowed.
+                if self.isolation == Isolation::ReadUncommitted {
+                    continue;
+                }
+                return Err(format!(
+                    "the committed offset of {} went back from {before} to {}",
+                    place(),
+                    committed.offset
+                ));
+            }
+            if committed.offset > end {
+                return Err(format!(
+                    "the committed offset of {} is {}, but the partition ends at {end}",
+                    place(),
+                    committed.offset
+                ));
+            }
+            self.seen = self.seen.max(time_seen(&committed.metadata).unwrap_or(-1));
+            let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
+            let known = self.due.entry(committed.partition.clone()).or_insert(due);
+            // Under at-least-once, this may be an earlier commit that arrived late.
+            let is_latest = due > *known || self.isolation == Isolation::ReadCommitted;
+            if is_latest {
+                *known = due;
+            }
+            if let Some(drained) = &mut self.drained {
+                let is_due = crate::task::Pending::of_offset(&committed.metadata).is_some_and(|pending| pending.is_due);
+                if held_records(std::slice::from_ref(&committed)) == 0 && !is_due {
+                    drained.insert(committed.partition.clone(), committed.offset);
+                } else if is_latest {
+                    // Due work can hand records to an async operator while the offset stays the same.
+                    drained.remove(&committed.partition);
+                }
+            }
+            if before != Some(committed.offset) {
+                let TopicPartition { topic, partition } = committed.partition.clone();
+                lock(&self.world).observe(Observation::Committed {
+                    topic,
+                    partition,
+                    offset: committed.offset,
+                });
+                self.committed.insert(committed.partition, committed.offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that repartition topics are purged only below their committed offsets.
+    fn check_purged_offsets(&mut self) -> Check {
+        for topic in self.repartitions.clone() {
+            for partition in self.partitions(&topic)? {
+                let first = self.bounds(&partition, Isolation::ReadUncommitted)?.0;
+                let committed = self.committed.get(&partition).copied().unwrap_or(0);
+                if first > committed {
+                    return Err(format!(
+                        "{topic}-{} begins at offset {first}, but only {committed} is committed",
+                        partition.partition
+                    ));
+                }
+                if first > self.purged.insert(partition, first).unwrap_or(0) {
+                    lock(&self.world).happens("repartition topic purged");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn bounds(&mut self, partition: &TopicPartition, isolation: Isolation) -> Check<(i64, i64)> {
+        let bounds = self.admin.offsets(std::slice::from_ref(partition), isolation, NO_WAIT);
+        bounds
+            .map_err(text)?
+            .first()
+            .copied()
+            .ok_or_else(|| "no offsets".to_owned())
+    }
+
+    pub(super) fn partitions(&mut self, topic: &str) -> Check<Vec<TopicPartition>> {
+        self.admin.partitions(&[topic.to_owned()], NO_WAIT).map_err(text)
+    }
+
+    /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also cover
+    /// trailing control records.
+    pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
+        let open = self.cluster.open_transactions();
+        if let Some(id) = open.first() {
+            return Ok(Some(format!("the transaction of {id} is open")));
+        }
+        self.check_committed_offsets()?;
+        if to_the_end && self.drained.as_ref().is_some_and(|drained| *drained != self.committed) {
+            return Ok(Some("async operators hold records, or timers are due".into()));
+        }
+        if to_the_end && let Some((place, _)) = self.due.iter().find(|(_, (_, due))| *due <= self.seen) {
+            return Ok(Some(format!(
+                "the task of {}-{} has due work",
+                place.topic, place.partition
+            )));
+        }
+        let committed = self.committed.clone();
+        for subtopology in plan.topology.subtopologies() {
+            for source in &subtopology.sources {
+                if matches!(source, TopicRef::Pattern(_)) {
+                    continue;
+                }
+                for partition in self.partitions(&source.full_name(&self.application_id))? {
+                    let known = committed.get(&partition).copied();
+                    let from = known.unwrap_or(0);
+                    let is_ordered =
+                        matches!(source, TopicRef::Internal(_)) && !plan.topology.order_plan().lanes.is_empty();
+                    let mut left = read(&self.cluster, &partition, self.isolation, from)?;
+                    if is_ordered && !left.is_empty() {
+                        let mut offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
+                        let done = offsets
+                            .find(|o| o.partition == partition)
+                            .map_or(from, |o| processed_below(o.offset, &o.metadata));
+                        left.retain(|record| record.offset >= done && !is_marker(record.value.as_deref()));
+                    }
+                    let left = left.len();
+                    if left > 0 {
+                        let TopicPartition { topic, partition } = partition;
+                        return Ok(Some(format!("{left} records of {topic}-{partition} are not processed")));
+                    }
+                    let end = self.bounds(&partition, self.isolation)?.1;
+                    if to_the_end && !is_ordered && known.is_some_and(|known| known < end) {
+                        let TopicPartition { topic, partition } = partition;
+                        return Ok(Some(format!(
+                            "{topic}-{partition} ends at {end}, only {from} is committed"
+                        )));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(super) fn text(error: impl std::fmt::Display) -> String {
+    format!("the checker cannot read the cluster: {error}")
+}
+
+pub(super) fn at(topic: &Arc<str>, partition: i32) -> TopicPartition {
+    TopicPartition {
+        topic: topic.clone(),
+        partition,
+    }
+}
+
+fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Consumer>> {
+    let config = ConsumerConfig {
+        client_id: "checker".into(),
+        isolation,
+    };
+    cluster.consumer(&config, Arc::new(NoopWaker)).map_err(text)
+}
+
+/// Returns the visible records of a partition, starting at an offset.
+pub(super) fn read(
+    cluster: &MemoryCluster,
+    partition: &TopicPartition,
+    isolation: Isolation,
+    from: i64,
+) -> Check<Vec<SeenRecord>> {
+    let mut reader = consumer(cluster, isolation)?;
+    // Skip deleted records.
+    let from = if from == 0 {
+        StartOffset::Earliest
+    } else {
+        StartOffset::At(from)
+    };
+    reader.assign(partition, from).map_err(text)?;
+    let mut records = Vec::new();
+    drain(reader.as_mut(), partition, &mut records)?;
+    Ok(records)
+}
+
+/// Appends the records that have become visible.
+fn drain(reader: &mut dyn Consumer, partition: &TopicPartition, records: &mut Vec<SeenRecord>) -> Check {
+    while let Fetched::Records(batch) = reader.fetch(partition, 10_000).map_err(text)? {
+        for index in 0..batch.len() {
+            let record = batch.get(index);
+            records.push(SeenRecord {
+                topic: partition.topic.clone(),
+                partition: partition.partition,
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: record.key.map(Into::into),
+                value: record.value.map(Into::into),
+            });
+        }
+    }
+    Ok(())
+}

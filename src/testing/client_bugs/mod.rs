@@ -1,0 +1,88 @@
+//! Client bugs for mutation tests, injected between the runtime and the cluster without changing either.
+//!
+//! Bugs inside the runtime are in `mutants`. [`Mutant`] lists both kinds.
+
+mod control;
+mod records;
+
+use std::sync::Arc;
+
+use self::{
+    control::{BuggyAdmin, BuggyGroup},
+    records::{BuggyConsumer, BuggyProducer},
+};
+use crate::{
+    cluster::{
+        Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Isolation, OffsetToCommit,
+        Producer, ProducerConfig, Result, Waker,
+    },
+    mutants::{Mutant, is_injected},
+};
+
+/// A cluster whose clients exhibit the injected bug, if any.
+pub struct Mistaken<C> {
+    cluster: C,
+}
+
+impl<C: Cluster> Mistaken<C> {
+    /// Wraps a cluster.
+    pub fn new(cluster: C) -> Self {
+        Self { cluster }
+    }
+}
+
+impl<C: Cluster> Cluster for Mistaken<C> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        let config = mistaken(config);
+        Ok(BuggyConsumer::around(self.cluster.consumer(&config, waker)?, &config))
+    }
+
+    fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        let config = mistaken(config);
+        let consumer = self.cluster.consumer_of(group_id, &config, waker)?;
+        Ok(BuggyConsumer::around(consumer, &config))
+    }
+
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        Ok(Box::new(BuggyProducer(self.cluster.producer(config, waker)?)))
+    }
+
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        Ok(Box::new(BuggyGroup(self.cluster.group(client_id, group_id, waker)?)))
+    }
+
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.cluster.classic_member(client_id, group_id, waker)
+    }
+
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        Ok(Box::new(BuggyAdmin(self.cluster.admin(client_id)?)))
+    }
+
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        self.cluster.group_admin(client_id)
+    }
+}
+
+/// Whether a consumer restores state.
+fn restores(config: &ConsumerConfig) -> bool {
+    config.client_id.ends_with("-restore-consumer")
+}
+
+fn mistaken(config: &ConsumerConfig) -> ConsumerConfig {
+    let mut config = config.clone();
+    if restores(&config) && is_injected(Mutant::RestoreUncommitted) {
+        config.isolation = Isolation::ReadUncommitted;
+    }
+    config
+}
+
+/// Shifts the offsets up or down by one if that bug is injected.
+fn offsets(offsets: &[OffsetToCommit]) -> Vec<OffsetToCommit> {
+    let by = i64::from(is_injected(Mutant::OffsetTooHigh)) - i64::from(is_injected(Mutant::OffsetTooLow));
+    let moved = |offset: &OffsetToCommit| OffsetToCommit {
+        offset: offset.offset + by,
+        ..offset.clone()
+    };
+    offsets.iter().map(moved).collect()
+}
