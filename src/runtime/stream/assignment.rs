@@ -50,7 +50,7 @@ impl StreamThread {
                 ToThread::Lost => {
                     tracing::warn!(
                         thread = self.cx.index,
-                        "tasks were lost in a rebalance; closing them without a commit"
+                        "tasks were lost in a rebalance and belong to somebody else; closing them without a commit"
                     );
                     let is_writing = self.output.is_writing();
                     self.close_all(false);

@@ -156,7 +156,7 @@ fn zombie(s: &mut Execution<'_>) -> Attempt {
 /// Counts how often an instance has logged the loss of its tasks.
 fn complaints(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    let words = ["lost in a rebalance", "Migrated"];
+    let words = ["belong to somebody else", "Migrated"];
     text.lines()
         .filter(|line| words.iter().any(|w| line.contains(w)))
         .count()

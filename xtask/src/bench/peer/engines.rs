@@ -93,7 +93,7 @@ fn latency_and_cpu(lines: &[Value]) -> Result<Value> {
     };
     let (client, app) = (of("latency-client")?, of("app")?);
     if client["received"] != client["sent"] || client["duplicates"] != 0 {
-        return Err(format!("not every record was read back exactly once: {client}"));
+        return Err(format!("not every record has come back once: {client}"));
     }
     let mut results = client.clone();
     for field in ["peak_rss_mib", "startup_ms", "running_s", "running_cpu_s"] {
