@@ -16,7 +16,7 @@ const ORDERS: [(&str, &str); 4] = [
     ),
     (
         "state/src/",
-        "decoders task instance stores rows database format spec headers error",
+        "decoders task instance stores rows database format spec headers error test_random",
     ),
     (
         "src/",
