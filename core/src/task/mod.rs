@@ -18,6 +18,7 @@ mod interleave;
 mod lifecycle;
 mod lineage;
 mod logged;
+#[path = "metadata/envelope.rs"]
 mod metadata;
 pub mod order;
 mod output;
