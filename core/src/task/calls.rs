@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{CommittedMetadata, Task};
+use super::{
+    Task,
+    metadata::{Held, OffsetMetadata},
+};
 use crate::{
     cluster::OffsetToCommit,
     dsl::engine::{
@@ -12,18 +15,11 @@ use crate::{
     error::Result,
 };
 
-/// An offset metadata entry on every input of the task. Its value is `records << 16 | sub-topology`.
-const HELD: &str = "#held";
-
-fn held_value(metadata: &str) -> Option<i64> {
-    CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, HELD)
-}
-
 /// Returns the number of records that are below the committed offsets, but still held by async operators.
 pub fn held_records(offsets: &[OffsetToCommit]) -> u64 {
     let of_task = |offset: &OffsetToCommit| {
-        let value = held_value(&offset.metadata)?.unsigned_abs();
-        Some(((value as u16, offset.partition.partition), value >> 16))
+        let held = OffsetMetadata::decode(&offset.metadata).work.held?;
+        Some(((held.subtopology, offset.partition.partition), held.records))
     };
     offsets
         .iter()
@@ -38,13 +34,9 @@ impl Task {
     pub fn start_calls(&mut self, runtime: &CallRuntime, notify: Notify, exactly_once: bool) {
         self.graph.defer_deletions(!exactly_once);
         self.graph.connect_calls(runtime, &notify, true);
-        let reported = self
-            .inputs
-            .iter()
-            .filter_map(|input| held_value(&input.committed.as_ref()?.1))
-            .max();
-        if let Some(value) = reported.filter(|_| !self.graph.has_async()) {
-            let (task, records) = (&*self.name, value >> 16);
+        let reported = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
+        if let Some(Held { records, .. }) = reported.filter(|_| !self.graph.has_async()) {
+            let task = &*self.name;
             tracing::warn!(
                 task,
                 records,
@@ -52,12 +44,12 @@ impl Task {
             );
         }
         // Waiting for the application to catch up must not depend on another record.
-        self.dirty |= reported != self.held_metadata().map(|(_, value)| value);
+        self.dirty |= reported != self.held();
     }
 
-    pub(super) fn held_metadata(&self) -> Option<(String, i64)> {
-        let held = self.graph.held_records() as i64;
-        (held > 0).then(|| (HELD.to_owned(), (held << 16) | i64::from(self.id().subtopology as u16)))
+    pub(super) fn held(&self) -> Option<Held> {
+        let (records, subtopology) = (self.graph.held_records() as u64, self.id().subtopology as u16);
+        (records > 0).then_some(Held { records, subtopology })
     }
 
     /// Starts calls and forwards their results while `goes_on` returns true. Returns whether any work was done.

@@ -111,6 +111,16 @@ pub enum Resume {
     Wait,
 }
 
+impl Input {
+    pub(super) fn log_position(&self) -> Option<LogPosition> {
+        Some(LogPosition::new(
+            &self.partition.topic,
+            self.log.id,
+            self.processed_to()?,
+        ))
+    }
+}
+
 impl Task {
     /// Applies the log state that was found when the task was opened. `sources` is in input order.
     pub fn adopt(&mut self, logs: TaskLogs, sources: Vec<SourceLog>) {
@@ -160,17 +170,11 @@ impl Task {
         }
     }
 
-    /// Returns the current positions. Those of the changelogs are as of the last commit.
-    pub(super) fn lineage(&self) -> Lineage {
-        self.lineage_at(&self.source_positions())
-    }
-
     pub(super) fn source_positions(&self) -> Vec<LogPosition> {
-        let input = |i: &Input| Some(LogPosition::new(&i.partition.topic, i.log.id, i.processed_to()?));
-        self.inputs.iter().filter_map(input).collect()
+        self.inputs.iter().filter_map(Input::log_position).collect()
     }
 
-    /// Like [`lineage`](Self::lineage), with the given earlier source positions.
+    /// Returns the lineage for the database, with these source positions. Those of the changelogs are as of the last commit.
     pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {

@@ -3,7 +3,7 @@
 use crate::replay::decode_everything;
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{CommittedMetadata, Lineage};
+use super::{CommittedMetadata, Lineage, metadata::OffsetMetadata};
 
 #[test]
 fn offset_metadata_decoder_never_panics() {
@@ -14,6 +14,8 @@ fn offset_metadata_decoder_never_panics() {
         for text in texts {
             let known = CommittedMetadata::decode(&text);
             assert_eq!(CommittedMetadata::decode(&known.encode()), known);
+            let typed = OffsetMetadata::decode(&text);
+            assert_eq!(OffsetMetadata::decode(&typed.encode()).work, typed.work);
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{CommittedMetadata, Origin, SourceLog, order::InputOrder};
+use super::{Origin, SourceLog, TableMarker, metadata::OffsetMetadata, order::InputOrder};
 use crate::{
     cluster::{RecordBatch, TopicPartition},
     dsl::engine::{OffsetReset, RawRecord, SourceIndex, TaskGraph, Upcoming},
@@ -63,6 +63,9 @@ pub(super) struct Input {
     /// The last position before it was found to be out of range.
     came_to: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
+    /// The entries of the metadata that belong to no operator of this version.
+    pub(super) unknown: Vec<(String, i64)>,
+    pub(super) table: Option<TableMarker>,
     pub(super) log: SourceLog,
     pub(super) pacing: super::interleave::Pacing,
     pub(super) order: InputOrder,
@@ -86,10 +89,7 @@ impl Input {
         committed: Option<(i64, String)>,
         (reset, since): (OffsetReset, Option<i64>),
     ) -> Self {
-        let metadata = committed
-            .as_ref()
-            .map(|(_, m)| CommittedMetadata::decode(m))
-            .unwrap_or_default();
+        let metadata = OffsetMetadata::decode(committed.as_ref().map_or("", |(_, text)| text));
         Self {
             partition,
             source,
@@ -100,10 +100,12 @@ impl Input {
             buffered: 0,
             arrived: 0,
             head_timestamp: None,
-            partition_time: metadata.partition_time,
+            partition_time: metadata.partition_time.unwrap_or(-1),
             position: committed.as_ref().map(|(offset, _)| *offset),
             came_to: None,
             committed,
+            unknown: Vec::new(),
+            table: None,
             log: SourceLog::default(),
             pacing: super::interleave::Pacing::default(),
             order: InputOrder::Unordered,
@@ -114,6 +116,11 @@ impl Input {
             absence: None,
             looks_ahead: true,
         }
+    }
+
+    /// Decodes the metadata of the committed offset.
+    pub(super) fn metadata(&self) -> OffsetMetadata {
+        OffsetMetadata::decode(self.committed.as_ref().map_or("", |(_, text)| text))
     }
 
     pub(super) fn buffered(&self) -> usize {

@@ -1,21 +1,12 @@
 //! The logs that a task's offsets and state refer to, as kept in offset metadata and in the task's database.
 //!
-//! Bytes, big-endian: `cluster(4) generation(8) {topic name(4) topic ID(4) offset(8)}`. Names and IDs are hashes, and 0 is an
-//! unknown ID. In offset metadata the bytes are part of the name of a processor value, which Kafka Streams can read. The value
-//! itself is the leader epoch, or -1.
+//! Bytes in the database, big-endian: `cluster(4) generation(8) {topic name(4) topic ID(4) offset(8)}`. Names and IDs are
+//! hashes, and 0 is an unknown ID.
 
 use std::num::NonZeroU32;
 
-use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-
-use super::{
-    CommittedMetadata,
-    metadata::{LINEAGE, number_of, take},
-};
+use super::metadata::{OffsetMetadata, number_of, take};
 use crate::cluster::TopicId;
-
-/// Brokers limit the size of offset metadata.
-const MAX_LOGS_IN_METADATA: usize = 40;
 
 /// A 32-bit hash of a topic ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +16,10 @@ impl LogId {
     pub fn of(id: TopicId) -> Self {
         let bits = id.bits();
         Self(NonZeroU32::new(fold((bits ^ (bits >> 64)) as u64)).unwrap_or(NonZeroU32::MAX))
+    }
+
+    pub(super) fn from_bits(bits: u32) -> Option<Self> {
+        NonZeroU32::new(bits).map(Self)
     }
 
     pub fn bits(self) -> u32 {
@@ -44,7 +39,7 @@ fn fold(number: u64) -> u32 {
 /// An offset in the task's partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPosition {
-    name: u32,
+    pub(super) name: u32,
     pub id: Option<LogId>,
     pub offset: i64,
 }
@@ -60,11 +55,22 @@ impl LogPosition {
 
     /// Returns an entry whose `offset` is a count: the first `partitions` partitions of the topic have had a committed offset.
     pub fn coverage(topic: &str, id: Option<LogId>, partitions: i64) -> Self {
+        Self::new(topic, id, 0).covering(partitions)
+    }
+
+    /// Returns the [coverage](Self::coverage) of the same topic.
+    pub(super) fn covering(self, partitions: i64) -> Self {
         Self {
-            name: !Lineage::hash(topic),
-            id,
+            name: !self.name,
+            id: self.id,
             offset: partitions,
         }
+    }
+
+    /// Returns an offset in the changelog of a store. It is named after the store, so that it also tells which stores
+    /// have records. No topic has such a name.
+    pub(super) fn of_store(store: &str, id: Option<LogId>, offset: i64) -> Self {
+        Self::new(&format!("/{store}"), id, offset)
     }
 }
 
@@ -98,18 +104,20 @@ impl Lineage {
         self.find(!Self::hash(topic))
     }
 
+    /// Returns the position of a store's changelog. Earlier releases and start offsets name its topic instead.
+    pub fn changelog(&self, store: &str, topic: &str) -> Option<LogPosition> {
+        self.find(LogPosition::of_store(store, None, 0).name)
+            .or_else(|| self.position(topic))
+    }
+
     fn find(&self, name: u32) -> Option<LogPosition> {
         self.logs.iter().find(|log| log.name == name).copied()
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.write(self.logs.iter())
-    }
-
-    fn write<'a>(&self, logs: impl Iterator<Item = &'a LogPosition>) -> Vec<u8> {
         let mut bytes = self.cluster.to_be_bytes().to_vec();
         bytes.extend(self.generation.to_be_bytes());
-        for log in logs {
+        for log in &self.logs {
             bytes.extend(log.name.to_be_bytes());
             bytes.extend(log.id.map_or(0, LogId::bits).to_be_bytes());
             bytes.extend(log.offset.to_be_bytes());
@@ -128,45 +136,37 @@ impl Lineage {
         while !rest.is_empty() {
             lineage.logs.push(LogPosition {
                 name: u32::from_be_bytes(take(rest)?),
-                id: NonZeroU32::new(u32::from_be_bytes(take(rest)?)).map(LogId),
+                id: LogId::from_bits(u32::from_be_bytes(take(rest)?)),
                 offset: i64::from_be_bytes(take(rest)?),
             });
         }
         Some(lineage)
     }
 
-    /// Adds the lineage to the metadata of the offset of `topic`, whose position comes first.
+    /// Adds the lineage to the metadata of the offset of `topic`, with as many of the logs after its own as fit.
     pub fn added_to(&self, metadata: &str, topic: &str) -> String {
-        let own = self.position(topic);
-        let others = self.logs.iter().filter(|log| Some(**log) != own);
-        let bytes = self.write(own.iter().chain(others).take(MAX_LOGS_IN_METADATA));
-        let mut metadata = CommittedMetadata::decode(metadata);
-        metadata.processors.push((
-            format!("{LINEAGE}{}", STANDARD_NO_PAD.encode(bytes)),
-            self.leader_epoch.map_or(-1, i64::from),
-        ));
-        metadata.processors.sort();
+        let mut lineage = self.clone();
+        let own = lineage.logs.iter().position(|log| log.name == Self::hash(topic));
+        lineage.logs.rotate_left(own.unwrap_or(0));
+        let mut metadata = OffsetMetadata::decode(metadata);
+        metadata.lineage = Some(lineage);
         metadata.encode()
     }
 
     /// Returns the lineage that was committed with exactly this offset. Kafka Streams copies values that it does not know to later
     /// offsets and to other partitions of the task, where they are no longer true.
     pub fn of_offset(topic: &str, offset: i64, metadata: &str) -> Option<Self> {
-        CommittedMetadata::decode(metadata)
-            .processors
-            .iter()
-            .find_map(|(name, epoch)| {
-                let mut lineage = Self::from_bytes(&STANDARD_NO_PAD.decode(name.strip_prefix(LINEAGE)?).ok()?)?;
-                lineage.leader_epoch = i32::try_from(*epoch).ok().filter(|epoch| *epoch >= 0);
-                let own = lineage.logs.first()?;
-                (own.name == Self::hash(topic) && own.offset == offset).then_some(lineage)
-            })
+        let metadata = OffsetMetadata::decode(metadata);
+        let mut lineage = metadata.lineages_of(topic).find(|(_, at)| *at == offset)?.0.clone();
+        lineage.logs.extend(metadata.changelogs);
+        Some(lineage)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::task::CommittedMetadata;
 
     fn lineage(topics: i64) -> Lineage {
         let log = |n| LogPosition::new(&format!("topic-{n}"), TopicId::new(7).map(LogId::of), n);
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn lineage_applies_only_to_its_committed_offset() {
         let text = lineage(1000).added_to("AgAAAAAAAAAF", "topic-999");
-        assert!(text.len() < 1300);
+        assert!(text.len() <= 300);
         assert_eq!(CommittedMetadata::decode(&text).partition_time, 5);
         assert!(
             Lineage::of_offset("topic-999", 999, &text)

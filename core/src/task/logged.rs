@@ -6,21 +6,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-
-use super::{CommittedInput, CommittedMetadata, metadata::number_of};
+use super::{CommittedInput, Lineage, LogPosition, Task, metadata::OffsetMetadata};
 use crate::{
     error::{Error, ErrorKind, Result},
     state::StoreIndex,
 };
 
-/// The prefix of the offset metadata entry for stores with changelog records. It is followed by one store name, or by
-/// [`MANY`] and the hashes of several.
-const LOGGED: &str = "millstream-logged/";
-/// Cannot occur in a store name.
-const MANY: char = '*';
-/// The maximum number of stores listed per sub-topology, because brokers limit the size of offset metadata.
-const MOST: usize = 256;
+/// The maximum number of changelog positions per task, because brokers limit the size of offset metadata.
+const MAX_CHANGELOGS: usize = 64;
 
 /// A store with a dedicated changelog topic.
 pub struct LoggedStore {
@@ -49,31 +42,35 @@ impl LoggedStore {
     }
 }
 
-/// Returns the metadata entry that lists the stores whose changelogs have records.
-pub(super) fn mark(stores: &[LoggedStore]) -> Option<(String, i64)> {
-    let numbers = stores.iter().filter(|s| s.has_records()).map(|s| short_number(&s.name));
-    let numbers: BTreeSet<[u8; 4]> = numbers.take(MOST).collect();
-    let bytes: Vec<u8> = numbers.iter().flatten().copied().collect();
-    (!bytes.is_empty()).then(|| (format!("{LOGGED}{MANY}{}", STANDARD_NO_PAD.encode(bytes)), 1))
+/// Returns the changelog positions for the offset metadata. `opened` has the topic IDs.
+fn positions(stores: &[LoggedStore], opened: &Lineage) -> Vec<LogPosition> {
+    let (written, empty): (Vec<_>, Vec<_>) = stores.iter().partition(|store| store.has_records());
+    let position = |store: &LoggedStore| {
+        let id = opened.position(&store.changelog).and_then(|log| log.id);
+        LogPosition::of_store(&store.name, id, store.position.unwrap_or(0))
+    };
+    written
+        .into_iter()
+        .chain(empty)
+        .take(MAX_CHANGELOGS)
+        .map(position)
+        .collect()
 }
 
-/// Returns whether a metadata entry is such a list rather than a processor's value.
-pub(super) fn is_mark(name: &str) -> bool {
-    name.starts_with(LOGGED)
-}
-
-/// Hashes a store name to 32 bits. Two stores of a task collide with a probability of one in four billion, in which
-/// case a missing changelog that was never written to is reported as lost.
-fn short_number(name: &str) -> [u8; 4] {
-    let number = number_of(name);
-    ((number ^ (number >> 32)) as u32).to_be_bytes()
+impl Task {
+    /// Returns the positions of the changelogs as of the last commit.
+    pub(super) fn changelog_positions(&self) -> Vec<LogPosition> {
+        positions(&self.logged, &self.logs.opened)
+    }
 }
 
 /// The stores whose changelogs have records, according to the offset metadata.
-#[derive(Debug, Default)]
+///
+/// Two hashes collide with a probability of one in four billion, in which case a missing changelog that was never
+/// written to is reported as lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggedStores {
-    names: BTreeSet<String>,
-    numbers: BTreeSet<[u8; 4]>,
+    pub(super) hashes: BTreeSet<u32>,
 }
 
 impl LoggedStores {
@@ -83,25 +80,18 @@ impl LoggedStores {
     }
 
     pub fn in_metadata<'a>(metadata: impl Iterator<Item = &'a str>) -> Self {
-        let processors = metadata.flat_map(|text| CommittedMetadata::decode(text).processors);
         let mut stores = Self::default();
-        for (name, _) in processors {
-            match name.strip_prefix(LOGGED).map(|rest| (rest, rest.strip_prefix(MANY))) {
-                Some((_, Some(numbers))) => {
-                    let bytes = STANDARD_NO_PAD.decode(numbers).unwrap_or_default();
-                    stores.numbers.extend(bytes.as_chunks::<4>().0);
-                }
-                Some((name, None)) => {
-                    stores.names.insert(name.to_owned());
-                }
-                None => {}
-            }
+        for metadata in metadata.map(OffsetMetadata::decode) {
+            let written = metadata.changelogs.iter().filter(|log| log.offset > 0);
+            stores.hashes.extend(written.map(|log| log.name));
+            stores.hashes.extend(metadata.earlier.logged.hashes);
         }
         stores
     }
 
     pub fn contains(&self, store: &str) -> bool {
-        self.names.contains(store) || self.numbers.contains(&short_number(store))
+        let hashes = [LogPosition::of_store(store, None, 0).name, Lineage::hash(store)];
+        hashes.iter().any(|hash| self.hashes.contains(hash))
     }
 }
 
@@ -111,6 +101,7 @@ mod tests {
     use crate::{
         cluster::TopicPartition,
         dsl::engine::{OffsetReset, SourceIndex},
+        task::CommittedMetadata,
     };
 
     fn store(position: Option<i64>) -> LoggedStore {
@@ -122,10 +113,10 @@ mod tests {
         }
     }
 
-    fn committed(processors: Vec<(String, i64)>) -> CommittedInput {
-        let metadata = CommittedMetadata {
-            partition_time: 1,
-            processors,
+    fn committed(stores: &[LoggedStore]) -> CommittedInput {
+        let metadata = OffsetMetadata {
+            changelogs: positions(stores, &Lineage::default()),
+            ..OffsetMetadata::default()
         };
         CommittedInput {
             partition: TopicPartition::new("in", 0),
@@ -138,19 +129,15 @@ mod tests {
 
     #[test]
     fn metadata_lists_only_stores_with_records() {
-        let inputs = [
-            committed(Vec::new()),
-            committed(mark(&[store(Some(3))]).into_iter().collect()),
-        ];
+        let inputs = [committed(&[store(None), store(Some(0))]), committed(&[store(Some(3))])];
         let found = LoggedStores::of(&inputs);
         assert!(found.contains("counts") && !found.contains("count"));
         assert!(!LoggedStores::of(&inputs[..1]).contains("counts"));
-        assert_eq!((mark(&[store(None)]), mark(&[store(Some(0))])), (None, None));
     }
 
     #[test]
     fn legacy_store_name_entries_are_decoded() {
-        let mut input = committed(Vec::new());
+        let mut input = committed(&[]);
         let text = "AgAAAAAAAAAFAAAAAgAAABhtaWxsc3RyZWFtLWxvZ2dlZC9jb3VudHMAAAAAAAAAAQAAAApwZXItbWludXRlAAAAAAAAAE0=";
         input.committed = Some((7, text.into()));
         let found = LoggedStores::of(&[input]);
@@ -170,12 +157,12 @@ mod tests {
             };
             (0..count).map(named).collect()
         };
-        for count in [1, 30, MOST, 1000] {
-            let input = committed(mark(&many(count)).into_iter().collect());
+        for count in [1, 30, MAX_CHANGELOGS, 1000] {
+            let input = committed(&many(count));
             assert!(input.committed.as_ref().unwrap().1.len() < 2048);
             let found = LoggedStores::of(&[input]);
             let known = many(count).iter().filter(|s| found.contains(&s.name)).count();
-            assert_eq!(known, count.min(MOST));
+            assert_eq!(known, count.min(MAX_CHANGELOGS));
         }
     }
 

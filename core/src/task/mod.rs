@@ -4,6 +4,7 @@
 //! output goes through [`Output`], which wraps the thread's producer.
 
 mod calls;
+mod clocks;
 mod collector;
 mod committing;
 mod continuity;
@@ -18,8 +19,8 @@ mod interleave;
 mod lifecycle;
 mod lineage;
 mod logged;
-#[path = "metadata/envelope.rs"]
 mod metadata;
+mod offsets;
 pub mod order;
 mod output;
 mod partitioner;

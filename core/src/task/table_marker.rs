@@ -2,12 +2,7 @@
 //!
 //! It is committed together with the table's changelog records, so it is reliable across crashes and deployments.
 
-use std::collections::BTreeMap;
-
-use super::CommittedMetadata;
-use crate::cluster::TopicPartition;
-
-const NAME: &str = "millstream-table";
+use super::{CommittedMetadata, metadata::OffsetMetadata};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableMarker {
@@ -20,29 +15,6 @@ pub struct TableMarker {
 impl TableMarker {
     /// Reads the marker. Returns `None` if the offset was committed by an earlier release, Kafka Streams or a tool.
     pub fn of(metadata: &CommittedMetadata) -> Option<Self> {
-        let bits = CommittedMetadata::value_of(&metadata.processors, NAME)?;
-        Some(Self {
-            in_source: bits & 1 != 0,
-            switched: bits & 2 != 0,
-        })
-    }
-}
-
-/// The markers that a task commits, by source partition.
-#[derive(Default)]
-pub(super) struct TableMarkers(pub(super) BTreeMap<TopicPartition, TableMarker>);
-
-impl TableMarkers {
-    /// Returns the values of processors with the partition's marker among them.
-    pub(super) fn added_to(&self, partition: &TopicPartition, processors: &[(String, i64)]) -> Vec<(String, i64)> {
-        let mut entries = processors.to_vec();
-        if let Some(marker) = self.0.get(partition) {
-            entries.push((
-                NAME.to_owned(),
-                i64::from(marker.in_source) | (i64::from(marker.switched) << 1),
-            ));
-            entries.sort();
-        }
-        entries
+        OffsetMetadata::from_envelope(metadata.clone()).table
     }
 }

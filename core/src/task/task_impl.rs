@@ -1,28 +1,24 @@
-//! [`Task`]: its inputs, its operator graph and the offsets that it commits.
+//! [`Task`]: its inputs and its operator graph.
 
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    CommittedMetadata, TaskLogs,
+    TableMarker, TaskLogs,
     heads::Heads,
     input::{Absence, Input, InputProgress},
-    logged::{self, LoggedStore, is_mark},
-    metadata::SIGNATURE,
+    logged::LoggedStore,
+    metadata::Operators,
     order::{TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
-    table_marker::{TableMarker, TableMarkers},
 };
 use crate::{
-    cluster::{OffsetToCommit, RecordBatch, StartOffset, TaskId, TopicPartition},
+    cluster::{RecordBatch, StartOffset, TaskId, TopicPartition},
     dsl::engine::{DroppedRecords, OffsetReset, ProcessError, ProcessErrorKind, SourceIndex, TaskGraph, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     state::{StoreIndex, TaskDatabase},
 };
-
-/// The name of [`Task::keys_checked`] in the offset metadata.
-const KEYS_CHECKED: &str = "millstream-keys";
 
 /// An input partition and its committed offset.
 #[derive(Clone, Debug)]
@@ -63,7 +59,6 @@ pub struct Task {
     pub(super) timers: super::timers::TaskTimers,
     heads: Heads,
     pub(super) order: Option<Box<TaskOrder>>,
-    tables: TableMarkers,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
@@ -86,36 +81,14 @@ impl Task {
             input.by_pattern = topic.is_some_and(TopicRef::is_pattern);
             input
         };
-        let inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
-        let mut remembered: Vec<(String, i64)> = Vec::new();
-        let mut stream_time = -1;
-        for input in &inputs {
-            stream_time = stream_time.max(input.partition_time);
-            let metadata = input
-                .committed
-                .as_ref()
-                .map(|(_, m)| CommittedMetadata::decode(m))
-                .unwrap_or_default();
-            for (name, value) in metadata.processors {
-                match remembered.iter_mut().find(|(n, _)| *n == name) {
-                    Some((_, known)) => *known = (*known).max(value),
-                    None => remembered.push((name, value)),
-                }
-            }
+        let mut inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
+        let (mut operators, processors) = (Operators::default(), parts.graph.processor_metadata());
+        for input in &mut inputs {
+            let committed = input.metadata().operators;
+            input.unknown = committed.unknown(&processors);
+            operators.merge(&committed);
         }
-        remembered.retain(|(n, _)| n != SIGNATURE && !is_mark(n));
-        parts.graph.set_stream_time(stream_time);
-        let known = parts.graph.processor_metadata().into_iter();
-        let known = known.filter_map(|(name, _)| Some((CommittedMetadata::value_of(&remembered, &name)?, name)));
-        let known: Vec<(String, i64)> = known.map(|(value, name)| (name, value)).collect();
-        parts.graph.restore_processor_metadata(&known);
-        let mut source_times = vec![-1; sources.len()];
-        for input in &inputs {
-            if let Some(time) = source_times.get_mut(input.source.0 as usize) {
-                *time = input.partition_time.max(*time);
-            }
-        }
-        parts.graph.restore_times(&remembered, &source_times);
+        super::clocks::restore(&parts.graph, &inputs, &operators);
         Self {
             id: parts.id,
             name: task_name(parts.id).into(),
@@ -126,8 +99,7 @@ impl Task {
             timers: super::timers::TaskTimers::default(),
             heads: Heads::default(),
             order: None,
-            tables: TableMarkers::default(),
-            keys_checked: CommittedMetadata::value_of(&remembered, KEYS_CHECKED).is_some(),
+            keys_checked: operators.keys_checked,
             source_changelogs: parts.source_changelogs,
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
@@ -152,7 +124,9 @@ impl Task {
 
     /// Sets the marker that is committed with the offsets of a table's source partition.
     pub fn set_table_marker(&mut self, partition: &TopicPartition, marker: TableMarker) {
-        self.tables.0.insert(partition.clone(), marker);
+        if let Some(input) = self.inputs.iter_mut().find(|input| input.partition == *partition) {
+            input.table = Some(marker);
+        }
     }
 
     /// Makes the task take part in the next commit although it has processed no record.
@@ -417,63 +391,6 @@ impl Task {
     /// Returns whether a commit would change anything.
     pub fn needs_commit(&self) -> bool {
         self.dirty || self.inputs.iter().any(Input::needs_commit)
-    }
-
-    /// Returns the offsets that differ from the committed ones.
-    ///
-    /// If `signed` is set and the task did work without moving an offset, one offset is returned anyway. It carries the
-    /// signature that identifies the outcome of the commit.
-    pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
-        let mut processors = self.graph.processor_metadata();
-        processors.extend(self.time_metadata());
-        processors.extend(self.held_metadata());
-        processors.extend(logged::mark(&self.logged));
-        processors.extend(self.keys_checked.then(|| (KEYS_CHECKED.to_owned(), 1)));
-        processors.sort();
-        let mut offsets = Vec::new();
-        let mut moved = false;
-        for input in &mut self.inputs {
-            let Some(offset) = input.processed_to() else { continue };
-            let metadata = CommittedMetadata {
-                partition_time: input.partition_time,
-                processors: input
-                    .order
-                    .added_to(self.tables.added_to(&input.partition, &processors)),
-            };
-            let wanted = (offset, metadata.encode());
-            let has_news = input.committed.as_ref() != Some(&wanted) && input.absence.is_none();
-            if has_news && (self.dirty || !input.awaits_id()) || input.needs_commit() {
-                moved = true;
-                input.attempted = Some(wanted);
-            }
-        }
-        if signed
-            && self.dirty
-            && !moved
-            && let Some(input) = self.inputs.iter_mut().find(|i| i.processed_to().is_some())
-            && let Some(offset) = input.processed_to()
-        {
-            let metadata = CommittedMetadata {
-                partition_time: input.partition_time,
-                processors: input
-                    .order
-                    .added_to(self.tables.added_to(&input.partition, &processors)),
-            };
-            input.attempted = Some((offset, metadata.encode()));
-        }
-        let mut lineage = None;
-        for input in &self.inputs {
-            if let Some((offset, metadata)) = &input.attempted {
-                let lineage = lineage.get_or_insert_with(|| self.lineage());
-                lineage.leader_epoch = input.log.epoch_at(*offset);
-                offsets.push(OffsetToCommit {
-                    partition: input.partition.clone(),
-                    offset: *offset,
-                    metadata: lineage.added_to(metadata, &input.partition.topic),
-                });
-            }
-        }
-        offsets
     }
 
     /// Treats all buffered records as processed. Used only as an injected bug.

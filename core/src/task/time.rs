@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use super::{CommittedMetadata, Task, input::Input};
+use super::{
+    Task,
+    input::Input,
+    metadata::{OffsetMetadata, Work},
+};
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{SourceIndex, TopicRef},
     error::{Error, ErrorKind, Result},
 };
 
-/// Names in the offset metadata.
-const PENDING: &str = "#pending";
-const DUE: &str = "#due";
-const REWOUND: &str = "#went-back";
 /// A task that is ahead of the wall clock by no more than this is not rewound.
 const CLOCK_SKEW_MS: i64 = 60_000;
 /// End offsets that are not reached within this time are looked up again, because the log may have been truncated or
@@ -32,17 +32,13 @@ impl Pending {
     /// Reads the value from offset metadata. Returns `None` if the offset was committed by an earlier version or by a
     /// task without windows.
     pub fn of_offset(metadata: &str) -> Option<Self> {
-        let value = CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, PENDING)?;
-        Some(Self {
-            is_due: value & 1 == 1,
-            open_stage: u32::try_from(value >> 1).ok()?,
-        })
+        OffsetMetadata::decode(metadata).work.pending
     }
 }
 
 /// Returns a lower bound for the clock time of the next due work of the task that committed an offset, if it has any.
 pub fn next_due_time(metadata: &str) -> Option<i64> {
-    CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, DUE)
+    OffsetMetadata::decode(metadata).work.next_due
 }
 
 /// The end offsets that the source partitions had at a wall-clock time.
@@ -128,9 +124,7 @@ impl Task {
             return Err(error.advised("give the last correct stream time, in milliseconds since the epoch"));
         }
         self.time.rewound = Some(to);
-        let is_done = |(_, metadata): &(i64, String)| {
-            CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, REWOUND) == Some(to)
-        };
+        let is_done = |(_, metadata): &(i64, String)| OffsetMetadata::decode(metadata).work.rewound == Some(to);
         let from = self.graph().highest_time();
         if from <= wall_ms.saturating_add(CLOCK_SKEW_MS) {
             return Ok(());
@@ -160,22 +154,23 @@ impl Task {
         Some(Pending { is_due, open_stage })
     }
 
-    /// Returns the values for the metadata of a commit.
-    pub(super) fn time_metadata(&mut self) -> Vec<(String, i64)> {
-        let mut values = self.graph().saved_times();
+    /// Returns the unfinished work for the metadata of a commit.
+    pub(super) fn report_work(&mut self) -> Work {
         let pending = self.pending();
         if self.is_dirty() || pending.is_some_and(|pending| pending.is_due) {
             self.time.reported = pending;
         }
-        values.extend(pending.map(|p| (PENDING.to_owned(), (i64::from(p.open_stage) << 1) | i64::from(p.is_due))));
         // After a rewind the highest timestamp seen is in the future, and the clock must not be expected to reach it.
         let due = self.graph().next_due_time().filter(|_| !self.time.is_rewound());
         // The offsets of a task without changes may stay as they are.
         let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(unchanged).min();
-        values.extend(due.map(|time| (DUE.to_owned(), time)));
-        values.extend(self.time.rewound.map(|to| (REWOUND.to_owned(), to)));
-        values
+        Work {
+            held: self.held(),
+            pending,
+            next_due: due,
+            rewound: self.time.rewound,
+        }
     }
 
     /// Returns the source partitions whose end offsets could advance the time of the task.

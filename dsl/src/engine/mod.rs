@@ -62,6 +62,7 @@ pub use self::{
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
+    saved_time::SavedClock,
     source::{SourceFactory, SourcePort},
     time::Timing,
 };

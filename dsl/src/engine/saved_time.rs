@@ -1,83 +1,74 @@
-//! Saves a task's clocks in offset metadata, so that closed windows stay closed, and rewinds them.
+//! Exports and restores a task's clocks, so that closed windows stay closed, and rewinds them.
 use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
-const STREAM_TIME: &str = "#time";
-
-/// A short name for a value of an operator: brokers keep 4096 bytes of metadata. Part of the stored format (FNV-1a, 32 bits).
-fn name(prefix: &str, id: &str) -> String {
-    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    format!("{prefix}{:08x}", id.bytes().fold(0x811c_9dc5, mix))
+/// What an operator with a clock needs after a restart.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedClock {
+    /// The highest timestamp of a record, or -1.
+    pub newest: i64,
+    pub now: i64,
+    /// The stamp of unfinished work.
+    pub stamp: Option<u128>,
+    /// The emit position: all rows before the time `next` have been emitted, and `rows` of that time.
+    pub next: i64,
+    pub rows: i64,
 }
 
 impl TimedNode {
-    fn newest_name(&self) -> String {
-        name(TaskGraph::ESTIMABLE, &self.id)
+    fn saved(&self) -> SavedClock {
+        let (clock, emitted) = (self.operator.clock(), self.operator.emitted());
+        let unfinished = self
+            .scheduled
+            .as_ref()
+            .filter(|_| self.is_due() && !is_injected("StampNotCommitted"));
+        SavedClock {
+            newest: clock.newest.get(),
+            now: clock.now(),
+            stamp: unfinished.map(|scheduled| scheduled.current.get()),
+            next: emitted.map_or(0, |emitted| emitted.next.get()),
+            rows: emitted.map_or(0, |emitted| emitted.rows.get()),
+        }
     }
 
-    fn now_name(&self) -> String {
-        name("#n", &self.id)
-    }
-
-    /// Names a clock that is behind its newest record. Without this entry it is at that record, as in earlier versions.
-    fn behind_name(&self) -> String {
-        name("#b", &self.id)
-    }
-
-    /// Names the two halves of the stamp of unfinished work.
-    fn stamp_names(&self) -> [String; 2] {
-        [name("#t", &self.id), name("#p", &self.id)]
-    }
-
-    /// Includes the position, so that the metadata of two different commits cannot combine to skip rows.
-    fn rows_name(&self, next: i64) -> String {
-        name("#s", &format!("{}/{next}", self.id))
+    fn restore(&self, saved: SavedClock) {
+        let clock = self.operator.clock();
+        clock.newest.update(|known| known.max(saved.newest));
+        clock.advance(saved.now);
+        if let Some((scheduled, stamp)) = self.scheduled.as_ref().zip(saved.stamp) {
+            scheduled.current.set(stamp);
+        }
+        if let Some(emitted) = self.operator.emitted() {
+            emitted.next.set(saved.next);
+            emitted.rows.set(saved.rows);
+        }
     }
 }
 
 impl TaskGraph {
-    /// The prefix of the [`saved_times`](Self::saved_times) entries that can be estimated from the stores if missing.
+    /// Returns each clock with its ID, which is the name of its store, a slash and a suffix.
     #[doc(hidden)]
-    pub const ESTIMABLE: &'static str = "#r";
+    pub fn saved_clocks(&self) -> impl Iterator<Item = (&str, SavedClock)> {
+        self.timed.iter().map(|node| (&*node.id, node.saved()))
+    }
 
-    /// Returns the values that [`restore_times`](Self::restore_times) needs.
+    /// Returns the stream time if it has advanced without a record.
     #[doc(hidden)]
-    pub fn saved_times(&self) -> Vec<(String, i64)> {
-        let mut saved = Vec::new();
-        saved.extend(
-            self.context
-                .time
-                .advanced
-                .get()
-                .map(|time| (STREAM_TIME.to_owned(), time)),
-        );
-        for node in &self.timed {
-            let clock = node.operator.clock();
-            saved.push((node.newest_name(), clock.newest.get()));
-            if clock.is_ahead() {
-                saved.push((node.now_name(), clock.now()));
-            } else if clock.now() < clock.newest.get() {
-                saved.push((node.behind_name(), clock.now()));
-            }
-            if let Some(scheduled) = node
-                .scheduled
-                .as_ref()
-                .filter(|_| node.is_due() && !is_injected("StampNotCommitted"))
-            {
-                let stamp = scheduled.current.get();
-                saved.extend(node.stamp_names().into_iter().zip([(stamp >> 64) as i64, stamp as i64]));
-            }
-            if let Some(emitted) = node.operator.emitted().filter(|emitted| emitted.rows.get() > 0) {
-                saved.push((node.rows_name(emitted.next.get()), emitted.rows.get()));
-            }
-        }
-        saved
+    pub fn advanced_stream_time(&self) -> Option<i64> {
+        self.context.time.advanced.get()
     }
 
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
-    /// `source_times` has the highest timestamp that each source has delivered.
+    ///
+    /// `source_times` has the highest timestamp that each source has delivered. `saved` gets the ID of a clock and an
+    /// estimate for it.
     #[doc(hidden)]
-    pub fn restore_times(&self, saved: &[(String, i64)], source_times: &[i64]) {
-        let value = |name: &str| saved.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
+    pub fn restore_clocks(
+        &self,
+        advanced: Option<i64>,
+        source_times: &[i64],
+        saved: &dyn Fn(&str, SavedClock) -> SavedClock,
+    ) {
         for node in &self.timed {
             let source_time = node
                 .sources
@@ -85,37 +76,28 @@ impl TaskGraph {
                 .filter_map(|n| source_times.get(*n))
                 .fold(-1, |a, b| a.max(*b));
             node.operator.resume(source_time);
-            // A new operator has no entry, and neither has one of Kafka Streams. Its sources may be far ahead of its stores.
-            let estimate = match node.operator.stored_time() {
+            // A new operator has no saved clock, and neither has one of Kafka Streams. Its sources may be far ahead of its stores.
+            let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
                 (_, highest) => highest.min(self.stream_time()),
             };
-            let clock = node.operator.clock();
-            let newest = value(&node.newest_name()).unwrap_or(estimate);
-            clock.newest.update(|known| known.max(newest));
-            clock.advance(value(&node.behind_name()).unwrap_or(newest));
-            clock.advance(value(&node.now_name()).unwrap_or(-1));
-            if let (Some(scheduled), [Some(time), Some(place)]) =
-                (&node.scheduled, node.stamp_names().map(|name| value(&name)))
-            {
-                scheduled
-                    .current
-                    .set((u128::from(time as u64) << 64) | u128::from(place as u64));
-            }
-            if let Some(emitted) = node.operator.emitted() {
-                emitted
-                    .rows
-                    .set(value(&node.rows_name(emitted.next.get())).unwrap_or(0));
-            }
+            let estimate = SavedClock {
+                newest,
+                now: newest,
+                stamp: None,
+                next: node.operator.emitted().map_or(0, |emitted| emitted.next.get()),
+                rows: 0,
+            };
+            node.restore(saved(&node.id, estimate));
         }
         // The last owner may have been interrupted, and the next record may expire what it has left.
         self.context
             .time
             .interrupted
             .set(self.timed.iter().any(TimedNode::awaits_time_hook));
-        self.context.time.advanced.set(value(STREAM_TIME));
-        self.set_stream_time(value(STREAM_TIME).unwrap_or(-1));
+        self.context.time.advanced.set(advanced);
+        self.set_stream_time(advanced.unwrap_or(-1));
     }
 
     /// Returns whether results are due, and the first stage with an open window (`u32::MAX`: none). None: no operator has a clock.

@@ -15,7 +15,13 @@ impl Survey<'_> {
     /// Fails if the changelog no longer has the state that matches the committed offsets.
     pub(super) fn check_changelog(&self, changelog: &Changelog) -> Result<(), Error> {
         let (topic, end) = (&changelog.partition.topic, changelog.bounds.end);
-        for known in self.committed_positions(topic) {
+        let store = self.subtopology.stores.get(changelog.store.0 as usize);
+        let store = store.map_or("", |store| &store.spec.name);
+        for known in self
+            .committed
+            .values()
+            .filter_map(|lineage| lineage.changelog(store, topic))
+        {
             let is_recreated = LogId::differ(known.id, self.ids.of(topic));
             // A task stops when its changelog is truncated, so it cannot have written this much itself.
             if is_recreated && end >= known.offset.max(1) {

@@ -1,8 +1,8 @@
 //! Keeps the offsets of idle partitions from expiring, and makes an expiry detectable.
 //!
 //! A stateless task remembers only its offset, yet its output may be part of the state downstream. Each thread
-//! therefore probes which source partitions of the application have an offset (the coverage), and stores that in the
-//! metadata of every offset.
+//! therefore probes which source partitions of the application have an offset (the coverage), and spreads that over
+//! the metadata of its offsets.
 //!
 //! Offsets are recommitted only after a successful probe, because a commit would fail during an outage that an idle
 //! application can otherwise survive.

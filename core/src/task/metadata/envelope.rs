@@ -1,25 +1,18 @@
-//! Encodes the metadata of a committed offset: the partition time, and operator values that must survive a restart.
+//! The envelope of Kafka Streams around offset metadata: the partition time and a list of named numbers.
 //!
-//! The format is that of Kafka Streams: base64 of `2 ++ partition time(8) ++ [count(4) {key length(4) key value(8)}]`.
-//! Version 1 ends after the time. As in Kafka Streams, any other text decodes as empty metadata.
-//!
-//! Brokers limit the string to 4096 bytes. If it would be longer, processor names are replaced by hashes.
+//! It is base64 of `2 ++ partition time(8) ++ [count(4) {key length(4) key value(8)}]`. Version 1 ends after the time. As
+//! in Kafka Streams, any other text decodes as empty metadata.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use crate::dsl::engine::TaskGraph;
+use super::{names, take};
 
 const LATEST: u8 = 2;
 /// The broker's default `offset.metadata.max.bytes`.
-const LIMIT: usize = 4096;
-/// The prefix of a hashed name. No store or processor name starts with it.
-const SHORTENED: char = '#';
-/// The prefix of reserved entries, which do not belong to a processor.
-pub(super) const OURS: &str = "millstream-";
-/// The entry that holds the commit signature.
-pub(super) const SIGNATURE: &str = "millstream-commit";
-/// The prefix of the entry that holds a [`Lineage`](super::Lineage).
-pub(super) const LINEAGE: &str = "millstream-logs/";
+pub(super) const LIMIT: usize = 4096;
+/// The bytes before the first entry, and those of an entry apart from its name.
+pub(super) const HEAD_BYTES: usize = 13;
+pub(super) const ENTRY_BYTES: usize = 12;
 
 /// The decoded metadata of a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,47 +33,45 @@ impl Default for CommittedMetadata {
 }
 
 impl CommittedMetadata {
+    /// If the text would exceed the broker's limit, processor names are replaced by hashes. If that is not enough, the
+    /// entries that results depend on least are omitted.
     pub fn encode(&self) -> String {
         let whole = write(self.partition_time, &self.processors);
         if whole.len() <= LIMIT {
             return whole;
         }
-        let shorter = |name: &String| match name.starts_with(OURS) || name.starts_with(SHORTENED) {
-            true => name.clone(),
-            false => shortened(name),
-        };
-        let mut processors: Vec<(String, i64)> = self.processors.iter().map(|(n, v)| (shorter(n), *v)).collect();
+        let shorter = |(name, value): &(String, i64)| (names::shortened(name), *value);
+        let mut processors: Vec<(String, i64)> = self.processors.iter().map(shorter).collect();
         processors.sort();
         let short = write(self.partition_time, &processors);
         if short.len() <= LIMIT {
             return short;
         }
-        processors.retain(|(name, _)| !name.starts_with(TaskGraph::ESTIMABLE));
+        processors.retain(|(name, _)| !names::is_estimable(name));
         let short = write(self.partition_time, &processors);
         if short.len() <= LIMIT {
             return short;
         }
-        // Results depend on the processor values, so the lineage is dropped instead.
-        if crate::log_throttle::left_out(LINEAGE).is_some() {
+        if crate::log_throttle::left_out("offset metadata is full").is_some() {
             tracing::warn!(
                 "the offset metadata has no room for topic IDs; a topic recreated between two runs may go unnoticed"
             );
         }
-        processors.retain(|(name, _)| !name.starts_with(LINEAGE));
+        processors.retain(|(name, _)| names::word_index(name).is_none());
         write(self.partition_time, &processors)
     }
 
     /// Returns a processor's value, stored under either its name or its hash.
     pub fn value_of(processors: &[(String, i64)], name: &str) -> Option<i64> {
         let under = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
-        under(name).max(under(&shortened(name)))
+        under(name).max(under(&names::shortened(name)))
     }
 
     /// Returns `text` with its commit signature replaced.
     pub fn signed(text: &str, signature: i64) -> String {
         let mut metadata = Self::decode(text);
-        metadata.processors.retain(|(name, _)| name != SIGNATURE);
-        metadata.processors.push((SIGNATURE.into(), signature));
+        metadata.processors.retain(|(name, _)| name != names::SIGNATURE);
+        metadata.processors.push((names::SIGNATURE.into(), signature));
         metadata.processors.sort();
         metadata.encode()
     }
@@ -104,16 +95,6 @@ fn write(partition_time: i64, processors: &[(String, i64)]) -> String {
         }
     }
     STANDARD.encode(bytes)
-}
-
-fn shortened(name: &str) -> String {
-    format!("{SHORTENED}{:016x}", number_of(name))
-}
-
-/// Hashes a name with 64-bit FNV-1a. The result is stored on brokers and must never change.
-pub(super) fn number_of(name: &str) -> u64 {
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
@@ -144,15 +125,13 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
     })
 }
 
-pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    let (head, tail) = rest.split_first_chunk::<N>()?;
-    *rest = tail;
-    Some(*head)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{
+        names::{RESERVED as OURS, SIGNATURE},
+        *,
+    };
+    use crate::task::metadata::number_of;
 
     #[test]
     fn partition_time_encoding_matches_kafka_streams() {

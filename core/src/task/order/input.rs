@@ -3,14 +3,13 @@
 use std::io;
 
 use super::{
-    checkpoint::{SEEN, STAMPED},
     merge::Merge,
     source::{Scan, Source},
 };
 use crate::{
     cluster::RecordBatch,
     dsl::engine::TaskGraph,
-    task::{Origin, input::Input},
+    task::{Origin, input::Input, metadata::OffsetMetadata},
 };
 
 #[derive(Default)]
@@ -46,16 +45,14 @@ impl InputOrder {
         merge.peek().map(|(stamp, _)| stamp.time())
     }
 
-    /// Adds its entries to those of the offset metadata.
-    pub(in crate::task) fn added_to(&self, mut entries: Vec<(String, i64)>) -> Vec<(String, i64)> {
-        entries.push(match self {
-            Self::Unordered => return entries,
-            Self::Source(source) => (STAMPED.to_owned(), source.time),
-            Self::Merge(merge) => merge.checkpoint().entry(),
-        });
-        entries.push((SEEN.to_owned(), self.seen()));
-        entries.sort();
-        entries
+    /// Adds its state to the metadata of the input's offset.
+    pub(in crate::task) fn describe(&self, metadata: &mut OffsetMetadata) {
+        match self {
+            Self::Unordered => return,
+            Self::Source(source) => metadata.stamped = Some(source.time),
+            Self::Merge(merge) => metadata.checkpoint = Some(merge.checkpoint()),
+        }
+        metadata.seen = Some(self.seen());
     }
 
     /// Prepares to read the partition again from `position`.

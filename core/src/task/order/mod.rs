@@ -16,6 +16,7 @@ mod tests;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+pub(super) use checkpoint::Checkpoint;
 pub use checkpoint::{processed_below, time_seen};
 pub use holdup::BlockedTask;
 pub(super) use input::InputOrder;
@@ -27,14 +28,13 @@ pub use stamper::Stamper;
 #[deprecated(note = "renamed to `BlockedTask`")]
 pub type Holdup = BlockedTask;
 use {
-    checkpoint::{Checkpoint, STAMPED},
     lane::{Lane, Outlook},
     merge::Merge,
     source::Source,
     stamp::Stamp,
 };
 
-use super::{CommittedMetadata, Task, TaskCollector, input::Input, task_impl::failure};
+use super::{Task, TaskCollector, input::Input, task_impl::failure};
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{TaskGraph, TopicRef, Topology},
@@ -121,11 +121,10 @@ impl Task {
         };
         self.time.follow_lanes();
         for input in &mut self.inputs {
-            let entries =
-                CommittedMetadata::decode(input.committed.as_ref().map_or("", |(_, metadata)| metadata)).processors;
+            let metadata = input.metadata();
             let topic = topics.get(input.source.0 as usize);
             input.order = if matches!(topic, Some(TopicRef::Internal(_))) {
-                let checkpoint = Checkpoint::of(&entries).unwrap_or_default();
+                let checkpoint = metadata.checkpoint.unwrap_or_default();
                 InputOrder::Merge(Box::new(Merge::new(store.clone(), input.position, checkpoint)))
             } else {
                 let rank = plan
@@ -133,9 +132,7 @@ impl Task {
                     .iter()
                     .position(|source| Some(source) == topic)
                     .unwrap_or(0);
-                let time = CommittedMetadata::value_of(&entries, STAMPED)
-                    .unwrap_or(-1)
-                    .min(input.partition_time.max(0));
+                let time = metadata.stamped.unwrap_or(-1).min(input.partition_time.max(0));
                 InputOrder::Source(Box::new(Source::new(Stamp::origin(rank, id.partition), time, wall_ms)))
             };
         }

@@ -74,7 +74,7 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
             merge = Merge::new(
                 store.clone(),
                 merge.position(),
-                Checkpoint::of(&[merge.checkpoint().entry()]).unwrap(),
+                Checkpoint::from_bytes(&merge.checkpoint().to_bytes(), merge.checkpoint().read).unwrap(),
             );
         } else if *step < 13 && next < log.len() {
             merge.add(&One(next, &log[next])).unwrap();
@@ -126,14 +126,14 @@ proptest! {
     }
 
     #[test]
-    fn decoders_never_panic(bytes in vec(any::<u8>(), 0..32), kind in 0u8..4, text in "[A-Za-z0-9+/]{70,84}") {
+    fn decoders_never_panic(bytes in vec(any::<u8>(), 0..32), kind in 0u8..4, stored in vec(any::<u8>(), 52..64)) {
         let (bytes, mut again) = ([&bytes[..], &[kind], b"\xf7O\x01"].concat(), Vec::new());
         if let Some(stamped) = Stamped::read(&bytes) {
             stamped.write(&mut again);
             prop_assert_eq!(again, bytes);
         }
-        if let Some(checkpoint) = Checkpoint::of(&[(format!("millstream-merge/{text}"), 1)]) {
-            prop_assert_eq!(Checkpoint::of(&[checkpoint.entry()]), Some(checkpoint));
+        if let Some(checkpoint) = Checkpoint::from_bytes(&stored, 1) {
+            prop_assert_eq!(Checkpoint::from_bytes(&checkpoint.to_bytes(), 1), Some(checkpoint));
         }
     }
 }

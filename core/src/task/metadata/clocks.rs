@@ -1,0 +1,70 @@
+//! The clocks of a task's operators in offset metadata, where each is known by a hash of its ID.
+
+use std::collections::BTreeMap;
+
+use super::{names::ClockPart, short_hash};
+use crate::dsl::engine::SavedClock;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::task) struct Clocks {
+    /// The stream time, if it has advanced without a record.
+    pub(in crate::task) stream_time: Option<i64>,
+    pub(super) parts: BTreeMap<(ClockPart, u32), i64>,
+}
+
+/// Includes the position, so that the metadata of two different commits cannot combine to skip rows.
+fn rows_key(id: &str, next: i64) -> (ClockPart, u32) {
+    (ClockPart::Rows, short_hash(format!("{id}/{next}").as_bytes()))
+}
+
+impl Clocks {
+    pub(in crate::task) fn at(stream_time: Option<i64>) -> Self {
+        Self {
+            stream_time,
+            parts: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a clock. Its emit position is not included, because Kafka Streams expects that under the name of the store.
+    pub(in crate::task) fn insert(&mut self, id: &str, clock: SavedClock) {
+        let hash = short_hash(id.as_bytes());
+        let parts = [
+            (ClockPart::Newest, Some(clock.newest)),
+            (ClockPart::Ahead, Some(clock.now).filter(|now| *now > clock.newest)),
+            (ClockPart::Behind, Some(clock.now).filter(|now| *now < clock.newest)),
+            (ClockPart::StampTime, clock.stamp.map(|stamp| (stamp >> 64) as i64)),
+            (ClockPart::StampPlace, clock.stamp.map(|stamp| stamp as i64)),
+        ];
+        let parts = parts
+            .into_iter()
+            .filter_map(|(part, value)| Some(((part, hash), value?)));
+        self.parts.extend(parts);
+        if clock.rows > 0 {
+            self.parts.insert(rows_key(id, clock.next), clock.rows);
+        }
+    }
+
+    /// Returns a clock. The emit position, and any time that was not committed, are those of `fallback`.
+    pub(in crate::task) fn get(&self, id: &str, fallback: SavedClock) -> SavedClock {
+        let hash = short_hash(id.as_bytes());
+        let value = |part| self.parts.get(&(part, hash)).copied();
+        let newest = value(ClockPart::Newest);
+        let now = value(ClockPart::Behind).or(newest).unwrap_or(fallback.now);
+        let stamp = value(ClockPart::StampTime).zip(value(ClockPart::StampPlace));
+        SavedClock {
+            newest: newest.unwrap_or(fallback.newest),
+            now: value(ClockPart::Ahead).map_or(now, |ahead| ahead.max(now)),
+            stamp: stamp.map(|(time, place)| (u128::from(time as u64) << 64) | u128::from(place as u64)),
+            next: fallback.next,
+            rows: self.parts.get(&rows_key(id, fallback.next)).copied().unwrap_or(0),
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.stream_time = self.stream_time.max(other.stream_time);
+        for (key, value) in &other.parts {
+            let known = self.parts.entry(*key).or_insert(*value);
+            *known = (*known).max(*value);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Converts between [`OffsetMetadata`] and the entries of the envelope.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
+
+use super::{
+    CommittedMetadata, Held, OffsetMetadata,
+    envelope::{ENTRY_BYTES, HEAD_BYTES},
+    names::{self, earlier},
+    packed,
+};
+use crate::task::{Lineage, Pending, TableMarker, order::Checkpoint};
+
+/// Optional content is stored only while the text stays within this length. All offsets of a commit are written as one
+/// record batch, which brokers limit to 1 MiB.
+pub(super) const TARGET_LENGTH: usize = 300;
+
+impl OffsetMetadata {
+    pub(in crate::task) fn decode(text: &str) -> Self {
+        Self::from_envelope(CommittedMetadata::decode(text))
+    }
+
+    pub(in crate::task) fn from_envelope(envelope: CommittedMetadata) -> Self {
+        let mut metadata = Self {
+            partition_time: Some(envelope.partition_time).filter(|time| *time != -1),
+            ..Self::default()
+        };
+        let mut words = BTreeMap::new();
+        for (name, value) in envelope.processors {
+            match names::word_index(&name) {
+                Some(index) => words.extend([(index, value)]),
+                None => metadata.read(name, value),
+            }
+        }
+        // Without them, the offset is treated like one that a tool has set.
+        let _intact = packed::read(words.into_values(), &mut metadata);
+        metadata
+    }
+
+    fn read(&mut self, name: String, value: i64) {
+        match name.as_str() {
+            names::SIGNATURE | earlier::SIGNATURE => self.signature = Some(value),
+            names::TABLE => {
+                self.table = Some(TableMarker {
+                    in_source: value & 1 != 0,
+                    switched: value & 2 != 0,
+                });
+            }
+            names::KEYS_CHECKED => self.operators.keys_checked = true,
+            names::SEEN => self.seen = Some(value),
+            names::STAMPED => self.stamped = Some(value),
+            names::HELD => {
+                self.work.held = Some(Held {
+                    records: value.cast_unsigned() >> 16,
+                    subtopology: value as u16,
+                });
+            }
+            names::PENDING => {
+                self.work.pending = u32::try_from(value >> 1).ok().map(|open_stage| Pending {
+                    is_due: value & 1 == 1,
+                    open_stage,
+                });
+            }
+            names::DUE => self.work.next_due = Some(value),
+            names::REWOUND => self.work.rewound = Some(value),
+            names::STREAM_TIME => self.operators.clocks.stream_time = Some(value),
+            _ => self.read_variable(name, value),
+        }
+    }
+
+    /// Reads an entry whose name is not a constant.
+    fn read_variable(&mut self, name: String, value: i64) {
+        let bytes = |text| STANDARD_NO_PAD.decode(text).unwrap_or_default();
+        if let Some(part) = names::clock_part(&name) {
+            self.operators.clocks.parts.insert(part, value);
+        } else if let Some(text) = name.strip_prefix(names::MERGE) {
+            self.checkpoint = self.checkpoint.or(Checkpoint::from_bytes(&bytes(text), value));
+        } else if let Some(text) = name.strip_prefix(earlier::LINEAGE) {
+            let leader_epoch = i32::try_from(value).ok().filter(|epoch| *epoch >= 0);
+            let lineage = Lineage::from_bytes(&bytes(text)).map(|lineage| Lineage {
+                leader_epoch,
+                ..lineage
+            });
+            self.earlier.lineages.extend(lineage);
+        } else if let Some(store) = name.strip_prefix(earlier::LOGGED) {
+            let hashes = &mut self.earlier.logged.hashes;
+            match store.strip_prefix('*').map(bytes) {
+                Some(bytes) => hashes.extend(bytes.as_chunks().0.iter().copied().map(u32::from_be_bytes)),
+                None => hashes.extend([Lineage::hash(store)]),
+            }
+        } else {
+            self.operators.named.push((name, value));
+        }
+    }
+
+    pub(in crate::task) fn encode(&self) -> String {
+        let mut entries = self.entries();
+        // Room for the signature is always reserved, because it is added to the finished text.
+        let lengths = entries.iter().map(|(name, _)| name.len());
+        let used: usize = lengths
+            .chain([names::SIGNATURE.len()])
+            .map(|name| ENTRY_BYTES + name)
+            .sum();
+        let mut room = (TARGET_LENGTH / 4 * 3).saturating_sub(HEAD_BYTES + used);
+        let mut words = 0;
+        while let Some(left) = room.checked_sub(ENTRY_BYTES + names::word(words).len()) {
+            (room, words) = (left, words + 1);
+        }
+        entries.extend((0..).map(names::word).zip(packed::write(self, words)));
+        entries.extend(self.signature.map(|value| (names::SIGNATURE.to_owned(), value)));
+        entries.sort();
+        let envelope = CommittedMetadata {
+            partition_time: self.partition_time.unwrap_or(-1),
+            processors: entries,
+        };
+        envelope.encode()
+    }
+
+    /// Returns the entries that are not packed, apart from the signature.
+    fn entries(&self) -> Vec<(String, i64)> {
+        let (work, operators) = (&self.work, &self.operators);
+        let table = |table: TableMarker| i64::from(table.in_source) | (i64::from(table.switched) << 1);
+        let held = |held: Held| (held.records << 16).cast_signed() | i64::from(held.subtopology);
+        let pending = |pending: Pending| (i64::from(pending.open_stage) << 1) | i64::from(pending.is_due);
+        let fixed = [
+            (names::TABLE, self.table.map(table)),
+            (names::KEYS_CHECKED, operators.keys_checked.then_some(1)),
+            (names::SEEN, self.seen),
+            (names::STAMPED, self.stamped),
+            (names::HELD, work.held.map(held)),
+            (names::PENDING, work.pending.map(pending)),
+            (names::DUE, work.next_due),
+            (names::REWOUND, work.rewound),
+            (names::STREAM_TIME, operators.clocks.stream_time),
+        ];
+        let fixed = fixed
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let clocks = operators.clocks.parts.iter();
+        let checkpoint = self.checkpoint.map(|checkpoint| {
+            let text = STANDARD_NO_PAD.encode(checkpoint.to_bytes());
+            (format!("{}{text}", names::MERGE), checkpoint.read)
+        });
+        fixed
+            .chain(clocks.map(|(part, value)| (names::clock(*part), *value)))
+            .chain(checkpoint)
+            .chain(operators.named.iter().cloned())
+            .collect()
+    }
+}

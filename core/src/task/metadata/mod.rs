@@ -1,0 +1,139 @@
+//! The metadata of a committed offset.
+//!
+//! The rest of the crate uses [`OffsetMetadata`]. `codec` maps its fields to the entries in `names`, `packed` fits those
+//! of variable size into numbers, and `envelope` is the format that Kafka Streams can read.
+
+mod clocks;
+mod codec;
+mod envelope;
+mod names;
+mod packed;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod vectors;
+
+pub(super) use clocks::Clocks;
+pub use envelope::CommittedMetadata;
+
+use super::{Lineage, LogPosition, LoggedStores, Pending, TableMarker, order::Checkpoint};
+
+/// The most bytes of unknown entries that a task commits again.
+const MAX_UNKNOWN_BYTES: usize = 1024;
+
+/// Everything that is committed with one offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct OffsetMetadata {
+    /// The highest timestamp processed.
+    pub(super) partition_time: Option<i64>,
+    /// Its first log is this partition. Only as many of the others are stored as there is room for.
+    pub(super) lineage: Option<Lineage>,
+    pub(super) table: Option<TableMarker>,
+    /// With ordering, the highest time seen, processed or not. All instances read it to find the horizon.
+    pub(super) seen: Option<i64>,
+    /// With ordering, the time of the last stamp of a source partition.
+    pub(super) stamped: Option<i64>,
+    pub(super) checkpoint: Option<Checkpoint>,
+    /// The same on every input of the task, because readers of any release take an offset without it as unfinished.
+    pub(super) work: Work,
+    /// Only on the first input of the task.
+    pub(super) operators: Operators,
+    /// The positions of the changelogs, by [store](LogPosition::of_store). Only on the last input of the task.
+    pub(super) changelogs: Vec<LogPosition>,
+    /// Identifies the commit.
+    pub(super) signature: Option<i64>,
+    pub(super) earlier: Earlier,
+}
+
+/// The progress of a task that its offsets do not show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Work {
+    pub(super) held: Option<Held>,
+    pub(super) pending: Option<Pending>,
+    /// A lower bound for the clock time of the next due work.
+    pub(super) next_due: Option<i64>,
+    /// The value of `rewind_stream_time` that has been applied.
+    pub(super) rewound: Option<i64>,
+}
+
+/// The number of records that the async operators of a task hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held {
+    pub(super) records: u64,
+    pub(super) subtopology: u16,
+}
+
+/// The values of a task's operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Operators {
+    pub(super) clocks: Clocks,
+    pub(super) keys_checked: bool,
+    /// The values that Kafka Streams also commits, and unknown entries.
+    pub(super) named: Vec<(String, i64)>,
+}
+
+/// What earlier releases have committed in entries that are no longer written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Earlier {
+    /// Kafka Streams leaves those of all partitions of a task on each.
+    pub(super) lineages: Vec<Lineage>,
+    pub(super) logged: LoggedStores,
+}
+
+impl OffsetMetadata {
+    /// Returns the lineages that were committed for a partition of `topic`, each with the offset that it describes.
+    pub(super) fn lineages_of(&self, topic: &str) -> impl Iterator<Item = (&Lineage, i64)> {
+        let all = self.lineage.iter().chain(&self.earlier.lineages);
+        all.filter_map(move |lineage| {
+            let own = lineage.logs.first().filter(|own| own.name == Lineage::hash(topic))?;
+            Some((lineage, own.offset))
+        })
+    }
+}
+
+impl Operators {
+    /// Combines the values of two inputs. As in Kafka Streams, the higher one is the newer one.
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.clocks.merge(&other.clocks);
+        self.keys_checked |= other.keys_checked;
+        for (name, value) in &other.named {
+            match self.named.iter_mut().find(|(known, _)| known == name) {
+                Some((_, known)) => *known = (*known).max(*value),
+                None => self.named.push((name.clone(), *value)),
+            }
+        }
+    }
+
+    /// Returns the entries that belong to none of these processors.
+    pub(super) fn unknown(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
+        let is_known = |name: &String| {
+            let mut known = processors.iter().map(|(known, _)| known);
+            known.any(|known| known == name || names::shortened(known) == *name)
+        };
+        let mut bytes = 0;
+        let unknown = self.named.iter().filter(|(name, _)| !is_known(name));
+        let fitting = unknown.take_while(|(name, _)| {
+            bytes += envelope::ENTRY_BYTES + name.len();
+            bytes <= MAX_UNKNOWN_BYTES
+        });
+        fitting.cloned().collect()
+    }
+}
+
+/// Hashes a name with 64-bit FNV-1a. The result is stored on brokers and must never change.
+pub(super) fn number_of(name: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    name.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
+}
+
+/// Hashes bytes with 32-bit FNV-1a. The result is stored on brokers and must never change.
+pub(super) fn short_hash(bytes: &[u8]) -> u32 {
+    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    bytes.iter().fold(0x811c_9dc5, mix)
+}
+
+pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    let (head, tail) = rest.split_first_chunk::<N>()?;
+    *rest = tail;
+    Some(*head)
+}

@@ -1,0 +1,88 @@
+//! The stored names of offset metadata entries. None may ever change.
+//!
+//! Kafka Streams commits the union of the entries of all partitions of a task with each of them, so names are fixed and
+//! data is in values. The exception is the checkpoint of an ordered topic, which Kafka Streams cannot read anyway: in a
+//! rolling upgrade, earlier releases must find it where they put it. The same holds for the names of clocks.
+
+use super::number_of;
+
+/// No store or processor name starts with this character.
+const SHORT: char = '#';
+pub(super) const RESERVED: &str = "millstream-";
+
+pub(super) const SIGNATURE: &str = "#c";
+pub(super) const TABLE: &str = "millstream-table";
+pub(super) const KEYS_CHECKED: &str = "millstream-keys";
+pub(super) const SEEN: &str = "millstream-seen";
+pub(super) const STAMPED: &str = "millstream-stamped";
+/// Followed by the checkpoint in base64. The value is its next offset to read.
+pub(super) const MERGE: &str = "millstream-merge/";
+/// The value is `records << 16 | sub-topology`.
+pub(super) const HELD: &str = "#held";
+/// The value is `open stage << 1 | is due`.
+pub(super) const PENDING: &str = "#pending";
+pub(super) const DUE: &str = "#due";
+pub(super) const REWOUND: &str = "#went-back";
+pub(super) const STREAM_TIME: &str = "#time";
+
+/// Entries that only earlier releases write.
+pub(super) mod earlier {
+    pub(in super::super) const SIGNATURE: &str = "millstream-commit";
+    /// Followed by a lineage in base64. The value is the leader epoch, or -1.
+    pub(in super::super) const LINEAGE: &str = "millstream-logs/";
+    /// Followed by the name of a store whose changelog has records, or by `*` and the hashes of several in base64.
+    pub(in super::super) const LOGGED: &str = "millstream-logged/";
+}
+
+/// A value of an operator's clock. Its name is `#`, this letter, and a hash in eight hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub(super) enum ClockPart {
+    Newest = b'r',
+    /// The time, if it is after the newest record.
+    Ahead = b'n',
+    /// The time, if it is before the newest record.
+    Behind = b'b',
+    /// The two halves of the stamp of unfinished work.
+    StampTime = b't',
+    StampPlace = b'p',
+    Rows = b's',
+}
+
+pub(super) fn clock((part, hash): (ClockPart, u32)) -> String {
+    format!("{SHORT}{}{hash:08x}", char::from(part as u8))
+}
+
+pub(super) fn clock_part(name: &str) -> Option<(ClockPart, u32)> {
+    use ClockPart::{Ahead, Behind, Newest, Rows, StampPlace, StampTime};
+    let (letter, hash) = name.strip_prefix(SHORT)?.split_at_checked(1)?;
+    let mut parts = [Newest, Ahead, Behind, StampTime, StampPlace, Rows].into_iter();
+    let found = (
+        parts.find(|part| letter.as_bytes() == [*part as u8])?,
+        u32::from_str_radix(hash, 16).ok()?,
+    );
+    (clock(found) == name).then_some(found)
+}
+
+/// Returns whether the value can be estimated from the stores if it is missing.
+pub(super) fn is_estimable(name: &str) -> bool {
+    matches!(clock_part(name), Some((ClockPart::Newest, _)))
+}
+
+/// Names eight bytes of the [packed](super::packed) fields.
+pub(super) fn word(index: usize) -> String {
+    format!("{SHORT}{index}")
+}
+
+pub(super) fn word_index(name: &str) -> Option<usize> {
+    let index = usize::from(name.strip_prefix(SHORT)?.parse::<u16>().ok()?);
+    (word(index) == name).then_some(index)
+}
+
+/// Replaces the name of a processor by its hash.
+pub(super) fn shortened(name: &str) -> String {
+    match name.starts_with(RESERVED) || name.starts_with(SHORT) {
+        true => name.to_owned(),
+        false => format!("{SHORT}{:016x}", number_of(name)),
+    }
+}

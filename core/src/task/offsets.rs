@@ -1,0 +1,109 @@
+//! Chooses the offsets that a task commits, and their metadata.
+
+use super::{
+    Lineage, LogPosition, Task,
+    input::Input,
+    metadata::{OffsetMetadata, Operators, Work},
+};
+use crate::cluster::OffsetToCommit;
+
+/// More logs of each kind never fit the metadata of an offset.
+const MAX_NEIGHBOURS: usize = 12;
+
+impl Task {
+    /// Returns the offsets that differ from the committed ones.
+    ///
+    /// If `signed` is set and the task did work without moving an offset, one offset is returned anyway. It carries the
+    /// signature that identifies the outcome of the commit.
+    pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
+        let (work, dirty) = (self.report_work(), self.dirty);
+        let may_change = |input: &Input| input.absence.is_none() && (dirty || !input.awaits_id());
+        let positioned = self
+            .inputs
+            .iter()
+            .enumerate()
+            .filter(|(_, i)| i.processed_to().is_some());
+        let present = positioned.clone().filter(|(_, input)| input.absence.is_none());
+        // The operators and the changelogs go with different inputs, so that neither offset grows too large.
+        let carrier = |preferred: Option<(usize, &Input)>| preferred.or(positioned.clone().next()).map(|(n, _)| n);
+        let carriers = (carrier(present.clone().next()), carrier(present.clone().next_back()));
+        let mut chosen = Vec::new();
+        for (n, input) in positioned {
+            let metadata = self.metadata_of(n, work, carriers);
+            let wanted = input.processed_to().map(|offset| (offset, metadata.encode()));
+            if input.needs_commit() || (input.committed != wanted && may_change(input)) {
+                chosen.push((n, metadata, wanted));
+            }
+        }
+        if let Some(n) = carriers.0.filter(|_| signed && dirty && chosen.is_empty()) {
+            let metadata = self.metadata_of(n, work, carriers);
+            let wanted = self.inputs[n].processed_to().map(|offset| (offset, metadata.encode()));
+            chosen.push((n, metadata, wanted));
+        }
+        let mut offsets = Vec::new();
+        for (n, mut metadata, wanted) in chosen {
+            let Some((offset, _)) = wanted else { continue };
+            // It is not compared, or each offset would be committed again whenever its neighbour moves.
+            metadata.lineage = Some(self.lineage_of(n, offset));
+            self.inputs[n].attempted = wanted;
+            offsets.push(OffsetToCommit {
+                partition: self.inputs[n].partition.clone(),
+                offset,
+                metadata: metadata.encode(),
+            });
+        }
+        offsets
+    }
+
+    /// `carriers` are the inputs that get the values of the operators and the positions of the changelogs.
+    fn metadata_of(&self, n: usize, work: Work, carriers: (Option<usize>, Option<usize>)) -> OffsetMetadata {
+        let input = &self.inputs[n];
+        let mut metadata = OffsetMetadata {
+            partition_time: Some(input.partition_time),
+            table: input.table,
+            work,
+            ..OffsetMetadata::default()
+        };
+        input.order.describe(&mut metadata);
+        if carriers.0 == Some(n) {
+            metadata.operators = Operators {
+                clocks: super::clocks::save(&self.graph),
+                keys_checked: self.keys_checked,
+                named: self.graph.processor_metadata(),
+            };
+        }
+        if carriers.1 == Some(n) {
+            metadata.changelogs = self.changelog_positions();
+        }
+        metadata.operators.named.extend_from_slice(&input.unknown);
+        metadata
+    }
+
+    /// Returns the identity of an input's log, followed by what is known of other inputs, the nearest first.
+    ///
+    /// An offset that has expired cannot report that itself. Each offset therefore vouches for the next inputs of its
+    /// task and the next source topics of the application. Both form a ring, so any loss short of all offsets leaves a
+    /// trace. Different partitions start at different topics.
+    fn lineage_of(&self, n: usize, offset: i64) -> Lineage {
+        let input = &self.inputs[n];
+        let own = LogPosition::new(&input.partition.topic, input.log.id, offset);
+        let mut topics = self.logs.coverage.clone();
+        topics.retain(|topic| topic.offset > 0);
+        let index = topics.iter().position(|topic| topic.name == own.covering(0).name);
+        let mut logs = Vec::from_iter([own].into_iter().chain(index.map(|index| topics.remove(index))));
+        let first = index.unwrap_or(n) + input.partition.partition.unsigned_abs() as usize;
+        let first = first.checked_rem(topics.len()).unwrap_or(0);
+        topics.rotate_left(first);
+        let mut topics = topics.into_iter();
+        let others = self.inputs[n + 1..].iter().chain(&self.inputs[..n]);
+        let mut others = others.filter_map(Input::log_position);
+        for _ in 0..MAX_NEIGHBOURS {
+            logs.extend(topics.next().into_iter().chain(others.next()));
+        }
+        Lineage {
+            logs,
+            leader_epoch: input.log.epoch_at(offset),
+            ..self.logs.opened
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Kafka's limits on the metadata of an offset and on the size of a commit.
+
+use std::collections::BTreeSet;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use millstream::{cluster::Cluster, cluster::OffsetToCommit, prelude::*};
+
+use crate::support::site::{HOUR, Site, ago, echo, publish, topology, unconfirmed};
+
+/// Returns the committed offsets of a count over several topics, with a record in each.
+async fn offsets_of_a_count(topics: usize, partitions: i32) -> Vec<OffsetToCommit> {
+    let names: Vec<String> = (0..topics).map(|n| format!("in-{n}")).collect();
+    let site = Site::new(&names.iter().map(String::as_str).collect::<Vec<_>>(), partitions);
+    names.iter().for_each(|name| site.write(name, [("ann", 1, ago(HOUR))]));
+    let counts = topology(|builder| {
+        let _counts = builder
+            .stream::<String, i64>(Consumed::topics(names))
+            .group_by_key()
+            .count_with("counts");
+    });
+    site.run(counts).await.unwrap();
+    site.cluster.committed_offsets("shop")
+}
+
+fn longest(offsets: &[OffsetToCommit]) -> usize {
+    offsets.iter().map(|offset| offset.metadata.len()).max().unwrap()
+}
+
+/// Returns the names of the entries.
+fn names(metadata: &str) -> Vec<Vec<u8>> {
+    let (bytes, mut names) = (STANDARD.decode(metadata).unwrap(), Vec::new());
+    let mut rest = bytes.get(13..).unwrap_or_default();
+    while let Some((length, tail)) = rest.split_first_chunk::<4>() {
+        let (name, tail) = tail.split_at(u32::from_be_bytes(*length) as usize);
+        names.push(name.to_vec());
+        rest = &tail[8..];
+    }
+    names
+}
+
+/// The coordinator writes all offsets of a request as one batch, whose size the in-process cluster limits.
+#[tokio::test]
+async fn one_thread_commits_2000_partitions() {
+    let offsets = offsets_of_a_count(100, 20).await;
+    assert_eq!(offsets.len(), 2000);
+    assert!(longest(&offsets) <= 300, "{} bytes", longest(&offsets));
+}
+
+/// Kafka Streams commits the union of the entries of all partitions of a task with each of them.
+#[tokio::test]
+async fn kafka_streams_can_commit_the_metadata_that_it_takes_over() {
+    let offsets = offsets_of_a_count(80, 1).await;
+    let union: BTreeSet<_> = offsets.iter().flat_map(|offset| names(&offset.metadata)).collect();
+    let length = (13 + union.iter().map(|name| 12 + name.len()).sum::<usize>()).div_ceil(3) * 4;
+    assert!(length <= 400, "Kafka Streams would commit {length} bytes");
+}
+
+#[tokio::test]
+async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
+    type Define = fn(&StreamsBuilder, &KStream<String, i64>);
+    let cases: [Define; 5] = [
+        |_, input| {
+            let windows = input
+                .group_by(|_, n| n.to_string())
+                .windowed_by(TimeWindows::of(minutes(1)));
+            publish(&windows.emit(EmitStrategy::OnWindowClose).count(), 0);
+        },
+        |_, input| {
+            let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
+            publish(
+                &counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())),
+                0,
+            );
+        },
+        |builder, input| {
+            let other = builder.stream::<String, i64>("other");
+            input
+                .join_stream(&other, |a, b| a + b, JoinWindows::of(minutes(1)))
+                .to("out");
+        },
+        |builder, input| {
+            input
+                .join(&builder.table::<String, i64>("other"), |a, b| a + b)
+                .to("out")
+        },
+        |_, input| unconfirmed(&echo(input)).to("out"),
+    ];
+    let mut lengths = Vec::new();
+    for define in cases {
+        let site = Site::new(&["in", "other", "out"], 2);
+        for topic in ["other", "in"] {
+            site.write(
+                topic,
+                (0..100).map(|n| (format!("key {}", n % 7), n, ago(HOUR) + n * 1000)),
+            );
+        }
+        site.run(topology(|builder| define(builder, &builder.stream("in"))))
+            .await
+            .unwrap();
+        lengths.push(longest(&site.cluster.committed_offsets("shop")));
+    }
+    assert!(lengths.iter().all(|length| *length <= 300), "{lengths:?}");
+}
+
+#[tokio::test]
+async fn unknown_entries_are_committed_again() {
+    let site = Site::new(&["in", "out"], 1);
+    let copy = || topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    site.write("in", [("ann", 1, 0)]);
+    site.run(copy()).await.unwrap();
+    let mut offsets = site.cluster.committed_offsets("shop");
+    let entry = [&[2][..], &[0; 8], &[0, 0, 0, 1], &[0, 0, 0, 7], b"#future", &[7; 8]];
+    offsets[0].metadata = STANDARD.encode(entry.concat());
+    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
+    groups.commit("shop", &offsets, site.left()).unwrap();
+    site.write("in", [("ann", 2, 0)]);
+    site.run(copy()).await.unwrap();
+    let committed = &site.cluster.committed_offsets("shop")[0];
+    assert_eq!(committed.offset, 2);
+    assert!(names(&committed.metadata).contains(&b"#future".to_vec()));
+}
