@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use millstream::{cluster::Cluster, cluster::OffsetToCommit, prelude::*};
+use millstream::{
+    cluster::Cluster,
+    cluster::{OffsetToCommit, TopicPartition, codes},
+    prelude::*,
+};
 
 use crate::support::site::{HOUR, Site, ago, echo, publish, topology, unconfirmed};
 
@@ -118,4 +122,22 @@ async fn unknown_entries_are_committed_again() {
     let committed = &site.cluster.committed_offsets("shop")[0];
     assert_eq!(committed.offset, 2);
     assert!(names(&committed.metadata).contains(&b"#future".to_vec()));
+}
+
+#[test]
+fn the_in_process_cluster_rejects_what_a_broker_would() {
+    let site = Site::new(&["in"], 1000);
+    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
+    let mut commit = |partitions: i32, bytes: usize| {
+        let offset = |partition| OffsetToCommit {
+            partition: TopicPartition::new("in", partition),
+            offset: 0,
+            metadata: "A".repeat(bytes),
+        };
+        let offsets: Vec<_> = (0..partitions).map(offset).collect();
+        groups.commit("shop", &offsets, site.left()).map_err(|error| error.code)
+    };
+    assert_eq!(commit(1, 4097), Err(codes::OFFSET_METADATA_TOO_LARGE));
+    assert_eq!(commit(800, 1266), Err(codes::INVALID_COMMIT_OFFSET_SIZE));
+    assert_eq!(commit(750, 1266), Ok(()));
 }

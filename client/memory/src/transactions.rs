@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition, codes::*};
 
-use crate::{broker::Broker, errors::ToError, groups::check_metadata};
+use crate::{broker::Broker, errors::ToError, groups::check_sizes};
 
 /// A producer ID and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,7 +169,10 @@ impl Broker {
         let open = self.transactions.opened(id, producer, now_ms)?;
         open.groups.insert(group.group_id.clone());
         self.groups.check_transactional_commit(group, offsets)?;
-        check_metadata(offsets).map_err(|e| e.of_class(ErrorClass::AbortTransaction))?;
+        check_sizes(&group.group_id, offsets).map_err(|error| match error.code {
+            OFFSET_METADATA_TOO_LARGE => error.of_class(ErrorClass::AbortTransaction),
+            _ => error,
+        })?;
         for offset in offsets {
             // A real client retries until the transaction is about to time out; this one fails immediately.
             let log = self.topics.log(&offset.partition);

@@ -283,16 +283,28 @@ impl Groups {
 /// The broker's `offset.metadata.max.bytes`.
 const MAX_METADATA_BYTES: usize = 4096;
 
-/// Rejects offsets whose metadata is too large.
-pub(crate) fn check_metadata(offsets: &[OffsetToCommit]) -> Result<()> {
-    match offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
-        Some(offset) => {
-            let TopicPartition { topic, partition } = &offset.partition;
-            let message = format!("the offset metadata for {topic}-{partition} is too large");
-            Err(OFFSET_METADATA_TOO_LARGE.on(&offset.partition, message))
-        }
-        None => Ok(()),
+/// The broker's `message.max.bytes`. The coordinator writes the offsets of a request as one record batch.
+const MAX_BATCH_BYTES: usize = 1_048_588;
+/// The size of a batch without records, and that of an offset's record apart from its group, topic and metadata.
+const BATCH_OVERHEAD: usize = 61;
+const RECORD_OVERHEAD: usize = 65;
+
+/// Rejects offsets whose metadata is too large, or that together exceed a batch.
+pub(crate) fn check_sizes(group: &str, offsets: &[OffsetToCommit]) -> Result<()> {
+    if let Some(offset) = offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
+        let TopicPartition { topic, partition } = &offset.partition;
+        let message = format!("the offset metadata for {topic}-{partition} is too large");
+        return Err(OFFSET_METADATA_TOO_LARGE.on(&offset.partition, message));
     }
+    let record = |o: &OffsetToCommit| RECORD_OVERHEAD + group.len() + o.partition.topic.len() + o.metadata.len();
+    let bytes = BATCH_OVERHEAD + offsets.iter().map(record).sum::<usize>();
+    if bytes > MAX_BATCH_BYTES {
+        let count = offsets.len();
+        return Err(INVALID_COMMIT_OFFSET_SIZE.error(format!(
+            "the {count} offsets of one commit need {bytes} bytes, but a batch holds {MAX_BATCH_BYTES}; use more stream threads"
+        )));
+    }
+    Ok(())
 }
 
 fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError {
@@ -306,7 +318,7 @@ impl crate::broker::Broker {
     /// OffsetCommit. One invalid partition fails the whole request.
     pub(crate) fn commit_offsets(&mut self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
         self.groups.check_commit(identity, offsets)?;
-        check_metadata(offsets)?;
+        check_sizes(&identity.group_id, offsets)?;
         for offset in offsets {
             let log = self.topics.log(&offset.partition);
             log.map_err(|e| e.of_class(ErrorClass::Retry))?;
