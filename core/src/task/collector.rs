@@ -17,7 +17,7 @@ use super::{
     retention::{RetentionGuard, tombstone_key},
 };
 use crate::{
-    cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId},
+    cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
     dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology},
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
@@ -101,6 +101,34 @@ impl TaskCollector {
         })
     }
 
+    /// Writes a record without a key to a partition that the task reads.
+    pub(super) fn send_to_input(
+        &self,
+        input: &TopicPartition,
+        value: &[u8],
+        headers: &Headers,
+    ) -> Result<(), ClusterError> {
+        let target = self.named_target(&input.topic);
+        let record = ProducerRecord {
+            topic: self.output.resolve(&target.resolved, &target.name)?.handle,
+            partition: input.partition,
+            key: None,
+            value: Some(value),
+            timestamp: None,
+            headers: Some(headers),
+        };
+        self.output.send(&target.name, &record)
+    }
+
+    fn named_target(&self, name: &str) -> Rc<Target> {
+        let known = self.dynamic.borrow().get(name).cloned();
+        known.unwrap_or_else(|| {
+            let target = Rc::new(Target::new(name.into(), self.task.partition));
+            self.dynamic.borrow_mut().insert(name.into(), target.clone());
+            target
+        })
+    }
+
     fn with_target<T>(
         &self,
         topic: SinkTopic<'_>,
@@ -113,15 +141,7 @@ impl TaskCollector {
                     format!("the task has no sink number {}", index.0).into(),
                 )),
             },
-            SinkTopic::Dynamic(name) => {
-                let known = self.dynamic.borrow().get(name).cloned();
-                let target = known.unwrap_or_else(|| {
-                    let target = Rc::new(Target::new(name.into(), self.task.partition));
-                    self.dynamic.borrow_mut().insert(name.into(), target.clone());
-                    target
-                });
-                f(&target).map_err(wrap)
-            }
+            SinkTopic::Dynamic(name) => f(&self.named_target(name)).map_err(wrap),
         }
     }
 }

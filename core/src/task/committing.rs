@@ -32,6 +32,18 @@ impl Task {
         }
     }
 
+    /// Writes what has to outlive the offset metadata to topics. Returns whether that needs a commit.
+    ///
+    /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call it
+    /// after the commit has succeeded, because it must never be ahead of the offsets.
+    pub fn log_progress(&mut self, in_transaction: bool) -> Result<bool> {
+        let has_written = self.log_checkpoints()?;
+        // A transaction needs an offset to be fenced.
+        self.dirty |= has_written && in_transaction;
+        self.awaits_flush = has_written && !in_transaction;
+        Ok(has_written)
+    }
+
     /// Lets the task process records while its commit is in flight. If the commit fails, the task must be closed.
     pub fn stage(&mut self) -> Result<()> {
         if self.dirty {

@@ -1,5 +1,7 @@
 //! Decides where a running task continues when an input was recreated or truncated, or no longer has the task's position.
 
+use std::collections::BTreeMap;
+
 use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
     cluster::{Consumer, TopicPartition},
@@ -95,6 +97,8 @@ pub struct TaskLogs {
     pub opened: Lineage,
     /// The source partitions of the application that have had a committed offset.
     pub coverage: Vec<LogPosition>,
+    /// The high watermark of each ordered input whose committed offset has no checkpoint for this cluster.
+    pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
     /// A position has jumped, and a crash before the next commit would lose that.
     pub wants_commit: bool,

@@ -157,7 +157,8 @@ impl Lineage {
     /// offsets and to other partitions of the task, where they are no longer true.
     pub fn of_offset(topic: &str, offset: i64, metadata: &str) -> Option<Self> {
         let metadata = OffsetMetadata::decode(metadata);
-        let mut lineage = metadata.lineages_of(topic).find(|(_, at)| *at == offset)?.0.clone();
+        let is_own = |own: &LogPosition| own.name == Self::hash(topic) && own.offset == offset;
+        let mut lineage = metadata.lineages().find(|(_, own)| is_own(own))?.0.clone();
         lineage.logs.extend(metadata.changelogs);
         Some(lineage)
     }

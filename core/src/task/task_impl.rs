@@ -66,6 +66,8 @@ pub struct Task {
     max_task_idle: Option<Duration>,
     /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
+    /// Whether it has written records that describe the last commit.
+    pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
     pub(super) staged: Option<super::committing::Part>,
     dropped_seen: DroppedRecords,
@@ -104,6 +106,7 @@ impl Task {
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
             dirty: false,
+            awaits_flush: false,
             staged: None,
             dropped_seen: DroppedRecords::default(),
             placement: parts.placement,
@@ -390,7 +393,7 @@ impl Task {
 
     /// Returns whether a commit would change anything.
     pub fn needs_commit(&self) -> bool {
-        self.dirty || self.inputs.iter().any(Input::needs_commit)
+        self.dirty || self.awaits_flush || self.inputs.iter().any(Input::needs_commit)
     }
 
     /// Treats all buffered records as processed. Used only as an injected bug.

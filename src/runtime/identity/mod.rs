@@ -7,12 +7,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::updater::{OpenRequest, UpdaterParts, soft};
 use crate::{
-    cluster::{Admin, OffsetToCommit, TopicPartition},
-    dsl::engine::{Subtopology, Topology},
+    cluster::{Admin, Isolation, OffsetToCommit, TopicPartition},
+    dsl::engine::{Subtopology, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
     restore::Changelog,
     state::{StateError, TaskDatabase},
-    task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs},
+    task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
@@ -69,6 +69,7 @@ pub(super) struct Survey<'a> {
     committed: BTreeMap<TopicPartition, Lineage>,
     /// The first and the end offset of each input without a committed offset.
     bounds: BTreeMap<TopicPartition, (i64, i64)>,
+    ordered_ends: BTreeMap<TopicPartition, i64>,
 }
 
 impl<'a> Survey<'a> {
@@ -107,6 +108,10 @@ impl<'a> Survey<'a> {
             subtopology,
             has_state: has_state(&parts.topology),
             cluster,
+            ordered_ends: match parts.topology.event_time().ordering_slack() {
+                Some(_) => ordered_ends(admin, subtopology, inputs, cluster)?,
+                None => BTreeMap::new(),
+            },
             ids: TopicIds::fetch(admin, partitions.map(|p| p.topic.to_string()).collect(), REQUEST_LIMIT)?,
             committed: inputs.iter().filter_map(lineage).collect(),
             bounds: missing.into_iter().zip(bounds).collect(),
@@ -160,6 +165,7 @@ impl<'a> Survey<'a> {
             is_wiped,
             logs: TaskLogs {
                 opened,
+                ordered_ends: self.ordered_ends.clone(),
                 has_stores: !self.subtopology.stores.is_empty(),
                 ..TaskLogs::default()
             },
@@ -187,6 +193,35 @@ impl UpdaterParts {
         stores::discard_foreign(database, changelogs, &ids, None, now_ms).map_err(unusable)?;
         Ok(())
     }
+}
+
+/// Returns the high watermarks of the ordered inputs whose checkpoint has to be recovered.
+fn ordered_ends(
+    admin: &mut dyn Admin,
+    subtopology: &Subtopology,
+    inputs: &[CommittedInput],
+    cluster: u32,
+) -> Result<BTreeMap<TopicPartition, i64>> {
+    let is_lost = |input: &&CommittedInput| {
+        matches!(
+            subtopology.sources.get(input.source.0 as usize),
+            Some(TopicRef::Internal(_))
+        ) && input
+            .committed
+            .as_ref()
+            .is_some_and(|(_, metadata)| !has_checkpoint(metadata, cluster))
+    };
+    let partitions: Vec<_> = inputs
+        .iter()
+        .filter(is_lost)
+        .map(|input| input.partition.clone())
+        .collect();
+    if partitions.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT);
+    let ends = bounds.map_err(soft)?.into_iter().map(|(_, end)| end);
+    Ok(partitions.into_iter().zip(ends).collect())
 }
 
 /// Returns the changelogs that are not source topics.

@@ -86,6 +86,9 @@ impl StreamThread {
                 self.caches.flush_all(task)?;
                 fail_point("commit.caches_flushed");
             }
+            if signed {
+                task.log_progress(true)?;
+            }
             task.release_changes()?;
             task.update_epochs(self.consumer.as_ref());
             offsets.extend(task.offsets_to_commit(signed));
@@ -166,8 +169,11 @@ impl StreamThread {
                 }
                 self.output.forget_positions();
                 self.end_overlap();
-                let mut tasks = self.slots.values_mut().filter_map(Slot::running_mut);
-                let wrote = tasks.try_fold(false, |any, task| task.output_acknowledged().map(|wrote| any || wrote))?;
+                let mut wrote = false;
+                for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                    wrote |= !self.cx.config.exactly_once() && task.log_progress(false)?;
+                    wrote |= task.output_acknowledged()?;
+                }
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
                     // Otherwise the next owner would repeat the output of the rows that were just deleted.
                     let purpose = std::mem::replace(&mut self.purpose, Purpose::Regular);

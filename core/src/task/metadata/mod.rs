@@ -81,13 +81,10 @@ pub(super) struct Earlier {
 }
 
 impl OffsetMetadata {
-    /// Returns the lineages that were committed for a partition of `topic`, each with the offset that it describes.
-    pub(super) fn lineages_of(&self, topic: &str) -> impl Iterator<Item = (&Lineage, i64)> {
+    /// Returns each lineage with the position that it was committed for.
+    pub(super) fn lineages(&self) -> impl Iterator<Item = (&Lineage, LogPosition)> {
         let all = self.lineage.iter().chain(&self.earlier.lineages);
-        all.filter_map(move |lineage| {
-            let own = lineage.logs.first().filter(|own| own.name == Lineage::hash(topic))?;
-            Some((lineage, own.offset))
-        })
+        all.filter_map(|lineage| Some((lineage, *lineage.logs.first()?)))
     }
 }
 

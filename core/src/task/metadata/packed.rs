@@ -15,6 +15,8 @@ const CHANGELOGS: u8 = 1;
 const LINEAGE: u8 = 2;
 /// The second log of the lineage is the coverage of the first, so only its number is stored.
 const OWN_COVERAGE: u8 = 4;
+/// The two gap counts of the checkpoint. They precede the lineage.
+const GAPS: u8 = 8;
 
 const CHECKSUM_BYTES: usize = 4;
 /// The logs of a lineage that are stored even if there is no room: its own, and two that reveal a lost offset.
@@ -28,6 +30,11 @@ pub(super) fn write(metadata: &OffsetMetadata, room: usize) -> Vec<i64> {
         flags |= CHANGELOGS;
         put_number(metadata.changelogs.len() as i64, &mut bytes);
         metadata.changelogs.iter().for_each(|log| put_log(log, &mut bytes));
+    }
+    if let Some(gaps) = metadata.checkpoint.and_then(|checkpoint| checkpoint.gaps) {
+        flags |= GAPS;
+        put_number(gaps.0, &mut bytes);
+        put_number(gaps.1, &mut bytes);
     }
     if let Some(lineage) = &metadata.lineage {
         flags |= put_lineage(lineage, room * 8, &mut bytes);
@@ -98,6 +105,9 @@ pub(super) fn read(words: impl Iterator<Item = i64>, metadata: &mut OffsetMetada
     let [flags] = take(rest)?;
     if flags & CHANGELOGS != 0 {
         metadata.changelogs = (0..number(rest)?).map(|_| log(rest)).collect::<Option<_>>()?;
+    }
+    if flags & GAPS != 0 {
+        metadata.checkpoint.as_mut()?.gaps = Some((number(rest)?, number(rest)?));
     }
     if flags & LINEAGE != 0 {
         metadata.lineage = Some(lineage(rest, flags & OWN_COVERAGE != 0)?);

@@ -91,7 +91,7 @@ prop_compose! {
         lineage in option::of(lineage()),
         table in any::<Option<(bool, bool)>>(),
         (seen, stamped, signature) in any::<(Option<i64>, Option<i64>, Option<i64>)>(),
-        checkpoint in option::of((vec(0..0x80_u8, 60), number())),
+        checkpoint in option::of((vec(0..0x80_u8, 60), number(), option::of((number(), number())))),
         work in work(),
         operators in operators(),
         changelogs in vec(log(), 0..12),
@@ -102,7 +102,11 @@ prop_compose! {
             table: table.map(|(in_source, switched)| TableMarker { in_source, switched }),
             seen,
             stamped,
-            checkpoint: checkpoint.and_then(|(bytes, read)| Checkpoint::from_bytes(&bytes, read)),
+            checkpoint: checkpoint.and_then(|(bytes, read, gaps)| {
+                let mut checkpoint = Checkpoint::from_bytes(&bytes, read)?;
+                checkpoint.gaps = gaps;
+                Some(checkpoint)
+            }),
             work,
             operators,
             changelogs,

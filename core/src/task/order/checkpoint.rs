@@ -18,10 +18,13 @@ pub(in crate::task) struct Checkpoint {
     pub(super) floor: Stamp,
     /// The number of records below `read` that have not been processed.
     pub(super) held: u64,
+    /// The numbers of offsets without a record from the committed one to `released` and to `skip_below`, or more.
+    /// Earlier releases did not count them.
+    pub(in crate::task) gaps: Option<(i64, i64)>,
 }
 
 impl Checkpoint {
-    /// Returns the stored form of the fields other than `read`.
+    /// Returns the stored form of the fields other than `read` and `gaps`.
     pub(in crate::task) fn to_bytes(self) -> Vec<u8> {
         let (stamp, writer, offset) = self.released;
         let mut bytes = stamp.to_bytes().to_vec();
@@ -45,16 +48,44 @@ impl Checkpoint {
             floor: Stamp::read(rest)?,
             held: u64::from_be_bytes(take(rest)?),
             read,
+            gaps: None,
         })
+    }
+
+    /// Returns the checkpoint for a copy of the log, in which the offset `from` has become `to` and which ends at `end`.
+    ///
+    /// The copy has the same records in the same order, but no transaction markers or aborted records. If it has gaps
+    /// of its own, or `to` is too low, some records are processed again.
+    pub(super) fn translated(self, (from, to): (i64, i64), end: i64) -> Self {
+        let (stamp, writer, offset) = self.released;
+        let moved = |offset: i64, gaps: i64| to.saturating_add(offset.saturating_sub(from).saturating_sub(gaps));
+        let (offset, skip_below) = match self.gaps {
+            Some(gaps) => (moved(offset, gaps.0), moved(self.skip_below, gaps.1).min(end)),
+            None => (-1, to),
+        };
+        Self {
+            released: (stamp, writer, offset.min(end - 1)),
+            skip_below,
+            read: skip_below,
+            gaps: Some((0, 0)),
+            ..self
+        }
     }
 }
 
 /// Returns the offset below which everything has been processed. The committed offset of an ordered topic can be lower.
 pub fn processed_below(committed: i64, metadata: &str) -> i64 {
-    let checkpoint = OffsetMetadata::decode(metadata).checkpoint;
-    checkpoint
-        .filter(|c| c.held == 0)
-        .map_or(committed, |c| c.read.max(committed))
+    let metadata = OffsetMetadata::decode(metadata);
+    // A mirroring tool translates the offset, but not its metadata.
+    let is_translated = metadata.lineages().any(|(_, own)| own.offset != committed);
+    let checkpoint = metadata.checkpoint.filter(|c| c.held == 0 && !is_translated);
+    checkpoint.map_or(committed, |c| c.read.max(committed))
+}
+
+/// Returns whether the metadata of an ordered topic's offset has a checkpoint that refers to the logs of this cluster.
+pub fn has_checkpoint(metadata: &str, cluster: u32) -> bool {
+    let metadata = OffsetMetadata::decode(metadata);
+    metadata.checkpoint.is_some() && metadata.lineages().all(|(lineage, _)| lineage.cluster == cluster)
 }
 
 pub fn time_seen(metadata: &str) -> Option<i64> {

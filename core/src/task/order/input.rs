@@ -50,7 +50,7 @@ impl InputOrder {
         match self {
             Self::Unordered => return,
             Self::Source(source) => metadata.stamped = Some(source.time),
-            Self::Merge(merge) => metadata.checkpoint = Some(merge.checkpoint()),
+            Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
         }
         metadata.seen = Some(self.seen());
     }

@@ -5,8 +5,9 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, binary_heap::PeekMut},
+    collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},
     io,
+    ops::Range,
     rc::Rc,
 };
 
@@ -16,6 +17,7 @@ use super::{
     checkpoint::Checkpoint,
     milestone::Milestone,
     queue::{ChunkStore, Held, Queue},
+    recovery::Search,
     stamp::{Content, Stamp, Stamped, WriterId},
 };
 use crate::{
@@ -51,6 +53,12 @@ pub(in crate::task) struct Merge {
     bound: (Stamp, WriterId),
     restored: Checkpoint,
     current: Checkpoint,
+    /// The offsets without a record, from the committed offset on.
+    gaps: VecDeque<Range<i64>>,
+    /// Nothing is merged while the topic is searched for a lost checkpoint.
+    pub(super) search: Option<Search>,
+    /// The number of processed records when the checkpoint was last written to the topic.
+    pub(super) logged_at: u64,
     idle_time: Milestone,
     pub(super) seen: i64,
     /// Records without a stamp since this was last reset.
@@ -73,6 +81,9 @@ impl Merge {
                 held: 0,
                 ..restored
             },
+            gaps: VecDeque::new(),
+            search: None,
+            logged_at: 0,
             idle_time: Milestone::default(),
             seen: -1,
             foreign: 0,
@@ -86,13 +97,19 @@ impl Merge {
 
     /// Drops the held records before the partition is read again from `position`.
     pub(super) fn rewind(&mut self, position: Option<i64>) {
-        let tasks = std::mem::take(&mut self.tasks);
-        *self = Self::new(self.store.clone(), position, self.checkpoint());
+        self.restart(position, self.checkpoint());
+    }
+
+    pub(super) fn restart(&mut self, position: Option<i64>, checkpoint: Checkpoint) {
+        let (tasks, search, logged_at) = (std::mem::take(&mut self.tasks), self.search, self.logged_at);
+        *self = Self::new(self.store.clone(), position, checkpoint);
+        (self.search, self.logged_at) = (search, logged_at);
         self.wait_for(&tasks);
     }
 
     /// Forgets that offsets from `end` on were read, and returns whether any were. A [`rewind`](Self::rewind) must follow.
     pub(super) fn truncate(&mut self, end: i64) -> bool {
+        self.search.iter_mut().for_each(|search| search.truncate(end));
         let mut checkpoint = self.checkpoint();
         let was_read = checkpoint.read > end;
         checkpoint.read = checkpoint.read.min(end);
@@ -130,6 +147,10 @@ impl Merge {
     }
 
     pub(super) fn add(&mut self, records: &dyn RecordBatch) -> io::Result<()> {
+        if let Some(search) = &mut self.search {
+            search.scan(records);
+            return Ok(());
+        }
         for n in 0..records.len() {
             self.add_record(records.get(n))?;
         }
@@ -139,6 +160,9 @@ impl Merge {
 
     #[inline]
     fn add_record(&mut self, mut record: RawRecord<'_>) -> io::Result<()> {
+        if record.offset > self.current.read {
+            self.skip_to(record.offset);
+        }
         self.current.read = record.offset + 1;
         let Some(stamped) = record.value.and_then(Stamped::read) else {
             self.foreign += 1;
@@ -178,8 +202,29 @@ impl Merge {
     }
 
     pub(super) fn reached_end(&mut self, position: i64) {
-        self.current.read = self.current.read.max(position);
+        match &mut self.search {
+            Some(search) => search.reached(position),
+            None if position > self.current.read => self.skip_to(position),
+            None => {}
+        }
         self.update_bound();
+    }
+
+    /// Passes offsets that have no record.
+    #[cold]
+    fn skip_to(&mut self, offset: i64) {
+        if let Some(position) = self.position() {
+            self.gaps.drain(..self.gaps.partition_point(|gap| gap.end <= position));
+            self.gaps.push_back(self.current.read..offset);
+        }
+        self.current.read = offset;
+    }
+
+    /// Counts the offsets without a record from the one to commit up to `end`.
+    fn gaps_below(&self, end: i64) -> i64 {
+        let start = self.position().unwrap_or(0);
+        let overlap = |gap: &Range<i64>| (gap.end.min(end) - gap.start.max(start)).max(0);
+        self.gaps.iter().map(overlap).sum()
     }
 
     fn is_replaying(&self) -> bool {
@@ -189,7 +234,7 @@ impl Merge {
     /// Returns whether the writers are known, and everything that was held before a restart is held again.
     #[inline]
     pub(super) fn is_ready(&self) -> bool {
-        !self.is_replaying() && !self.tasks.is_empty()
+        !self.is_replaying() && !self.tasks.is_empty() && self.search.is_none()
     }
 
     fn update_bound(&mut self) {
@@ -293,12 +338,14 @@ impl Merge {
     }
 
     pub(super) fn checkpoint(&self) -> Checkpoint {
-        match self.is_replaying() {
-            true => self.restored,
-            false => Checkpoint {
-                skip_below: self.overdue.peek().map_or(self.current.read, |(_, offset)| offset),
-                ..self.current
-            },
+        if self.is_replaying() {
+            return self.restored;
+        }
+        let skip_below = self.overdue.peek().map_or(self.current.read, |(_, offset)| offset);
+        Checkpoint {
+            skip_below,
+            gaps: Some((self.gaps_below(self.current.released.2), self.gaps_below(skip_below))),
+            ..self.current
         }
     }
 }

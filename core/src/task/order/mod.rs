@@ -8,6 +8,7 @@ mod merge;
 mod milestone;
 mod promises;
 mod queue;
+mod recovery;
 mod source;
 mod stamp;
 mod stamper;
@@ -17,7 +18,7 @@ mod tests;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 pub(super) use checkpoint::Checkpoint;
-pub use checkpoint::{processed_below, time_seen};
+pub use checkpoint::{has_checkpoint, processed_below, time_seen};
 pub use holdup::BlockedTask;
 pub(super) use input::InputOrder;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
@@ -121,18 +122,16 @@ impl Task {
         };
         self.time.follow_lanes();
         for input in &mut self.inputs {
-            let metadata = input.metadata();
             let topic = topics.get(input.source.0 as usize);
             input.order = if matches!(topic, Some(TopicRef::Internal(_))) {
-                let checkpoint = metadata.checkpoint.unwrap_or_default();
-                InputOrder::Merge(Box::new(Merge::new(store.clone(), input.position, checkpoint)))
+                InputOrder::Merge(Box::new(recovery::open(input, &self.logs, store.clone())))
             } else {
                 let rank = plan
                     .sources
                     .iter()
                     .position(|source| Some(source) == topic)
                     .unwrap_or(0);
-                let time = metadata.stamped.unwrap_or(-1).min(input.partition_time.max(0));
+                let time = input.metadata().stamped.unwrap_or(-1).min(input.partition_time.max(0));
                 InputOrder::Source(Box::new(Source::new(Stamp::origin(rank, id.partition), time, wall_ms)))
             };
         }

@@ -95,14 +95,16 @@ impl Task {
         Ok(is_ready)
     }
 
-    /// Seeks back to the position of each input that was scanned ahead and has drained its buffer.
+    /// Seeks back to the position of each input that was scanned ahead and has drained its buffer, or was searched.
     pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
         for n in 0..self.inputs.len() {
             let input = &mut self.inputs[n];
-            if input.buffered() == 0
-                && let InputOrder::Source(source) = &mut input.order
-                && std::mem::take(&mut source.scan) == Scan::Ahead
-            {
+            let is_drained = input.buffered() == 0;
+            let was_scanned = match &mut input.order {
+                InputOrder::Source(source) => is_drained && std::mem::take(&mut source.scan) == Scan::Ahead,
+                _ => input.end_search(),
+            };
+            if was_scanned {
                 self.update_epochs(consumer);
                 consumer.unassign(&self.inputs[n].partition);
                 self.assign(n, consumer)?;

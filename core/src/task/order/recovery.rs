@@ -1,0 +1,140 @@
+//! Recovers the checkpoint of a merge after a tool has replaced the committed offset.
+//!
+//! `kafka-consumer-groups --reset-offsets` discards the metadata, and with it the knowledge of which later records were
+//! processed. A reader that has processed such records therefore also writes its checkpoint to its own partition: in a
+//! header of a marker from a writer that no merge waits for. A mirror keeps the metadata, but has other offsets.
+
+use std::rc::Rc;
+
+use super::{
+    Checkpoint, ChunkStore, InputOrder, Merge,
+    stamp::{Content, Stamp, Stamped, WriterId},
+};
+use crate::{
+    cluster::RecordBatch,
+    error::Result,
+    state::Headers,
+    task::{Task, TaskLogs, input::Input, metadata::take},
+};
+
+/// Its value is `cluster(4) read(8)` and the other fields of the checkpoint.
+const HEADER: &str = "millstream-checkpoint";
+const READER: WriterId = WriterId {
+    number: u16::MAX,
+    partition: u16::MAX,
+};
+
+/// A scan of a partition for its last checkpoint.
+#[derive(Clone, Copy)]
+pub(super) struct Search {
+    cluster: u32,
+    read: i64,
+    /// The high watermark when the task was opened.
+    end: i64,
+    found: Option<Checkpoint>,
+}
+
+impl Search {
+    pub(super) fn scan(&mut self, records: &dyn RecordBatch) {
+        let headers = Headers::new();
+        for record in (0..records.len()).map(|n| records.get(n)) {
+            self.read = record.offset + 1;
+            if record
+                .value
+                .and_then(Stamped::read)
+                .is_some_and(|stamped| stamped.writer == READER)
+            {
+                record.headers.read_into(&headers);
+                headers.for_each(|name, value| {
+                    let value = value.filter(|_| name == HEADER);
+                    self.found = value.and_then(|value| self.parse(value)).or(self.found);
+                });
+            }
+        }
+    }
+
+    fn parse(&self, mut bytes: &[u8]) -> Option<Checkpoint> {
+        let (cluster, read) = (
+            u32::from_be_bytes(take(&mut bytes)?),
+            i64::from_be_bytes(take(&mut bytes)?),
+        );
+        Checkpoint::from_bytes(bytes, read).filter(|_| cluster == self.cluster && read <= self.read)
+    }
+
+    pub(super) fn reached(&mut self, position: i64) {
+        self.read = self.read.max(position);
+    }
+
+    pub(super) fn truncate(&mut self, end: i64) {
+        self.end = self.end.min(end);
+    }
+}
+
+/// Returns the merge of an input of a task that was just opened.
+pub(super) fn open(input: &Input, logs: &TaskLogs, store: Rc<dyn ChunkStore>) -> Merge {
+    let metadata = input.metadata();
+    let Some((&end, offset)) = logs.ordered_ends.get(&input.partition).zip(input.position) else {
+        return Merge::new(store, input.position, metadata.checkpoint.unwrap_or_default());
+    };
+    if let Some((checkpoint, (_, own))) = metadata.checkpoint.zip(metadata.lineages().next()) {
+        tracing::warn!(
+            topic = &*input.partition.topic,
+            partition = input.partition.partition,
+            "the offset of an ordered topic was copied from another cluster; unless it was translated exactly, some records are \
+             processed again"
+        );
+        return Merge::new(store, Some(offset), checkpoint.translated((own.offset, offset), end));
+    }
+    let mut merge = Merge::new(store, Some(offset), Checkpoint::default());
+    merge.search = (offset < end).then_some(Search {
+        cluster: logs.opened.cluster,
+        read: offset,
+        end,
+        found: None,
+    });
+    merge
+}
+
+impl Input {
+    /// Ends a search that has reached its end. If it returns true, the partition must be read again from its position.
+    pub(super) fn end_search(&mut self) -> bool {
+        let InputOrder::Merge(merge) = &mut self.order else {
+            return false;
+        };
+        let Some(search) = merge.search.take_if(|search| search.read >= search.end) else {
+            return false;
+        };
+        merge.restart(self.position, search.found.unwrap_or_default());
+        (self.end, self.recommit) = (None, true);
+        true
+    }
+}
+
+impl Task {
+    /// Writes the checkpoints that the offsets alone do not imply. Returns whether there was one.
+    pub(in crate::task) fn log_checkpoints(&mut self) -> Result<bool> {
+        let Some(order) = &self.order else { return Ok(false) };
+        let mut has_written = false;
+        for input in &mut self.inputs {
+            let InputOrder::Merge(merge) = &mut input.order else {
+                continue;
+            };
+            if std::mem::replace(&mut merge.logged_at, input.arrived) == input.arrived {
+                continue;
+            }
+            let checkpoint = merge.checkpoint();
+            if input.position < Some(checkpoint.skip_below) {
+                let (cluster, headers) = (self.logs.opened.cluster.to_be_bytes(), Headers::new());
+                let bytes = [&cluster[..], &checkpoint.read.to_be_bytes(), &checkpoint.to_bytes()].concat();
+                headers.add(HEADER, Some(&bytes));
+                let marker = order
+                    .collector
+                    .stamper
+                    .encode(READER, Stamp::default(), Content::Marker(-1));
+                order.collector.send_to_input(&input.partition, &marker, &headers)?;
+                has_written = true;
+            }
+        }
+        Ok(has_written)
+    }
+}
