@@ -5,4 +5,5 @@
 mod support;
 
 mod checkpoints;
+mod clocks;
 mod size;

@@ -387,7 +387,7 @@ fn apply(
     purpose: Purpose,
     records: &dyn RecordBatch,
 ) -> std::result::Result<(u64, i64), StateError> {
-    let mut position = 0;
+    let (mut position, mut clocks) = (0, None);
     let mut batch = Vec::with_capacity(records.len());
     let kept = kept_headers(database, store, records);
     for index in 0..records.len() {
@@ -397,6 +397,10 @@ fn apply(
             break;
         }
         position = record.offset + 1;
+        if TaskDatabase::is_clock_record(record.key) {
+            record.headers.read_into(clocks.get_or_insert_with(Headers::new));
+            continue;
+        }
         // Records without a key, which a source topic may contain, have no row.
         if let Some(key) = record.key {
             batch.push(ChangelogRecord {
@@ -407,6 +411,9 @@ fn apply(
                 headers: kept.get(index),
             });
         }
+    }
+    if let Some(headers) = clocks {
+        database.restore_clocks(store.store, &headers)?;
     }
     let checkpoint = if is_injected(Mutant::RestoredTooHigh) {
         store.target.max(position)

@@ -1,11 +1,146 @@
 //! Saves and restores the clocks and emit positions of a task's operators.
+//!
+//! They are kept twice. The offset metadata is exact for its offsets, and Kafka Streams and earlier releases read it. The
+//! copy in each store's changelog survives when offsets are reset or the inputs change. Neither is ever ahead of the
+//! committed output, so the later one is right.
+
+use std::collections::BTreeMap;
 
 use super::{
-    CommittedMetadata,
+    CommittedMetadata, LoggedStore, Task,
     input::Input,
-    metadata::{Clocks, Operators},
+    metadata::{Clocks, Operators, short_hash, take},
 };
-use crate::dsl::engine::TaskGraph;
+use crate::{
+    dsl::engine::{SavedClock, TaskGraph},
+    error::{Error, ErrorKind, Result},
+    state::{StateError, StoreIndex},
+};
+
+/// The first byte of logged clocks. It is followed by `rewound(8) {hash of ID(4) newest(8) now(8) next(8) rows(8)}`.
+const VERSION: u8 = 1;
+/// Unchanged clocks are logged again at this interval while a task works, before compaction can remove them.
+const REFRESH_MS: i64 = 3_600_000;
+
+/// The clocks in the changelogs of a task.
+#[derive(Default)]
+pub(super) struct ClockLog {
+    /// The bytes that each store has.
+    logged: BTreeMap<StoreIndex, Vec<u8>>,
+    /// The wall-clock time of the last refresh.
+    refreshed_ms: i64,
+    /// Whether the clocks may have changed with work since they were logged.
+    pub(super) has_worked: bool,
+}
+
+impl ClockLog {
+    pub(super) fn read(graph: &TaskGraph, stores: &[LoggedStore]) -> std::result::Result<Self, StateError> {
+        let mut log = Self::default();
+        for store in stores.iter().filter(|store| clocks_of(graph, store).next().is_some()) {
+            log.logged
+                .insert(store.store, graph.state().logged_clocks(&store.name)?);
+        }
+        // A store from an earlier release gets its copy without waiting for a record.
+        log.has_worked = log.logged.values().any(Vec::is_empty);
+        Ok(log)
+    }
+
+    /// Returns the clocks by the hash of their ID. Those from before a rewind that the offsets record are void.
+    fn clocks(&mut self, rewound: Option<i64>) -> BTreeMap<u32, SavedClock> {
+        let mut all = BTreeMap::new();
+        for (logged_rewound, clocks) in self.logged.values().filter_map(|bytes| decode(bytes)) {
+            match rewound.is_some_and(|to| to != logged_rewound) {
+                true => self.has_worked = true,
+                false => all.extend(clocks),
+            }
+        }
+        all
+    }
+}
+
+/// Omits the clock of timers and TTL. They delete the rows that they have handled, so they repeat nothing without it,
+/// whereas a clock that is ahead of replayed input would fire its timers before the records that cancel them.
+fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
+    let is_own = |id: &str| {
+        id.rsplit_once('/')
+            .is_some_and(|(name, part)| *name == *store.name && part != "deadlines")
+    };
+    graph.saved_clocks().filter(move |(id, _)| is_own(id))
+}
+
+fn encode<'a>(rewound: Option<i64>, clocks: impl Iterator<Item = (&'a str, SavedClock)>) -> Vec<u8> {
+    let mut bytes = [&[VERSION][..], &rewound.unwrap_or(-1).to_be_bytes()].concat();
+    for (id, clock) in clocks {
+        bytes.extend(short_hash(id.as_bytes()).to_be_bytes());
+        bytes.extend(
+            [clock.newest, clock.now, clock.next, clock.rows]
+                .map(i64::to_be_bytes)
+                .as_flattened(),
+        );
+    }
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<(i64, Vec<(u32, SavedClock)>)> {
+    let rest = &mut bytes.strip_prefix(&[VERSION])?;
+    let number = |rest: &mut &[u8]| take(rest).map(i64::from_be_bytes);
+    let (rewound, mut clocks) = (number(rest)?, Vec::new());
+    while !rest.is_empty() {
+        let hash = u32::from_be_bytes(take(rest)?);
+        let (newest, now, next, rows) = (number(rest)?, number(rest)?, number(rest)?, number(rest)?);
+        clocks.push((
+            hash,
+            SavedClock {
+                newest,
+                now,
+                stamp: None,
+                next,
+                rows,
+            },
+        ));
+    }
+    Some((rewound, clocks))
+}
+
+impl Task {
+    /// Writes the clocks that have changed to the changelogs. Returns whether there were any.
+    pub(super) fn log_clocks(&mut self, wall_ms: i64) -> Result<bool> {
+        let log = &mut self.clock_log;
+        if !std::mem::take(&mut log.has_worked) {
+            return Ok(false);
+        }
+        let refreshes = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_MS;
+        if refreshes {
+            log.refreshed_ms = wall_ms;
+        }
+        let mut has_written = false;
+        for store in &self.logged {
+            let Some(logged) = log.logged.get_mut(&store.store) else {
+                continue;
+            };
+            // An operator that has seen no record leaves its changelog empty.
+            let newest = clocks_of(&self.graph, store).map(|(_, clock)| clock.newest).max();
+            let Some(newest) = newest.filter(|newest| *newest >= 0) else {
+                continue;
+            };
+            let bytes = encode(self.time.rewound, clocks_of(&self.graph, store));
+            if refreshes || bytes != *logged {
+                let written = self.graph.state().log_clocks(store.store, &bytes, newest.min(wall_ms));
+                written.map_err(|e| failed("written", e).task(self.name.clone()))?;
+                (*logged, has_written) = (bytes, true);
+            }
+        }
+        Ok(has_written)
+    }
+}
+
+pub(super) fn failed(verb: &str, error: StateError) -> Error {
+    Error::new(
+        ErrorKind::State,
+        format!("the clocks of the operators cannot be {verb}"),
+    )
+    .caused_by(error)
+}
 
 /// Returns the clocks for the offset metadata.
 pub(super) fn save(graph: &TaskGraph) -> Clocks {
@@ -15,7 +150,7 @@ pub(super) fn save(graph: &TaskGraph) -> Clocks {
 }
 
 /// Sets the times of a task that was just built.
-pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators) {
+pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators, log: &mut ClockLog) {
     let mut source_times = vec![-1; graph.sources().len()];
     for input in inputs {
         graph.set_stream_time(input.partition_time);
@@ -27,7 +162,65 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
         |(name, _): (String, i64)| CommittedMetadata::value_of(&committed.named, &name).map(|value| (name, value));
     let positions: Vec<(String, i64)> = graph.processor_metadata().into_iter().filter_map(value).collect();
     graph.restore_processor_metadata(&positions);
+    let logged = log.clocks(inputs.iter().find_map(|input| input.metadata().work.rewound));
+    let may_be_stale = inputs.iter().any(is_foreign);
     graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
-        committed.clocks.get(id, estimate)
+        let clock = match logged.get(&short_hash(id.as_bytes())) {
+            Some(&logged) => later(
+                committed.clocks.get(
+                    id,
+                    SavedClock {
+                        next: estimate.next,
+                        ..logged
+                    },
+                ),
+                logged,
+            ),
+            None => committed.clocks.get(id, estimate),
+        };
+        if may_be_stale { later(clock, estimate) } else { clock }
     });
+}
+
+/// Returns whether the offset is from a program that processes records without saving clocks. Kafka Streams even commits
+/// the old ones again.
+fn is_foreign(input: &Input) -> bool {
+    let (metadata, offset) = (input.metadata(), input.committed.as_ref().map(|(offset, _)| *offset));
+    let is_ours = metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);
+    metadata.partition_time.is_some() && !is_ours
+}
+
+fn later(clock: SavedClock, other: SavedClock) -> SavedClock {
+    let (next, rows) = (clock.next, clock.rows).max((other.next, other.rows));
+    SavedClock {
+        newest: clock.newest.max(other.newest),
+        now: clock.now.max(other.now),
+        stamp: clock.stamp,
+        next,
+        rows,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_of_logged_clocks_never_changes() {
+        let clock = SavedClock {
+            newest: 2,
+            now: 3,
+            stamp: None,
+            next: 4,
+            rows: 5,
+        };
+        let bytes = encode(Some(1), [("foobar", clock)].into_iter());
+        let numbers = [2_i64, 3, 4, 5].map(i64::to_be_bytes);
+        assert_eq!(
+            bytes,
+            [&b"\x01\0\0\0\0\0\0\0\x01\xbf\x9c\xf9\x68"[..], numbers.as_flattened()].concat()
+        );
+        assert_eq!(decode(&bytes), Some((1, vec![(0xbf9c_f968, clock)])));
+        assert!((0..bytes.len()).all(|length| length == 9 || decode(&bytes[..length]).is_none()));
+    }
 }

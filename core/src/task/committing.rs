@@ -36,8 +36,13 @@ impl Task {
     ///
     /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call it
     /// after the commit has succeeded, because it must never be ahead of the offsets.
-    pub fn log_progress(&mut self, in_transaction: bool) -> Result<bool> {
-        let has_written = self.log_checkpoints()?;
+    pub fn log_progress(&mut self, in_transaction: bool, wall_ms: i64) -> Result<bool> {
+        self.clock_log.has_worked |= if in_transaction {
+            self.dirty
+        } else {
+            self.committed_work
+        };
+        let has_written = self.log_checkpoints()? | self.log_clocks(wall_ms)?;
         // A transaction needs an offset to be fenced.
         self.dirty |= has_written && in_transaction;
         self.awaits_flush = has_written && !in_transaction;
@@ -68,6 +73,7 @@ impl Task {
         let is_staged = self.staged.is_some() && !is_injected(Mutant::LaterWritesCommitted);
         let part = self.staged.take().unwrap_or_else(|| self.take_part());
         self.advance_changelogs(&positions)?;
+        self.committed_work = part.was_dirty;
         let state = self.graph.state();
         if let Some(sources) = &part.sources {
             state.note(Lineage::NOTE, &self.lineage_at(sources).to_bytes());

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     TableMarker, TaskLogs,
+    clocks::{self, ClockLog},
     heads::Heads,
     input::{Absence, Input, InputProgress},
     logged::LoggedStore,
@@ -57,6 +58,7 @@ pub struct Task {
     pub logs: TaskLogs,
     pub time: super::time::TaskTime,
     pub(super) timers: super::timers::TaskTimers,
+    pub(super) clock_log: ClockLog,
     heads: Heads,
     pub(super) order: Option<Box<TaskOrder>>,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
@@ -66,6 +68,8 @@ pub struct Task {
     max_task_idle: Option<Duration>,
     /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
+    /// Whether the last commit included work.
+    pub(super) committed_work: bool,
     /// Whether it has written records that describe the last commit.
     pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
@@ -75,7 +79,19 @@ pub struct Task {
 }
 
 impl Task {
+    /// Builds a task with the clocks of its offsets and its stores.
+    pub fn open(parts: TaskParts) -> Result<Self> {
+        let log = ClockLog::read(&parts.graph, &parts.logged);
+        let log = log.map_err(|e| clocks::failed("read", e).task(task_name(parts.id)))?;
+        Ok(Self::with_clocks(parts, log))
+    }
+
+    #[deprecated(note = "use `open`, which also restores the clocks that are kept with the stores")]
     pub fn new(parts: TaskParts) -> Self {
+        Self::with_clocks(parts, ClockLog::default())
+    }
+
+    fn with_clocks(parts: TaskParts, mut clock_log: ClockLog) -> Self {
         let sources = parts.graph.sources();
         let input = |i: CommittedInput| {
             let topic = sources.get(i.source.0 as usize);
@@ -90,7 +106,7 @@ impl Task {
             input.unknown = committed.unknown(&processors);
             operators.merge(&committed);
         }
-        super::clocks::restore(&parts.graph, &inputs, &operators);
+        clocks::restore(&parts.graph, &inputs, &operators, &mut clock_log);
         Self {
             id: parts.id,
             name: task_name(parts.id).into(),
@@ -99,6 +115,7 @@ impl Task {
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
             timers: super::timers::TaskTimers::default(),
+            clock_log,
             heads: Heads::default(),
             order: None,
             keys_checked: operators.keys_checked,
@@ -106,6 +123,7 @@ impl Task {
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
             dirty: false,
+            committed_work: false,
             awaits_flush: false,
             staged: None,
             dropped_seen: DroppedRecords::default(),

@@ -63,7 +63,7 @@ pub struct TaskTime {
     /// The lowest [`next_due_time`] of those offsets.
     reported_due: Option<i64>,
     /// The value of `rewind_stream_time` that has already been applied.
-    rewound: Option<i64>,
+    pub(super) rewound: Option<i64>,
 }
 
 impl TaskTime {

@@ -110,6 +110,12 @@ pub(super) fn discard_foreign(
         );
         database.wipe(*store)?;
     }
+    // A store in memory restarts empty, and so may its changelog.
+    for changelog in changelogs {
+        if database.offset(changelog.store).is_none() {
+            database.forget_clocks(changelog.store)?;
+        }
+    }
     // The notes come last: a crash must not leave old rows under a new ID.
     if was_reset {
         database.write_note(Lineage::NOTE, &[])?;

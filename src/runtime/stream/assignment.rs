@@ -424,7 +424,7 @@ impl StreamThread {
         let graph = graph.map_err(|error| not_built(*error, name))?;
         graph.track_effects();
         graph.keep_aggregates_decoded();
-        let mut task = Task::new(TaskParts {
+        let mut task = Task::open(TaskParts {
             id,
             graph,
             inputs: opened.inputs,
@@ -432,7 +432,7 @@ impl StreamThread {
             logged,
             max_task_idle: self.cx.config.max_task_idle,
             placement: self.cx.sources.placement(subtopology, id.partition),
-        });
+        })?;
         task.adopt(opened.identified.logs, opened.identified.sources);
         task.logs.coverage = self.expiry.coverage().logs;
         super::time::start(&mut task, &self.cx, now)?;

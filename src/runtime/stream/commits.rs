@@ -87,7 +87,7 @@ impl StreamThread {
                 fail_point("commit.caches_flushed");
             }
             if signed {
-                task.log_progress(true)?;
+                task.log_progress(true, now.wall_ms)?;
             }
             task.release_changes()?;
             task.update_epochs(self.consumer.as_ref());
@@ -171,7 +171,7 @@ impl StreamThread {
                 self.end_overlap();
                 let mut wrote = false;
                 for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-                    wrote |= !self.cx.config.exactly_once() && task.log_progress(false)?;
+                    wrote |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
                     wrote |= task.output_acknowledged()?;
                 }
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {

@@ -370,6 +370,7 @@ impl TaskDatabase {
     /// # Errors
     /// Fails on a database error.
     pub fn wipe(&mut self, store: StoreIndex) -> Result<()> {
+        self.forget_clocks(store)?;
         if let Some(recency) = self.recency(store) {
             *recency = Recency::default();
         }

@@ -156,6 +156,10 @@ impl TaskState {
         }
     }
 
+    pub(crate) fn core(&self, store: StoreIndex) -> Option<&Rc<Core>> {
+        self.inner.cores.get(store.0 as usize)
+    }
+
     pub(crate) fn pending_notes(&self) -> &PendingNotes {
         &self.inner.notes
     }

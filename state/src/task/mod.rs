@@ -5,6 +5,7 @@
 //! - [`view`]: the committed rows, for other threads.
 //! - [`global`]: the stores that are fully replicated to every instance.
 pub(crate) mod age;
+mod clock_record;
 pub(crate) mod committed;
 pub(crate) mod global;
 mod indexing;

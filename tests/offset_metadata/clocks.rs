@@ -1,0 +1,268 @@
+//! Clocks and emit positions are kept with the state, so no final result is repeated when offsets lose them.
+
+use millstream::{
+    ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
+    cluster::{Cluster, OffsetToCommit},
+    prelude::*,
+};
+use tempfile::tempdir;
+
+use crate::support::site::{HOUR, MINUTE, SECOND, Site, ago, publish, topology, unconfirmed};
+
+/// An application with final results enables ordering, as the manual describes: it is drained and stopped first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn enabling_ordering_emits_no_final_result_twice() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let version = |event_time| {
+        topology(|builder| {
+            builder.event_time(event_time);
+            let shops = builder
+                .stream::<String, i64>("in")
+                .group_by_with(|_, n| format!("shop {n}"), Grouped::named("shops"));
+            let windows = shops.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(30)));
+            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("sales"), t);
+        })
+    };
+    let ordered = EventTime::ordered().max_delay(millis(100));
+    site.write("in", [("ann", 1, t), ("ann", 2, t + 1), ("ann", 3, t + 100 * SECOND)]);
+    site.run(version(EventTime::default())).await.unwrap();
+    assert_eq!(site.read("out").len(), 2);
+    site.write("in", [("ann", 3, t + 110 * SECOND)]);
+    site.run(version(ordered)).await.unwrap();
+    assert_eq!(
+        site.read("out"),
+        [("shop 1@0".to_owned(), 1), ("shop 2@0".to_owned(), 1)]
+    );
+}
+
+/// The first record after ordering is enabled belongs to a window that `suppress` has released.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn enabling_ordering_keeps_windows_closed() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let version = |event_time| {
+        topology(|builder| {
+            builder.event_time(event_time);
+            let shops = builder
+                .stream::<String, i64>("in")
+                .group_by_with(|_, n| format!("shop {n}"), Grouped::named("shops"));
+            let counts = shops
+                .windowed_by(TimeWindows::of(minutes(1)))
+                .count_with(Materialized::named("sales").caching(false));
+            publish(
+                &counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("final")),
+                t,
+            );
+        })
+    };
+    let ordered = EventTime::ordered().max_delay(millis(100));
+    site.write(
+        "in",
+        [
+            ("ann", 1, t),
+            ("ann", 1, t + 1),
+            ("ann", 1, t + 2),
+            ("ann", 3, t + 61 * SECOND),
+        ],
+    );
+    site.run(version(EventTime::default())).await.unwrap();
+    site.write("in", [("ann", 1, t + 59 * SECOND), ("ann", 3, t + 62 * SECOND)]);
+    site.run(version(ordered)).await.unwrap();
+    assert_eq!(site.values("out", "shop 1@0"), [3]);
+}
+
+/// Counts per minute, and publishes final results either directly or through `suppress`.
+fn finals(source: &str, suppresses: bool, event_time: EventTime, origin: i64) -> Topology {
+    topology(|builder| {
+        builder.event_time(event_time);
+        let shops = builder
+            .stream::<String, i64>(source)
+            .group_by_with(|key, _| key.clone(), Grouped::named("shops"));
+        let windows = shops.windowed_by(TimeWindows::of(minutes(1)));
+        // A long retention keeps closed windows in the store, where they could be emitted again.
+        let store = Materialized::named("sales").retention(hours(1));
+        let results = match suppresses {
+            true => windows
+                .count_with(store)
+                .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("final")),
+            false => windows.emit(EmitStrategy::OnWindowClose).count_with(store),
+        };
+        publish(&results, origin);
+    })
+}
+
+fn change_offsets(site: &Site, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
+    let mut offsets = site.cluster.committed_offsets("shop");
+    change(&mut offsets);
+    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
+    groups.commit("shop", &offsets, site.left()).unwrap();
+}
+
+/// Writes a record for the window before `minute`, which is closed, then two for `minute` and one that closes it.
+fn write_minute(site: &Site, topic: &str, origin: i64, minute: i64) {
+    let times = [-SECOND, SECOND, 2 * SECOND, MINUTE].map(|time| origin + minute * MINUTE + time);
+    site.write(
+        topic,
+        times
+            .iter()
+            .zip(["ann", "ann", "ann", "ben"])
+            .map(|(time, key)| (key, 1, *time)),
+    );
+}
+
+fn assert_each_result_once(site: &Site, minutes: i64, case: &str) {
+    let mut results = site.read("out");
+    results.retain(|(key, _)| key.starts_with("ann") && key != "ann@0");
+    let expected: Vec<_> = (1..=minutes).map(|minute| (format!("ann@{minute}"), 2)).collect();
+    assert_eq!(results, expected, "{case}");
+}
+
+/// Runs two minutes with `change` in between, with and without local state, under both guarantees.
+async fn assert_survives(change: impl Fn(&Site)) {
+    for (suppresses, guarantee, moves) in [
+        (false, ExactlyOnce, true),
+        (false, AtLeastOnce, false),
+        (true, ExactlyOnce, false),
+        (true, AtLeastOnce, true),
+    ] {
+        let (mut site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        for minute in 1..=2 {
+            write_minute(&site, "in", t, minute);
+            let app = site.app().processing_guarantee(guarantee);
+            site.run_as(app, finals("in", suppresses, EventTime::default(), t))
+                .await
+                .unwrap();
+            change(&site);
+            if moves {
+                site.dir = tempdir().unwrap();
+            }
+        }
+        assert_each_result_once(&site, 2, &format!("{suppresses} {guarantee:?} {moves}"));
+    }
+}
+
+#[tokio::test]
+async fn confirming_the_offsets_repeats_no_final_result() {
+    assert_survives(|site| change_offsets(site, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
+}
+
+/// A mirror's offsets lag behind its changelogs, and keep their older metadata.
+#[tokio::test]
+async fn offsets_that_are_behind_the_state_repeat_no_final_result() {
+    for suppresses in [false, true] {
+        let (mut site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let version = || finals("in", suppresses, EventTime::default(), t);
+        write_minute(&site, "in", t, 1);
+        site.run(version()).await.unwrap();
+        let earlier = site.cluster.committed_offsets("shop");
+        write_minute(&site, "in", t, 2);
+        site.run(version()).await.unwrap();
+        change_offsets(&site, |offsets| *offsets = earlier);
+        site.dir = tempdir().unwrap();
+        write_minute(&site, "in", t, 3);
+        site.run(version()).await.unwrap();
+        assert_each_result_once(&site, 3, &format!("{suppresses}"));
+    }
+}
+
+#[tokio::test]
+async fn another_source_topic_repeats_no_final_result() {
+    let (site, t) = (Site::new(&["in", "other", "out"], 1), ago(6 * HOUR));
+    for (minute, source) in [(1, "in"), (2, "other"), (3, "in")] {
+        write_minute(&site, source, t, minute);
+        let version = topology(|builder| {
+            let windows = builder
+                .stream::<String, i64>(source)
+                .group_by_key()
+                .windowed_by(TimeWindows::of(minutes(1)));
+            let store = Materialized::named("sales").retention(hours(1));
+            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
+        });
+        site.run(version).await.unwrap();
+    }
+    assert_each_result_once(&site, 3, "in, other, in");
+}
+
+/// The offsets of each repartition topic keep the clocks of the last run that read it.
+#[tokio::test]
+async fn switching_ordering_on_and_off_repeats_no_final_result() {
+    for suppresses in [false, true] {
+        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let times = [EventTime::default(), EventTime::ordered().max_delay(millis(100))];
+        for (minute, event_time) in (1..=4).zip(times.iter().cycle()) {
+            write_minute(&site, "in", t, minute);
+            let app = site.app().topology_changes(millstream::TopologyChanges::Always);
+            site.run_as(app, finals("in", suppresses, *event_time, t))
+                .await
+                .unwrap();
+        }
+        assert_each_result_once(&site, 4, &format!("{suppresses}"));
+    }
+}
+
+#[tokio::test]
+async fn held_records_count_as_lag_again_after_an_offset_reset() {
+    let site = Site::new(&["in"], 1);
+    site.write("in", [("ann", 1, 0), ("ben", 2, 0)]);
+    for _ in 0..2 {
+        let hangs = topology(|builder| {
+            let call = |_: Call<String, i64>| std::future::pending::<Result<(), BoxError>>();
+            builder
+                .stream::<String, i64>("in")
+                .for_each_async(call, Async::named("call"));
+        });
+        let app = site.app().start_on(site.cluster.clone(), hangs).await.unwrap();
+        let is_committed = |offset: &OffsetToCommit| offset.offset == 2 && !offset.metadata.is_empty();
+        site.until("the offset is committed", || {
+            site.cluster.committed_offsets("shop").iter().any(is_committed)
+        })
+        .await;
+        assert_eq!(app.lag().await.unwrap(), 2);
+        site.close(app).await.unwrap();
+        change_offsets(&site, |offsets| offsets[0].metadata.clear());
+    }
+}
+
+#[tokio::test]
+async fn timers_fire_once_across_an_offset_reset() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    for (key, amount, minute) in [("ann", 1, 0), ("ben", 2, 20), ("cat", 3, 40)] {
+        site.write("in", [(key, amount, t + minute * MINUTE)]);
+        site.run(topology(|builder| unconfirmed(&builder.stream("in")).to("out")))
+            .await
+            .unwrap();
+        change_offsets(&site, |offsets| offsets[0].metadata.clear());
+    }
+    assert_eq!(site.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
+}
+
+/// Kafka Streams logs no clocks, and commits those that it has found with its own offsets and partition times.
+#[cfg(feature = "rocksdb")]
+#[tokio::test]
+async fn clocks_that_kafka_streams_has_carried_along_reopen_no_window() {
+    use base64::{Engine, engine::general_purpose::STANDARD};
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let version = || {
+        topology(|builder| {
+            let windows = builder
+                .stream::<String, i64>("in")
+                .group_by_key()
+                .windowed_by(TimeWindows::of(minutes(1)));
+            let counts = windows.count_with(Materialized::named("sales").retention(hours(1)).logging(false));
+            publish(&counts, t);
+        })
+    };
+    write_minute(&site, "in", t, 1);
+    site.run(version()).await.unwrap();
+    let earlier = STANDARD
+        .decode(&site.cluster.committed_offsets("shop")[0].metadata)
+        .unwrap();
+    write_minute(&site, "in", t, 2);
+    site.run(version()).await.unwrap();
+    change_offsets(&site, |offsets| {
+        let current = STANDARD.decode(&offsets[0].metadata).unwrap();
+        offsets[0].metadata = STANDARD.encode([&current[..9], &earlier[9..]].concat());
+    });
+    site.write("in", [("ann", 1, t + 2 * MINUTE + 3 * SECOND)]);
+    site.run(version()).await.unwrap();
+    assert_eq!(site.values("out", "ann@2").last(), Some(&2));
+}
