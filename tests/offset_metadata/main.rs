@@ -6,4 +6,5 @@ mod support;
 
 mod checkpoints;
 mod clocks;
+mod quota;
 mod size;

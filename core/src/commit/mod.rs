@@ -17,10 +17,13 @@
 mod attempt;
 mod classify;
 mod io;
+mod limit;
 mod machine;
 #[cfg(test)]
 mod tests;
 
 pub use attempt::Attempt;
 pub use io::CommitIo;
+#[doc(hidden)]
+pub use limit::TransactionLimit;
 pub use machine::{CommitMachine, CommitStep, Outcome, Settings};

@@ -100,6 +100,7 @@ impl StreamThread {
         if signed {
             self.signature = self.signature.wrapping_add(1);
             attempt = attempt.signed(self.signature);
+            self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
         self.cx.metrics.committing.fetch_or(self.bit(), SeqCst);
         self.commit.start_commit(attempt);
@@ -153,6 +154,7 @@ impl StreamThread {
             Outcome::Ready => {}
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
+                self.limit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
                 self.notes
@@ -222,6 +224,9 @@ impl StreamThread {
             self.aborts_in_a_row += 1;
         }
         self.interleaving.aborted();
+        if self.cx.config.exactly_once() {
+            self.limit.aborted(self.output.records_sent(), now.elapsed);
+        }
         if self.aborts_in_a_row > MAX_ABORTS {
             let times = self.aborts_in_a_row;
             return Err(Error::from(cause).after(&format!("{times} commits in a row failed, the last one")));

@@ -85,6 +85,10 @@ impl Interleaving {
         }
     }
 
+    pub(super) fn groups(&self) -> usize {
+        self.groups.len()
+    }
+
     pub(super) fn includes(&self, task: TaskId) -> bool {
         self.groups.contains_key(&task.subtopology)
     }
@@ -151,7 +155,12 @@ impl Group {
 
 impl StreamThread {
     /// Fetches and processes the input of the interleaved tasks. Returns the number of records and the time afterwards.
-    pub(super) fn work_interleaved(&mut self, mut now: Now, length: Duration, work: &mut Work) -> Result<(usize, Now)> {
+    pub(super) fn work_interleaved(
+        &mut self,
+        mut now: Now,
+        bounds: (Duration, usize),
+        work: &mut Work,
+    ) -> Result<(usize, Now)> {
         if self.interleaving.groups.is_empty() || self.cx.stop.is_paused() {
             return Ok((0, now));
         }
@@ -197,7 +206,7 @@ impl StreamThread {
             let count = tasks.len();
             group.rounds = group.rounds.wrapping_add(1);
             tasks.rotate_left(group.rounds % count);
-            let mut round = Round::new(&*cx.pace, &cx.stop, now, length);
+            let mut round = Round::new(&*cx.pace, &cx.stop, now, bounds);
             for tasks in tasks.chunks_mut(if group.plan.across_tasks { count } else { 1 }) {
                 processed += pass.merge(tasks, group, &mut round)?;
             }
@@ -287,6 +296,7 @@ impl Pass<'_> {
                 continue;
             }
             processed += records;
+            round.count(records);
             if task.empty_inputs() > empty {
                 self.refill(task, group)?;
                 task.note_awaited(&group.sources, &mut awaited);
@@ -301,7 +311,9 @@ impl Pass<'_> {
 
     fn process(&mut self, task: &mut Task, group: &mut Group, round: &mut Round<'_>) -> Result<usize> {
         if task.graph().table_caches().is_empty() {
-            return Ok(task.process(BATCH, self.now.elapsed, |_| round.can_continue())?.0);
+            return Ok(task
+                .process(round.batch(), self.now.elapsed, |_| round.can_continue())?
+                .0);
         }
         self.caches.begin_turn(task);
         if self.caches.blocks(task) {
@@ -309,7 +321,7 @@ impl Pass<'_> {
             return Ok(0);
         }
         let limit = self.caches.limit(task);
-        let (records, _) = task.process(BATCH, self.now.elapsed, |graph| {
+        let (records, _) = task.process(round.batch(), self.now.elapsed, |graph| {
             round.can_continue() && limit.is_none_or(|limit| cached_updates(graph) < limit)
         })?;
         self.caches.relieve(task, round)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::StopFlags;
+use super::{BATCH, StopFlags};
 use crate::{clock::Now, runtime::pace::Pace};
 
 /// The usual length of a round, plus the record in progress. It is far below a commit interval and far above the
@@ -33,21 +33,34 @@ pub(super) struct Round<'a> {
     stop: &'a StopFlags,
     seen: u64,
     ends_at: Duration,
+    /// The number of records that it may still process.
+    room: usize,
     /// The latest known time.
     pub(super) at: Duration,
     pub(super) is_over: bool,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn new(pace: &'a dyn Pace, stop: &'a StopFlags, now: Now, length: Duration) -> Self {
+    pub(super) fn new(pace: &'a dyn Pace, stop: &'a StopFlags, now: Now, (length, room): (Duration, usize)) -> Self {
         Self {
             pace,
             stop,
             seen: 0,
             ends_at: now.elapsed + length,
+            room,
             at: now.elapsed,
             is_over: false,
         }
+    }
+
+    /// Returns the most records that a task may process in one call.
+    pub(super) fn batch(&self) -> usize {
+        BATCH.min(self.room)
+    }
+
+    pub(super) fn count(&mut self, records: usize) {
+        self.room = self.room.saturating_sub(records);
+        self.is_over |= self.room == 0;
     }
 
     /// Returns whether there is time for another record. Cheap enough to call after each one.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    BATCH, StreamThread,
+    StreamThread,
     cache_budget::{CacheBudget, cached_updates},
     fetch::fetch,
     round::{self, Round},
@@ -64,10 +64,12 @@ impl StreamThread {
     pub(super) fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
         let mut work = Work::default();
         let tasks = self.slots.len();
-        let length = round::length(length, tasks);
+        // Each group of interleaved tasks has a round of its own.
+        let room = self.limit.room().div_ceil(1 + self.interleaving.groups());
+        let (bounds, began) = ((round::length(length, tasks), room), now.elapsed);
         self.begin_round(now);
-        let (interleaved, now) = self.work_interleaved(now, length, &mut work)?;
-        let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now, length);
+        let (interleaved, now) = self.work_interleaved(now, bounds, &mut work)?;
+        let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now, bounds);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
         for part in order(self.worked_last.take()) {
@@ -90,7 +92,7 @@ impl StreamThread {
                     if !is_interleaved {
                         fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
                     }
-                    let batch = if is_interleaved { 0 } else { BATCH };
+                    let batch = if is_interleaved { 0 } else { round.batch() };
                     let (records, may_continue) = process(task, batch, &mut self.caches, (&mut round, now), &mut work)?;
                     processed += records as u64;
                     if !may_continue {
@@ -110,6 +112,8 @@ impl StreamThread {
                 }
             }
         }
+        self.limit.add(processed, self.output.records_sent(), began);
+        self.commit_requested |= self.limit.is_reached();
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
         self.notes.work(processed, &dropped);
@@ -136,6 +140,7 @@ fn process(
     let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
     work.any |= task.poll(|graph| round.can_continue() && has_room(graph))?;
     let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.can_continue() && has_room(graph))?;
+    round.count(records);
     work.any |= task.poll(|_| false)?;
     work.any |= records > 0 || is_blocked;
     if let Some(at) = wake_at {

@@ -1,0 +1,209 @@
+//! Limits the size of transactions while brokers accept output more slowly than it is produced, as under a quota.
+//!
+//! The producer buffers what the brokers delay, and a commit waits for that buffer. An unlimited transaction would time
+//! out, and so would its retry. After a slow commit, a transaction therefore gets only a share of what was committed
+//! within the last transaction timeout. That covers the bursts that a quota allows. Without throttling, each commit raises
+//! the limit by that share, so it soon has no effect.
+
+use std::{collections::VecDeque, time::Duration};
+
+/// A limited transaction takes about the transaction timeout divided by this.
+const SHARE: u64 = 5;
+/// A commit is slow if it takes longer than the transaction timeout divided by this.
+const SLOW_SHARE: u32 = 8;
+/// The limit ends after this many transaction timeouts without a slow commit.
+const LASTS_TIMEOUTS: u32 = 30;
+
+/// Numbers of records. Input counts too, because record caches defer its output until the commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Size {
+    processed: u64,
+    sent: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Transaction {
+    size: Size,
+    /// The time of its first record.
+    began: Option<Duration>,
+}
+
+/// The limit for the transactions of one thread.
+#[doc(hidden)]
+pub struct TransactionLimit {
+    timeout: Duration,
+    open: Transaction,
+    /// The transaction that is being committed, and since when.
+    committing: Option<(Transaction, Duration)>,
+    /// The producer's record count when `open` was last updated.
+    total_sent: u64,
+    /// The commits within the last timeout.
+    recent: VecDeque<(Duration, Size)>,
+    /// The limit, and when it ends.
+    limit: Option<(Size, Duration)>,
+}
+
+impl TransactionLimit {
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            open: Transaction::default(),
+            committing: None,
+            total_sent: 0,
+            recent: VecDeque::new(),
+            limit: None,
+        }
+    }
+
+    /// Adds work that began at `now`. `total_sent` counts all records that the thread has sent.
+    pub fn add(&mut self, processed: u64, total_sent: u64, now: Duration) {
+        self.open.size.processed += processed;
+        self.open.size.sent += total_sent - std::mem::replace(&mut self.total_sent, total_sent);
+        if self.open.size != Size::default() {
+            self.open.began.get_or_insert(now);
+        }
+    }
+
+    /// Returns how many more input records the open transaction may take, but at least one.
+    pub fn room(&self) -> usize {
+        let room = |(limit, _): (Size, _)| limit.processed.saturating_sub(self.open.size.processed).max(1);
+        self.limit
+            .and_then(|limit| room(limit).try_into().ok())
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Returns whether the open transaction should be committed now.
+    pub fn is_reached(&self) -> bool {
+        let size = self.open.size;
+        self.limit
+            .is_some_and(|(limit, _)| size.processed >= limit.processed || size.sent >= limit.sent)
+    }
+
+    /// Assigns further work to the next transaction.
+    pub fn begin_commit(&mut self, total_sent: u64, now: Duration) {
+        self.add(0, total_sent, now);
+        self.committing = Some((std::mem::take(&mut self.open), now));
+    }
+
+    pub fn committed(&mut self, now: Duration) {
+        let Some((transaction, since)) = self.committing.take() else {
+            return;
+        };
+        let duration = now.saturating_sub(since);
+        self.recent.push_back((now, transaction.size));
+        // Keeping a size that was safe stops a latency that does not depend on the size from shrinking it for ever.
+        let safe = if duration <= self.timeout / 2 {
+            transaction.size
+        } else {
+            Size::default()
+        };
+        self.update(
+            duration > self.timeout / SLOW_SHARE && transaction.size.sent > 0,
+            safe,
+            now,
+        );
+    }
+
+    /// Forgets all uncommitted work.
+    pub fn aborted(&mut self, total_sent: u64, now: Duration) {
+        self.add(0, total_sent, now);
+        let open = std::mem::take(&mut self.open);
+        let failed = self.committing.take().map_or(open, |(transaction, _)| transaction);
+        let age = now.saturating_sub(failed.began.unwrap_or(now));
+        self.update(age > self.timeout / 2 && failed.size.sent > 0, Size::default(), now);
+    }
+
+    fn update(&mut self, is_slow: bool, safe: Size, now: Duration) {
+        let expired = self
+            .recent
+            .partition_point(|(at, _)| now.saturating_sub(*at) > self.timeout);
+        self.recent.drain(..expired);
+        if is_slow && self.limit.is_none() {
+            tracing::info!(
+                "a commit was slow; limiting the size of transactions, in case a quota throttles the producer"
+            );
+        }
+        let ends = match is_slow {
+            true => Some(now.saturating_add(self.timeout.saturating_mul(LASTS_TIMEOUTS))),
+            false => self.limit.map(|(_, ends)| ends).filter(|ends| now < *ends),
+        };
+        let share = |count: fn(&Size) -> u64| {
+            let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
+            (total / SHARE).max(count(&safe)).max(1)
+        };
+        let size = || Size {
+            processed: share(|size| size.processed),
+            sent: share(|size| size.sent),
+        };
+        self.limit = ends.map(|ends| (size(), ends));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    /// The size of a transaction that is not limited.
+    const FULL: u64 = 100_000;
+
+    struct Thread {
+        limit: TransactionLimit,
+        sent: u64,
+        now: Duration,
+    }
+
+    impl Thread {
+        fn new() -> Self {
+            Self {
+                limit: TransactionLimit::new(TIMEOUT),
+                sent: 0,
+                now: Duration::ZERO,
+            }
+        }
+
+        /// Runs transactions whose commit takes `millis` of their size. Returns their sizes, with 0 for an abort.
+        fn run(&mut self, count: usize, millis: impl Fn(u64) -> u64) -> Vec<u64> {
+            let transaction = |_| {
+                let size = FULL.min(self.limit.room() as u64);
+                self.sent += size;
+                self.limit.add(size, self.sent, self.now);
+                self.limit.begin_commit(self.sent, self.now);
+                let duration = Duration::from_millis(millis(size));
+                self.now += duration.min(TIMEOUT);
+                if duration > TIMEOUT {
+                    self.limit.aborted(self.sent, self.now);
+                    return 0;
+                }
+                self.limit.committed(self.now);
+                size
+            };
+            (0..count).map(transaction).collect()
+        }
+    }
+
+    #[test]
+    fn fast_commits_are_never_limited() {
+        assert_eq!(Thread::new().run(500, |_| 50), [FULL; 500]);
+    }
+
+    #[test]
+    fn a_throttled_thread_aborts_once_and_then_uses_its_quota() {
+        let mut thread = Thread::new();
+        let sizes = thread.run(2000, |size| 10 + size);
+        assert_eq!(sizes.iter().filter(|size| **size == 0).count(), 1);
+        assert!(sizes.iter().sum::<u64>() > thread.now.as_secs() * 950);
+    }
+
+    #[test]
+    fn the_size_recovers_within_two_seconds_of_an_outage() {
+        let mut thread = Thread::new();
+        thread.run(1, |_| 60_000);
+        assert_eq!(thread.run(100, |_| 20).last(), Some(&FULL));
+    }
+
+    #[test]
+    fn latency_alone_does_not_shrink_transactions() {
+        assert_eq!(Thread::new().run(100, |_| 4000), [FULL; 100]);
+    }
+}
