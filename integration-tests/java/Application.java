@@ -1,22 +1,30 @@
 import java.time.Duration;
 import java.util.Properties;
+import java.util.stream.IntStream;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.utils.Bytes;
 import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.KeyValue;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.EmitStrategy;
 import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.JoinWindows;
 import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.KTable;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.kstream.SessionWindows;
 import org.apache.kafka.streams.kstream.StreamJoined;
+import org.apache.kafka.streams.kstream.Suppressed;
+import org.apache.kafka.streams.kstream.TimeWindows;
+import org.apache.kafka.streams.kstream.Windowed;
 import org.apache.kafka.streams.state.KeyValueStore;
+import org.apache.kafka.streams.state.WindowStore;
 
 /**
- * An instance on Kafka Streams. Arguments: "counts" in a classic group or "joins" in a streams group, bootstrap servers, application id, state
- * directory. Prints how many tasks it runs.
+ * An instance on Kafka Streams. Arguments: "counts" in a classic group or "joins" or "finals" in a streams group, bootstrap servers,
+ * application id, state directory. Prints how many tasks it runs.
  */
 public class Application {
     static final StreamsBuilder builder = new StreamsBuilder();
@@ -55,6 +63,28 @@ public class Application {
         priced.merge(addressed).merge(pairs).to("joined", Produced.with(Serdes.String(), Serdes.String()));
     }
 
+    /** Final results of windows and sessions, and a stream join. */
+    static void finals() {
+        settings.put("group.protocol", "streams");
+        settings.put("default.key.serde", Serdes.String().getClass());
+        settings.put("default.value.serde", Serdes.String().getClass());
+        settings.put("__emit.interval.ms.kstreams.windowed.aggregation__", 0L);
+        KStream<String, String> sales = builder.stream(IntStream.range(0, 12).mapToObj(n -> "sales-" + n).toList(), text);
+        TimeWindows minutes = TimeWindows.ofSizeWithNoGrace(Duration.ofMinutes(1));
+        publish("closed", sales.groupByKey().windowedBy(minutes).emitStrategy(EmitStrategy.onWindowClose())
+            .count(Materialized.<String, Long, WindowStore<Bytes, byte[]>>as("closed").withRetention(Duration.ofHours(1))));
+        publish("held", sales.groupByKey().windowedBy(minutes).count(Materialized.as("counts"))
+            .suppress(Suppressed.untilWindowCloses(Suppressed.BufferConfig.unbounded()).withName("held")));
+        publish("session", sales.groupByKey().windowedBy(SessionWindows.ofInactivityGapWithNoGrace(Duration.ofSeconds(10)))
+            .emitStrategy(EmitStrategy.onWindowClose()).count(Materialized.as("sessions")));
+        sales.join(builder.stream("refunds", text), (sale, refund) -> "refund 1", JoinWindows.ofTimeDifferenceWithNoGrace(Duration.ofMinutes(10)))
+            .to("finals");
+    }
+
+    static void publish(String name, KTable<Windowed<String>, Long> counts) {
+        counts.toStream().map((window, count) -> KeyValue.pair(window.key(), name + " " + count)).to("finals");
+    }
+
     static KTable<String, String> table(String name) {
         return builder.table(name, text, Materialized.<String, String, KeyValueStore<Bytes, byte[]>>as(name + "-rows"));
     }
@@ -66,10 +96,10 @@ public class Application {
         settings.put("processing.guarantee", "exactly_once_v2");
         settings.put("commit.interval.ms", 100);
         settings.put("statestore.cache.max.bytes", 0);
-        if (args[0].equals("counts")) {
-            counts();
-        } else {
-            joins();
+        switch (args[0]) {
+            case "counts" -> counts();
+            case "finals" -> finals();
+            default -> joins();
         }
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(Duration.ofSeconds(10))));

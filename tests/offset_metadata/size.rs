@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use millstream::{
-    cluster::Cluster,
-    cluster::{OffsetToCommit, TopicPartition, codes},
+    cluster::{Cluster, OffsetToCommit, TopicPartition, codes},
     prelude::*,
 };
 

@@ -27,7 +27,7 @@ struct Java {
 }
 
 impl Java {
-    /// `does` is "counts" or "joins".
+    /// `does` is "counts", "joins" or "finals".
     fn start(does: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
@@ -174,12 +174,12 @@ fn joins() -> Topology {
     builder.build().unwrap()
 }
 
-async fn start_rust(server: &KafkaServer, application_id: &str, dir: &Path) -> KafkaStreams {
+async fn start_rust(server: &KafkaServer, application_id: &str, dir: &Path, topology: Topology) -> KafkaStreams {
     let app = server.access().application(application_id);
     app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .record_cache_bytes(0)
         .state_dir(dir)
-        .start(joins())
+        .start(topology)
         .await
         .unwrap()
 }
@@ -201,7 +201,7 @@ fn streams_group_with_several_joins_accepts_either_library_second() {
         observer.create_topic(topic, 2).unwrap();
     }
     let (root, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let start_rust = |id: &str| runtime.block_on(start_rust(&server, id, &root.path().join("rust")));
+    let start_rust = |id: &str| runtime.block_on(start_rust(&server, id, &root.path().join("rust"), joins()));
     let stop_rust = |app: KafkaStreams| runtime.block_on(app.close(CloseOptions::default())).unwrap();
     let start_java = |id: &str| Java::start("joins", server.bootstrap(), id, &root.path().join("java"));
     let has_tasks = |java: &Java| until("Kafka Streams has tasks", || java.tasks.load(SeqCst) >= 2);
@@ -223,4 +223,106 @@ fn streams_group_with_several_joins_accepts_either_library_second() {
     has_tasks(&java);
     joined(&observer, "orders", "ann", "milk", "milk|Bern");
     java.stop();
+}
+
+/// Enough inputs in one task that the union of their metadata would exceed the broker's limit, if names held data.
+fn sales_topics() -> Vec<String> {
+    (0..12).map(|n| format!("sales-{n}")).collect()
+}
+
+/// The same final results as in `Application.java`, from every kind of store whose changelog has clocks.
+fn finals() -> Topology {
+    let builder = StreamsBuilder::new();
+    let sales = builder.stream::<String, String>(Consumed::topics(sales_topics()));
+    let publish = |name: &'static str, counts: KTable<Windowed<String>, i64>| {
+        let result = move |window: &Windowed<String>, count: &Option<i64>| {
+            (window.key.clone(), format!("{name} {}", count.unwrap_or(0)))
+        };
+        counts.to_stream().map(result).to("finals");
+    };
+    let by_minute = || sales.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
+    let kept = Materialized::named("closed").retention(hours(1));
+    publish("closed", by_minute().emit(EmitStrategy::OnWindowClose).count_with(kept));
+    let until_closed = Suppressed::until_window_closes(BufferConfig::unbounded());
+    publish(
+        "held",
+        by_minute().count_with("counts").suppress(until_closed.named("held")),
+    );
+    let sessions = sales.group_by_key().windowed_by(SessionWindows::of(seconds(10)));
+    publish(
+        "session",
+        sessions.emit(EmitStrategy::OnWindowClose).count_with("sessions"),
+    );
+    let refunds = builder.stream::<String, String>("refunds");
+    let joined = |_: &String, _: &String| "refund 1".to_owned();
+    sales
+        .join_stream(&refunds, joined, JoinWindows::of(minutes(10)))
+        .to("finals");
+    builder.build().unwrap()
+}
+
+#[test]
+fn kafka_streams_takes_an_application_back_with_its_state() {
+    let server = KafkaServer::start(1).unwrap();
+    let observer = server.observer().unwrap();
+    for topic in sales_topics().iter().map(String::as_str).chain(["refunds", "finals"]) {
+        observer.create_topic(topic, 1).unwrap();
+    }
+    let (root, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let origin = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() / 60 * 60 - 3600;
+    let write = |topic: &str, key: &str, second: i64| {
+        let record = NewRecord::new(key, "v").at_ms((origin + second) * 1000);
+        observer.produce(topic, &[record]).unwrap();
+    };
+    let run_rust = |dir: &str| {
+        runtime.block_on(async {
+            let app = start_rust(&server, "back", &root.path().join(dir), finals()).await;
+            app.until_caught_up(TIMEOUT).await.unwrap();
+            app.close(CloseOptions::default()).await.unwrap();
+        });
+    };
+    let results = || {
+        let all = observer.read_committed("finals").unwrap();
+        let mut all: Vec<_> = all
+            .iter()
+            .map(|r| format!("{} {}", r.key_text(), r.value_text()))
+            .collect();
+        all.sort();
+        all
+    };
+    sales_topics().iter().for_each(|topic| write(topic, "ann", 1));
+    write("sales-0", "ben", 61);
+    run_rust("first");
+
+    // Each library starts without local state, closes the window that the other has opened, and opens the next.
+    write("sales-1", "ben", 62);
+    write("refunds", "ben", 63);
+    write("sales-2", "cat", 121);
+    let java = Java::start("finals", server.bootstrap(), "back", &root.path().join("java"));
+    until("Kafka Streams has committed", || {
+        matches!(observer.committed("back", "sales-2").unwrap()[..], [Some((2, _))])
+    });
+    java.stop();
+    let by_java = [
+        "ann closed 12",
+        "ann held 12",
+        "ann session 12",
+        "ben closed 2",
+        "ben held 2",
+        "ben refund 1",
+        "ben refund 1",
+        "ben session 2",
+    ];
+    assert_eq!(results(), by_java);
+
+    write("sales-3", "ben", 64);
+    write("sales-3", "dan", 181);
+    run_rust("second");
+    let mut expected = [
+        &by_java[..],
+        &["ben refund 1", "cat closed 1", "cat held 1", "cat session 1"],
+    ]
+    .concat();
+    expected.sort_unstable();
+    assert_eq!(results(), expected);
 }

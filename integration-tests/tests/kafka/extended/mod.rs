@@ -1,5 +1,6 @@
 //! Tests that take minutes, or need old brokers or other servers.
 mod beside_kafka_streams;
+mod broker_limits;
 mod chaos_smoke;
 mod cluster_events;
 mod kerberos;
