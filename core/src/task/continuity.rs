@@ -1,5 +1,7 @@
 //! Decides where a running task continues when an input was recreated or truncated, or no longer has the task's position.
 
+use std::collections::BTreeMap;
+
 use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
     cluster::{Consumer, TopicPartition},
@@ -95,6 +97,8 @@ pub struct TaskLogs {
     pub opened: Lineage,
     /// The source partitions of the application that have had a committed offset.
     pub coverage: Vec<LogPosition>,
+    /// The high watermark of each ordered input whose committed offset has no checkpoint for this cluster.
+    pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
     /// A position has jumped, and a crash before the next commit would lose that.
     pub wants_commit: bool,
@@ -109,6 +113,16 @@ pub enum Resume {
     Reassign,
     /// Discard it, and wait for the broker to learn that the topic was recreated.
     Wait,
+}
+
+impl Input {
+    pub(super) fn log_position(&self) -> Option<LogPosition> {
+        Some(LogPosition::new(
+            &self.partition.topic,
+            self.log.id,
+            self.processed_to()?,
+        ))
+    }
 }
 
 impl Task {
@@ -160,17 +174,11 @@ impl Task {
         }
     }
 
-    /// Returns the current positions. Those of the changelogs are as of the last commit.
-    pub(super) fn lineage(&self) -> Lineage {
-        self.lineage_at(&self.source_positions())
-    }
-
     pub(super) fn source_positions(&self) -> Vec<LogPosition> {
-        let input = |i: &Input| Some(LogPosition::new(&i.partition.topic, i.log.id, i.processed_to()?));
-        self.inputs.iter().filter_map(input).collect()
+        self.inputs.iter().filter_map(Input::log_position).collect()
     }
 
-    /// Like [`lineage`](Self::lineage), with the given earlier source positions.
+    /// Returns the lineage for the database, with these source positions. Those of the changelogs are as of the last commit.
     pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {

@@ -4,6 +4,7 @@
 //! output goes through [`Output`], which wraps the thread's producer.
 
 mod calls;
+mod clocks;
 mod collector;
 mod committing;
 mod continuity;
@@ -19,6 +20,7 @@ mod lifecycle;
 mod lineage;
 mod logged;
 mod metadata;
+mod offsets;
 pub mod order;
 mod output;
 mod partitioner;

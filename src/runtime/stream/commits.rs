@@ -86,6 +86,9 @@ impl StreamThread {
                 self.caches.flush_all(task)?;
                 fail_point("commit.caches_flushed");
             }
+            if signed {
+                task.log_progress(true, now.wall_ms)?;
+            }
             task.release_changes()?;
             task.update_epochs(self.consumer.as_ref());
             offsets.extend(task.offsets_to_commit(signed));
@@ -97,6 +100,7 @@ impl StreamThread {
         if signed {
             self.signature = self.signature.wrapping_add(1);
             attempt = attempt.signed(self.signature);
+            self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
         self.cx.metrics.committing.fetch_or(self.bit(), SeqCst);
         self.commit.start_commit(attempt);
@@ -150,6 +154,7 @@ impl StreamThread {
             Outcome::Ready => {}
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
+                self.limit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
                 self.notes
@@ -166,8 +171,11 @@ impl StreamThread {
                 }
                 self.output.forget_positions();
                 self.end_overlap();
-                let mut tasks = self.slots.values_mut().filter_map(Slot::running_mut);
-                let wrote = tasks.try_fold(false, |any, task| task.output_acknowledged().map(|wrote| any || wrote))?;
+                let mut wrote = false;
+                for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                    wrote |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
+                    wrote |= task.output_acknowledged()?;
+                }
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
                     // Otherwise the next owner would repeat the output of the rows that were just deleted.
                     let purpose = std::mem::replace(&mut self.purpose, Purpose::Regular);
@@ -216,6 +224,9 @@ impl StreamThread {
             self.aborts_in_a_row += 1;
         }
         self.interleaving.aborted();
+        if self.cx.config.exactly_once() {
+            self.limit.aborted(self.output.records_sent(), now.elapsed);
+        }
         if self.aborts_in_a_row > MAX_ABORTS {
             let times = self.aborts_in_a_row;
             return Err(Error::from(cause).after(&format!("{times} commits in a row failed, the last one")));
