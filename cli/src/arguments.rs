@@ -126,11 +126,11 @@ pub struct Filter {
 /// Topology commands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Topology {
-    /// Compare two topologies and report which state the new one would lose.
+    /// Compare two topologies and report what each change does to the state.
     Diff {
-        /// File with the description of the running topology.
+        /// File with the manifest or description of the running topology.
         old: PathBuf,
-        /// File with the description of the new topology.
+        /// File with the manifest or description of the new topology.
         new: PathBuf,
     },
 }

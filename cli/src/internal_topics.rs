@@ -1,9 +1,11 @@
 //! Recognizes the internal topics of an application by their names.
+use millstream::dsl::topology::manifest;
 
-/// Whether the name is that of a changelog, repartition or foreign-key subscription topic of the application.
+/// Whether the name is that of a changelog, repartition, foreign-key subscription or manifest topic of the application.
 pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
     let name = topic.strip_prefix(application).filter(|name| name.starts_with('-'));
-    name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))
+    topic == manifest::topic(application)
+        || name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))
 }
 
 pub(crate) fn is_changelog(topic: &str) -> bool {

@@ -42,9 +42,8 @@ pub enum ErrorKind {
     /// resetting the application's offsets and deleting its state directories.
     #[doc(alias = "MissingInternalTopicException")]
     ChangelogLost,
-    /// The group was created with a different topology, and the message explains why it cannot be recreated. Stop all
-    /// instances of the other version, restore the previous store names (`Materialized::named`, `Grouped::named`), or
-    /// accept the loss with `StreamsConfig::topology_changes`.
+    /// Another version of the application is running, a change would lose data, or the stored manifest cannot be read.
+    /// The message names the change and its remedy.
     TopologyChanged,
     /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Set the offsets
     /// (`kafka-consumer-groups --reset-offsets --from-file FILE --execute`), or start over: delete the application's changelog and repartition topics.
@@ -94,8 +93,7 @@ impl ErrorKind {
                  directories"
             }
             Self::TopologyChanged => {
-                "stop all instances of the other version; if state would be lost, restore the previous store and \
-                 repartition topic names, or accept the loss with topology_changes(TopologyChanges::Always)"
+                "stop all instances of the other version, and check that topology_changes allows the change"
             }
             Self::OffsetsLost => {
                 "restore the group's offsets (kafka-consumer-groups --reset-offsets --from-file FILE --execute), or \

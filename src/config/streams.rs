@@ -22,14 +22,15 @@ pub enum ProcessingGuarantee {
     ExactlyOnce,
 }
 
-/// Controls whether a changed topology may resume where the previous version stopped. A group keeps the topology it was
-/// created with. The first instance that finds the group empty recreates it and carries over its offsets.
+/// Controls whether a changed topology may resume where the previous version stopped. Start-up compares the stores,
+/// their settings and the internal topics with those of the previous version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TopologyChanges {
-    /// Start-up fails with a [`TopologyChanged`](crate::ErrorKind::TopologyChanged) error that lists the differences.
+    /// Like the default, and also rejects changed internal topics and any change for which a streams group must be
+    /// recreated. The [`TopologyChanged`](crate::ErrorKind::TopologyChanged) error lists the differences.
     Never,
-    /// Allows changes that abandon no state or records. Name stores and repartition topics: generated names change with
+    /// Allows changes that neither misread nor abandon data. Name stores and repartition topics: generated names change with
     /// upstream operators, and a renamed store starts empty.
     #[default]
     WhenNothingIsLost,

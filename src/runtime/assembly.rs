@@ -25,6 +25,7 @@ use super::{
     pace::Pace,
     patterns::Patterns,
     positions::Positions,
+    restore_consumer::restore_consumer,
     source_counts::SourceCounts,
     source_tables::{is_restored, source_changelogs, warn_of_missing_standbys},
     standby_offsets::StandbyOffsets,
@@ -40,7 +41,10 @@ use crate::{
     clock::Now,
     cluster::{Cluster, Consumer, ConsumerConfig, ProducerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::{
+        engine::{Topology, calls::CallRuntime},
+        topology::manifest::Manifest,
+    },
     error::{Error, ErrorKind, Result},
     hosting::{owners::PartitionOwners, views::Views},
     membership::{MemberConfig, Timing},
@@ -64,6 +68,8 @@ pub(crate) struct Blueprint {
     pub(crate) topology: Topology,
     /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
+    /// The manifest to record once the instance has a task.
+    pub(crate) unrecorded: Option<Manifest>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) engine: StateEngine,
@@ -300,7 +306,7 @@ fn make_updater(
             waker.clone(),
         ),
         engine: b.engine.clone(),
-        consumer: b.consumer(&restore_consumer_config(b, client_id), waker.clone())?,
+        consumer: restore_consumer(b, client_id, &waker)?,
         admin: b.cluster.admin(&format!("{client_id}-admin"))?,
         commands,
         metrics: b.metrics.clone(),
@@ -315,10 +321,6 @@ fn make_updater(
     };
     let updater = StateUpdater::new(parts, b.config.state_cleanup_delay);
     Ok((handle, updater))
-}
-
-fn restore_consumer_config(b: &Blueprint, client_id: &str) -> ConsumerConfig {
-    consumer_config(b, format!("{client_id}-restore-consumer"))
 }
 
 fn consumer_config(b: &Blueprint, client_id: String) -> ConsumerConfig {

@@ -19,6 +19,7 @@ pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;
 pub(crate) mod positions;
+mod restore_consumer;
 pub(crate) mod source_counts;
 mod source_tables;
 pub(crate) mod spawn;

@@ -36,6 +36,7 @@ impl Patterns {
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
         let mut named: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
+        named.insert(crate::dsl::topology::manifest::topic(application_id));
         let global = topology.global_stores().iter();
         named.extend(global.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
         for subtopology in topology.subtopologies() {

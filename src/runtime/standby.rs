@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{TaskId, TopicPartition},
+    cluster::{Isolation, TaskId, TopicPartition},
     dsl::engine::{Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
@@ -140,7 +140,7 @@ impl Standbys {
             true => Ok(Vec::new()),
             false => parts
                 .admin
-                .offsets(&partitions, parts.config.isolation(), PROBE_TIMEOUT),
+                .offsets(&partitions, Isolation::ReadCommitted, PROBE_TIMEOUT),
         };
         match bounds {
             Ok(bounds) => {

@@ -105,7 +105,7 @@ impl KafkaStreamsBuilder {
         steps.repeat(|now| check.step(admin.as_mut(), now))?;
         state_dir::belong_to_cluster(&engine, admin.as_mut())?;
         output_topics::request(&topology, admin.as_mut());
-        let mut deployment = Deployment::new(&topology, &config);
+        let mut deployment = Deployment::new(&topology, &config, cluster.clone());
         steps.deploy(&mut deployment, cluster.as_ref(), admin.as_mut(), &config)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(
@@ -125,6 +125,7 @@ impl KafkaStreamsBuilder {
             config,
             topology,
             description: deployment.description(),
+            unrecorded: deployment.unrecorded(),
             patterns,
             cluster,
             engine,

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
-    dsl::engine::Topology,
+    dsl::{engine::Topology, topology::manifest::Manifest},
     error::{Error, Result},
     metrics::{MetricsSnapshot, counters::Metrics},
     queries::Queries,
@@ -199,7 +199,7 @@ impl Instance {
                 config.startup_timeout,
                 config.missing_topic_timeout,
             )?),
-            deployment: Box::new(Deployment::new(&self.topology, config)),
+            deployment: Box::new(Deployment::new(&self.topology, config, Arc::new(self.cluster.clone()))),
             admin: self.cluster.admin("start")?,
             due_us: now_us,
             started_us: now_us,
@@ -234,19 +234,26 @@ impl Instance {
             *due_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
             return Ok(());
         }
-        let description = deployment.description();
-        let machines = self.assemble(now_us, plan, description)?;
+        let (description, unrecorded) = (deployment.description(), deployment.unrecorded());
+        let machines = self.assemble(now_us, plan, description, unrecorded)?;
         self.life = Life::Up(Box::new(machines));
         Ok(())
     }
 
-    fn assemble(&self, now_us: u64, plan: &Plan, description: Arc<TopologyDescription>) -> Result<Machines> {
+    fn assemble(
+        &self,
+        now_us: u64,
+        plan: &Plan,
+        description: Arc<TopologyDescription>,
+        unrecorded: Option<Manifest>,
+    ) -> Result<Machines> {
         let threads = plan.config.stream_threads;
         let (calls, executor) = super::calls::executor(self.index, &self.world, plan, now_us);
         let blueprint = Blueprint {
             config: plan.config.clone(),
             topology: self.topology.clone(),
             description,
+            unrecorded,
             patterns: Arc::new(Patterns::of(&self.topology, &plan.config.application_id)?),
             cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),

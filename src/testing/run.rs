@@ -22,7 +22,13 @@ use super::{
     simulator::Plan,
     world::{Leg, Parcel, SharedWorld, World, lock},
 };
-use crate::cluster::memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind};
+use crate::{
+    cluster::{
+        Cluster,
+        memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind},
+    },
+    dsl::engine::Topology,
+};
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
@@ -92,7 +98,7 @@ impl<'a> Simulation<'a> {
             .map(|(index, at)| {
                 Instance::new(
                     index,
-                    &plan.topology,
+                    plan.version(0),
                     &cluster,
                     &world,
                     if index == 0 { 0 } else { *at },
@@ -156,6 +162,11 @@ impl<'a> Simulation<'a> {
     /// Returns the committed records and the recovery time.
     fn phases(&mut self) -> Step<(Records, u64)> {
         let lasting = micros(self.plan.lasting);
+        let plan = self.plan;
+        for (done, (_, at)) in plan.earlier.iter().enumerate() {
+            self.advance(micros(*at), |_| Ok(false))?;
+            self.deploy(plan.version(done + 1))?;
+        }
         self.advance(lasting, |_| Ok(false))?;
         let faults_ended_at = self.end_faults();
         let within = faults_ended_at + self.plan.recovery_bound_us();
@@ -201,6 +212,33 @@ impl<'a> Simulation<'a> {
                 .insert("result compared with the test driver", compared);
         }
         Ok((records, recovery_ms))
+    }
+
+    /// Stops all instances, and starts them with another topology once the group is empty.
+    fn deploy(&mut self, topology: &Topology) -> Step {
+        for instance in &mut self.instances {
+            instance.held = true;
+            instance.request_stop(false);
+        }
+        let is_down = |sim: &mut Self| Ok(sim.instances.iter().all(Instance::is_down));
+        self.advance(self.now() + STOP_TIMEOUT_US, is_down)?;
+        self.instances.iter_mut().for_each(|instance| instance.kill(u64::MAX));
+        let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
+        self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
+            let id = &sim.plan.config.application_id;
+            let group = groups
+                .as_mut()
+                .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
+            let is_quiet = lock(&sim.world).next_parcel_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
+            Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
+        })?;
+        let now = self.now();
+        lock(&self.world).happens("deployment");
+        for instance in &mut self.instances {
+            (instance.held, instance.start_at_us) = (false, now);
+            instance.topology = topology.clone();
+        }
+        Ok(())
     }
 
     /// Delivers the messages in flight, and waits for any transaction that they begin to time out.

@@ -34,7 +34,10 @@ type MakeWatch = Arc<dyn Fn() -> Watch + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) config: Arc<StreamsConfig>,
+    /// The last version.
     pub(super) topology: Topology,
+    /// The versions before it, each with the time at which it is stopped.
+    pub(super) earlier: Vec<(Topology, Duration)>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
     pub(super) topics: Vec<(String, i32)>,
@@ -81,6 +84,7 @@ impl Simulator {
             plan: Plan {
                 config: Arc::new(config),
                 topology,
+                earlier: Vec::new(),
                 instances: 2,
                 standbys: 0,
                 topics: Vec::new(),
@@ -101,6 +105,17 @@ impl Simulator {
                 mutant: None,
             },
         }
+    }
+
+    /// Stops all instances at this simulated time, with whatever work is pending, and starts them with another topology.
+    ///
+    /// Start-up checks the change as it does on a real cluster, and a rejection is a [`Failure`] with its error. Call
+    /// this once for each version, in order of time and within [`lasting`](Self::lasting).
+    #[must_use]
+    pub fn deploy(mut self, at: Duration, topology: Topology) -> Self {
+        let previous = std::mem::replace(&mut self.plan.topology, topology);
+        self.plan.earlier.push((previous, at));
+        self
     }
 
     /// Sets the number of instances. Default: 2.
@@ -362,6 +377,13 @@ fn encode<T>(serde: &dyn Serde<T>, value: &T) -> Result<Option<Vec<u8>>, String>
 }
 
 impl Plan {
+    /// Returns the topology after so many deployments.
+    pub(super) fn version(&self, deployments: usize) -> &Topology {
+        self.earlier
+            .get(deployments)
+            .map_or(&self.topology, |(topology, _)| topology)
+    }
+
     pub(super) fn recovery_bound_us(&self) -> u64 {
         let time_outs = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
         // A request in flight may arrive, and fence a client, twenty seconds later.
@@ -382,6 +404,12 @@ impl Plan {
         }
         if self.sorted && (!self.config.exactly_once() || self.newest_record_ms().is_none()) {
             return Err("check_event_time_order requires exactly-once, and all input from timed_records".into());
+        }
+        if !self.earlier.iter().map(|(_, at)| *at).chain([self.lasting]).is_sorted() {
+            return Err("deployments must be in order of time, and within `lasting`".into());
+        }
+        if self.sorted && !self.earlier.is_empty() {
+            return Err("check_event_time_order cannot be combined with deploy".into());
         }
         if self.instances == 0 {
             return Err("a simulation needs at least one instance".into());

@@ -6,6 +6,7 @@ use std::{
 
 use millstream::cluster::OffsetToCommit;
 use millstream::cluster::codes::GROUP_AUTHORIZATION_FAILED;
+use millstream::dsl::topology::manifest;
 use serde_json::{Value, json};
 
 use super::begin;
@@ -29,6 +30,7 @@ pub(super) struct Plan {
     warnings: Vec<String>,
     /// Includes the subscription topics of foreign-key joins.
     pub(super) repartition: Vec<String>,
+    /// Includes the manifest topic, which must not be deleted before the state that it describes.
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
     others: BTreeMap<String, String>,
@@ -64,6 +66,8 @@ impl Plan {
             known.extend(offsets.map(|o| o.partition.topic.to_string()));
         }
         known.extend(wanted.internal_topic.iter().cloned());
+        let manifest = manifest::topic(name);
+        known.insert(manifest.clone());
         if found.topology.is_none() {
             // Offsets expire, and a classic group has no other record of its input.
             let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
@@ -91,9 +95,11 @@ impl Plan {
             let message = format!("found no group, topic or state of application {name}: check its ID and --bootstrap");
             return Err(Failure::new(Exit::Missing, message));
         }
-        let (repartition, changelogs): (Vec<_>, Vec<_>) = own.into_iter().partition(|topic| !is_changelog(topic));
+        let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
+            own.into_iter().partition(|topic| !is_changelog(topic));
         let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
         let (begin, warnings) = begin::offsets(operator, &positions, !changelogs.is_empty())?;
+        changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest));
         Ok(Self {
             application: name.clone(),
             state,

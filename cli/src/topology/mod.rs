@@ -6,6 +6,8 @@ mod shape;
 
 use std::{fs, path::Path};
 
+use millstream::dsl::topology::manifest::{Manifest, Verdict, compare};
+
 use self::{diff::Diff, parse::Operators};
 use crate::{
     arguments::Topology,
@@ -15,13 +17,28 @@ use crate::{
 
 pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exit> {
     let Topology::Diff { old, new } = command;
-    let diff = Diff::between(&read(old)?, &read(new)?);
-    terminal.say(|| report::text(&diff), || report::json(&diff))?;
-    Ok(if diff.loses_state() {
-        Exit::StateLost
-    } else {
-        Exit::Done
-    })
+    let ((old, old_manifest), (new, new_manifest)) = (read(old)?, read(new)?);
+    let diff = Diff::between(&old, &new);
+    let lacks_manifest = old_manifest.is_some() != new_manifest.is_some();
+    let changes = old_manifest.zip(new_manifest).map(|(old, new)| compare(&old, &new));
+    let changes = changes.as_deref();
+    terminal.say(
+        || match changes {
+            Some(changes) => report::verdicts(&diff, changes),
+            None if lacks_manifest => {
+                report::text(&diff) + "\nsettings were not compared: only one file is a manifest\n"
+            }
+            None => report::text(&diff),
+        },
+        || report::json(&diff, changes),
+    )?;
+    let is_unsafe = changes.map_or(diff.loses_state(), |changes| {
+        let is_rejected = changes
+            .iter()
+            .any(|change| matches!(change.verdict, Verdict::Rejected { .. }));
+        is_rejected || !diff.mistaken.is_empty()
+    });
+    Ok(if is_unsafe { Exit::StateLost } else { Exit::Done })
 }
 
 /// Windows PowerShell redirects output as UTF-16.
@@ -39,13 +56,24 @@ fn decode(bytes: &[u8]) -> Option<String> {
         .collect()
 }
 
-fn read(path: &Path) -> Result<Operators> {
+/// Reads a description, or a manifest with its description.
+fn read(path: &Path) -> Result<(Operators, Option<Manifest>)> {
     let wrong = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
     let text = decode(&bytes).ok_or_else(|| wrong("the file is neither UTF-8 nor UTF-16".to_owned()))?;
-    parse::operators(&text).map_err(|why| {
+    // A byte order mark or log output may precede it.
+    let is_manifest = |line: &&str| line.starts_with(r#"{"version":"#) && line.contains(r#""manifest":"#);
+    let line = text
+        .lines()
+        .map(|line| line.trim_start_matches('\u{feff}'))
+        .find(is_manifest);
+    let manifest = line.map(|line| Manifest::decode(line.as_bytes())).transpose();
+    let manifest = manifest.map_err(|why| wrong(format!("the manifest cannot be read: {why}")))?;
+    let description = manifest.as_ref().and_then(|manifest| manifest.description.as_ref());
+    let operators = parse::operators(description.unwrap_or(&text)).map_err(|why| {
         wrong(format!(
-            "invalid topology description: {why}. Expected the output of `Topology::describe()`"
+            "invalid topology description: {why}. Expected the output of `Topology::manifest()` or `Topology::describe()`"
         ))
-    })
+    })?;
+    Ok((operators, manifest))
 }

@@ -1,4 +1,5 @@
 //! Reports the differences between two topologies and the action that each requires.
+use millstream::dsl::topology::manifest::{Change, HELD_RECORDS, Verdict};
 use serde_json::{Value, json};
 
 use super::diff::{Changes, Diff};
@@ -27,33 +28,65 @@ pub(super) fn text(diff: &Diff) -> String {
     table(&rows) + &advice(diff)
 }
 
-fn advice(diff: &Diff) -> String {
-    let mut text = String::new();
-    if diff.loses_state() {
-        text += "\nstate that would be lost\n";
+/// Lists the verdict of each change, and the names that would avoid a rejection.
+pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
+    let line = |change: &Change| format!("{:<10}  {}\n", change.verdict.name(), harmless(&change.to_string()));
+    let mut text: String = changes.iter().map(line).collect();
+    if changes.is_empty() {
+        text += "compatible  the stores, their settings and the repartition topics are the same\n";
     }
+    if changes
+        .iter()
+        .any(|change| matches!(change.verdict, Verdict::Rejected { .. }))
+    {
+        text += "\nStart-up accepts a rejected change only if it finds no data that would be affected.\n";
+    }
+    let names = renamed(diff) + &mistaken(diff);
+    if !names.is_empty() {
+        text += &format!("\nstores whose names have changed\n{names}");
+    }
+    text
+}
+
+fn renamed(diff: &Diff) -> String {
+    let mut text = String::new();
     for (old, new) in &diff.stores.renamed {
         let (old, new) = (harmless(old), harmless(new));
         text += &format!(
             "  {old}\n    is called {new} now; it is kept if the store gets its old name: Materialized::named(\"{old}\")\n"
         );
     }
-    for store in &diff.stores.lost {
-        let store = harmless(store);
-        text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
-        if let Some(operator) = store.strip_suffix("-held-records") {
-            text += &format!(
-                "    the records that the async operator {operator} holds would be dropped; stop the input and wait until \
-                 millstream_async_held_records is 0\n"
-            );
-        }
-    }
+    text
+}
+
+fn mistaken(diff: &Diff) -> String {
+    let mut text = String::new();
     for store in &diff.mistaken {
         let store = harmless(store);
         text += &format!(
             "  {store}\n    would be read by another operator than the one that wrote it: choose names for both\n"
         );
     }
+    text
+}
+
+fn advice(diff: &Diff) -> String {
+    let mut text = String::new();
+    if diff.loses_state() {
+        text += "\nstate that would be lost\n";
+    }
+    text += &renamed(diff);
+    for store in &diff.stores.lost {
+        let store = harmless(store);
+        text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
+        if let Some(operator) = store.strip_suffix(HELD_RECORDS) {
+            text += &format!(
+                "    the records that the async operator {operator} holds would be dropped; stop the input and wait until \
+                 millstream_async_held_records is 0\n"
+            );
+        }
+    }
+    text += &mistaken(diff);
     if diff.loses_state() {
         text += "Then compare again: adding a name may change the numbers in later generated names.\n";
     }
@@ -82,13 +115,20 @@ fn advice(diff: &Diff) -> String {
     text
 }
 
-pub(super) fn json(diff: &Diff) -> Value {
+pub(super) fn json(diff: &Diff, verdicts: Option<&[Change]>) -> Value {
+    let verdict = |change: &Change| {
+        let remedy = match &change.verdict {
+            Verdict::Rejected { remedy, .. } => Some(remedy),
+            _ => None,
+        };
+        json!({"name": change.name, "change": change.what, "verdict": change.verdict.name(), "remedy": remedy})
+    };
     let changes = |changes: &Changes| {
         let renamed = changes.renamed.iter().map(|(old, new)| json!({"old": old, "new": new}));
         json!({"added": changes.added, "lost": changes.lost, "renamed": renamed.collect::<Value>()})
     };
     let renamed = diff.stores.renamed.iter().map(|(old, _)| old);
-    json!({
+    let mut report = json!({
         "operators": changes(&diff.operators),
         "stores": changes(&diff.stores),
         "ttls": changes(&diff.ttls),
@@ -96,5 +136,9 @@ pub(super) fn json(diff: &Diff) -> Value {
         "repartition_topics": changes(&diff.repartition_topics),
         "state_lost": diff.stores.lost.iter().chain(renamed).collect::<Vec<_>>(),
         "state_mistaken": diff.mistaken,
-    })
+    });
+    if let Some(verdicts) = verdicts {
+        report["verdicts"] = verdicts.iter().map(verdict).collect();
+    }
+    report
 }

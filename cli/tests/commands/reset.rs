@@ -52,6 +52,35 @@ async fn after_a_reset_everything_is_counted_again_exactly_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_rebuilds_the_state_for_a_rejected_change() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let run = async |size| {
+        let builder = StreamsBuilder::new();
+        let clicks = builder.stream::<String, i64>("clicks").group_by_key();
+        let counts = clicks.windowed_by(TimeWindows::of(days(size))).count_with("per-day");
+        counts
+            .to_stream()
+            .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
+            .to("counts");
+        let app = KafkaStreams::builder(APP)
+            .commit_interval(millis(50))
+            .state_dir(dir.path());
+        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await?;
+        app.until_caught_up(support::TIMEOUT).await?;
+        app.close(CloseOptions::default()).await
+    };
+    cluster.create_topics(&["clicks"], 1).unwrap();
+    cluster.write("clicks", StringSerde, I64Serde, [("ann", 1)]).unwrap();
+    run(1).await.unwrap();
+    cluster.write("clicks", StringSerde, I64Serde, [("ann", 1)]).unwrap();
+    let error = run(10_000).await.unwrap_err();
+    assert!(error.message().contains("millstream reset"), "{error}");
+    succeed(&cluster, &["reset", APP, "--yes"]);
+    run(10_000).await.unwrap();
+    assert_eq!(counts(&cluster), expected(&[("ann", 2)]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
     for is_carried_out in [false, true] {
         let mut interruptions = 0;

@@ -21,6 +21,57 @@ fn diff(old: &(impl AsRef<[u8]> + ?Sized), new: &str) -> (Result<Exit, Failure>,
     command(&cluster(), &["topology", "diff", &paths[0], &paths[1]])
 }
 
+fn clicks(size: u64, grace: u64, retention: u64) -> String {
+    let builder = StreamsBuilder::new();
+    let windows = TimeWindows::of(minutes(size)).grace(minutes(grace));
+    let grouped = builder.stream::<String, String>("words").group_by_key();
+    let store = Materialized::named("clicks").retention(hours(retention));
+    let _ = grouped.windowed_by(windows).count_with(store);
+    builder.build().unwrap().manifest()
+}
+
+#[test]
+fn manifests_give_each_change_a_verdict() {
+    let old = format!("a line of log output\n{}\n", clicks(1, 1, 1));
+    for (new, exit, line) in [
+        (clicks(1, 1, 1), Exit::Done, "compatible  the stores, their settings"),
+        (clicks(1, 1, 2), Exit::Done, "compatible  the retention of"),
+        (clicks(1, 2, 1), Exit::Done, "migrated    the grace period of"),
+        (
+            clicks(2, 1, 1),
+            Exit::StateLost,
+            "rejected    the window size of the windowed aggregation clicks was 60000 ms and is 120000 ms",
+        ),
+    ] {
+        let (outcome, text) = diff(&old, &new);
+        assert!(outcome == Ok(exit) && text.starts_with(line), "{text}");
+    }
+}
+
+#[test]
+fn a_manifest_is_compared_with_a_description_by_names_only() {
+    let builder = StreamsBuilder::new();
+    counting(&builder);
+    let manifest = builder.build().unwrap().manifest();
+    let (outcome, text) = diff(&described(counting), &manifest);
+    assert!(outcome == Ok(Exit::Done) && text.contains("not compared"), "{text}");
+    let (outcome, text) = diff(&manifest, &clicks(1, 1, 1));
+    assert!(outcome == Ok(Exit::StateLost) && text.contains(OLD_NAME), "{text}");
+}
+
+#[test]
+fn an_unreadable_manifest_is_a_usage_error() {
+    let manifest = clicks(1, 1, 1);
+    let newer = manifest.replacen(r#""version":1"#, r#""version":2"#, 1);
+    for (old, why) in [(&manifest[..100], "corrupt"), (&newer, "format version 2")] {
+        let failure = diff(old, &manifest).0.unwrap_err();
+        assert!(
+            failure.exit == Exit::Usage && failure.message.contains(why),
+            "{failure}"
+        );
+    }
+}
+
 fn counting(builder: &StreamsBuilder) {
     let words = builder.stream::<String, String>("words");
     words.group_by_key().count().to_stream().to("counts");

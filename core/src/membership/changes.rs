@@ -1,25 +1,14 @@
-//! Compares a group's topology with a new one, to find out whether replacing it would lose data.
+//! Compares a group's topology with a new one, to find out whether the group must be recreated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{TopicInfo, TopologyDescription};
-
-/// The topic setting that reveals the kind of store behind a changelog.
-const POLICY: &str = "cleanup.policy";
 
 /// The differences between the group's topology and a new one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     /// A description of each difference, for logs and errors.
     pub sentences: Vec<String>,
-    /// Changelogs that are no longer used.
-    pub abandoned: Vec<String>,
-    /// Changelogs of new stores.
-    pub begun: Vec<String>,
-    /// Changelogs whose store is now of a different kind.
-    pub converted: Vec<String>,
-    /// Repartition topics that are no longer read.
-    pub unread: Vec<String>,
     /// The changed settings of topics that both topologies use.
     pub settings: Vec<(String, Vec<(String, String)>)>,
 }
@@ -33,14 +22,11 @@ pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<C
     }
     let mut changes = Changes::default();
     let (before, after) = (changelogs(&old), changelogs(&new));
-    changes.abandoned = missing(&before, &after);
-    changes.begun = missing(&after, &before);
-    changes.describe("the state in", &changes.abandoned.clone(), "is not used any more");
-    changes.describe("the state in", &changes.begun.clone(), "is new");
+    changes.describe("the state in", &missing(&before, &after), "is not used any more");
+    changes.describe("the state in", &missing(&after, &before), "is new");
     changes.compare_common_topics(&before, &after);
     let (before, after) = (repartitions(&old), repartitions(&new));
-    changes.unread = missing(&before, &after);
-    changes.describe("the topic", &changes.unread.clone(), "is not used any more");
+    changes.describe("the topic", &missing(&before, &after), "is not used any more");
     changes.describe("the topic", &missing(&after, &before), "is new");
     changes.compare_common_topics(&before, &after);
     let (before, after) = (sources(&old), sources(&new));
@@ -71,9 +57,6 @@ impl Changes {
                 let was = was.map_or("not set", |(_, value)| value);
                 self.sentences
                     .push(format!("{setting} of the topic {name} was {was} and is {value}"));
-            }
-            if changed.iter().any(|(setting, _)| setting == POLICY) {
-                self.converted.push((*name).to_owned());
             }
             if !changed.is_empty() {
                 self.settings.push(((*name).to_owned(), changed));
@@ -205,28 +188,24 @@ mod tests {
 
     #[test]
     fn a_longer_retention_is_a_setting() {
-        let kept = |ms| counting(topic("c", &[(POLICY, "compact,delete"), ("retention.ms", ms)]), "r");
+        let kept = |ms| {
+            counting(
+                topic("c", &[("cleanup.policy", "compact,delete"), ("retention.ms", ms)]),
+                "r",
+            )
+        };
         let found = changes(&kept("1"), &kept("2")).unwrap();
         assert_eq!(found.sentences, ["retention.ms of the topic c was 1 and is 2"]);
         assert_eq!(
             found.settings,
             [("c".into(), vec![("retention.ms".into(), "2".into())])]
         );
-        assert!(found.converted.is_empty() && found.abandoned.is_empty());
     }
 
     #[test]
     fn renamed_topic_is_abandoned_and_new() {
         let found = changes(&counting(topic("c2", &[]), "r2"), &counting(topic("c3", &[]), "r3")).unwrap();
-        assert_eq!((found.abandoned, found.begun), (vec!["c2".into()], vec!["c3".into()]));
-        assert_eq!(found.unread, ["r2"]);
         assert_eq!(found.sentences.len(), 4);
-    }
-
-    #[test]
-    fn cleanup_policy_change_marks_store_as_converted() {
-        let of = |policy| counting(topic("c", &[(POLICY, policy)]), "r");
-        assert_eq!(changes(&of("compact"), &of("compact,delete")).unwrap().converted, ["c"]);
     }
 
     #[test]

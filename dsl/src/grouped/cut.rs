@@ -12,8 +12,11 @@ use crate::{
     options::{Extent, Materialized},
     serde::{SessionWindowedSerde, SharedSerde, TimeWindowedSerde},
     table::{KTable, Planned, output::WindowPlan, view::WindowStoredView},
-    topology::{Builder, BuilderRef, GraphId},
-    window::{Emission, EmitStrategy, SessionWindows, SharedWindows, SlidingWindows, Windowed},
+    topology::{
+        Builder, BuilderRef, GraphId,
+        manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
+    },
+    window::{Alignment, Emission, EmitStrategy, SessionWindows, SharedWindows, SlidingWindows, Windowed},
 };
 
 use super::operator_node::MadeOperator;
@@ -77,6 +80,22 @@ impl TimeCut {
 }
 
 impl<K: 'static, A: 'static> Cut<K, A> {
+    fn settings(&self) -> Settings {
+        let Extent { size_ms, grace_ms, .. } = self.extent();
+        let of = |windows: &str, size| {
+            let settings = Settings::of(Kind::WindowedAggregation).with(Setting::WindowType, windows);
+            settings.with_ms(size, size_ms).with_ms(Setting::Grace, grace_ms)
+        };
+        match self {
+            Self::Time(TimeCut::Aligned(windows)) => match windows.alignment() {
+                Alignment::Every(ms) => of("time", Setting::WindowSize).with_ms(Setting::Advance, ms),
+                Alignment::From(ms) => of("unlimited", Setting::WindowSize).with_ms(Setting::WindowStart, ms),
+                Alignment::Custom => of("custom", Setting::WindowSize),
+            },
+            Self::Time(TimeCut::Sliding(_)) => of("sliding", Setting::WindowSize),
+            Self::Session(..) => of("session", Setting::Gap),
+        }
+    }
     fn extent(&self) -> Extent {
         match self {
             Self::Time(cut) => cut.extent(),
@@ -152,7 +171,9 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     ) -> Self {
         let store = materialized.store_name(builder, prefix);
         let on_close = strategy == EmitStrategy::OnWindowClose;
-        let planned = materialized.plan_windowed(builder, &store, inherited, cut.extent(), on_close);
+        let emit = if on_close { ON_WINDOW_CLOSE } else { "on update" };
+        let windows = (cut.extent(), cut.settings().with(Setting::Emit, emit));
+        let planned = materialized.plan_windowed(builder, &store, inherited, windows, on_close);
         if let Some(problem) = cut.problem(strategy) {
             builder.argument(&store, problem);
         }

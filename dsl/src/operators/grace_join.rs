@@ -22,7 +22,10 @@ use crate::{
         faults::{self, Failed},
         getter,
     },
-    topology::{Builder, StoreBuilder, TopologyWriter},
+    topology::{
+        Builder, StoreBuilder, TopologyWriter,
+        manifest::{self, Setting, Settings},
+    },
 };
 
 use super::row_join::{RowJoin, SameKey};
@@ -101,7 +104,8 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             logging: true,
             logged_headers: LoggedHeaders::Never,
         };
-        writer.add_store(StoreBuilder::new(spec), std::slice::from_ref(join));
+        let settings = Settings::of(manifest::Kind::JoinBuffer).with_ms(Setting::Delay, self.grace_ms);
+        writer.add_store(StoreBuilder::new(settings, spec), std::slice::from_ref(join));
         for table in tables {
             let kind = writer.stores.iter().find(|s| s.spec.name == *table);
             match kind.map(|store| &store.spec.kind) {

@@ -189,6 +189,9 @@ fn write_topic<K: 'static, V: 'static>(
             source_factory_without_key_bytes(key, value)
         };
         writer.add_source(source, SourceTopics::Internal(topic.clone()), None, factory);
+        if plan.partitioner.is_some() {
+            writer.set_role(source, crate::topology::node::Role::CustomPartitioner);
+        }
     }
 }
 

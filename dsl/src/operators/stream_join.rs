@@ -16,6 +16,7 @@ use crate::{
     topology::{
         GraphNode, Role, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
+        manifest::{self, Setting, Settings},
     },
     window::JoinWindows,
 };
@@ -492,6 +493,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 }
 
+fn settings(windows: JoinWindows) -> Settings {
+    let window = format!("{} ms before and {} ms after", windows.before_ms, windows.after_ms);
+    let settings = Settings::of(manifest::Kind::StreamJoin).with(Setting::JoinWindow, window);
+    settings.with_ms(Setting::Grace, windows.grace_ms)
+}
+
 fn processor(
     factory: Arc<dyn crate::engine::NodeFactory>,
 ) -> impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static {
@@ -521,15 +528,22 @@ impl Stores {
         };
         let make = |name: &Arc<str>, kind: &StoreKind, headers: LoggedHeaders| {
             let (name, kind) = (name.clone(), kind.clone());
-            let mut store = StoreBuilder::new(StoreSpec {
-                name,
-                kind,
-                // The writer substitutes the application's default.
-                backend: joined.backend.unwrap_or(StoreBackend::Persistent),
-                caching: false,
-                logging: joined.logging,
-                logged_headers: headers,
-            });
+            let settings = match kind {
+                StoreKind::Raw => Settings::of(manifest::Kind::UnmatchedRecords),
+                _ => settings(windows),
+            };
+            let mut store = StoreBuilder::new(
+                settings,
+                StoreSpec {
+                    name,
+                    kind,
+                    // The writer substitutes the application's default.
+                    backend: joined.backend.unwrap_or(StoreBackend::Persistent),
+                    caching: false,
+                    logging: joined.logging,
+                    logged_headers: headers,
+                },
+            );
             store.keys = Some(match store.spec.kind {
                 StoreKind::Raw => super::stream_join_keys::unmatched_keys(serdes.0),
                 _ => KeyFormat {

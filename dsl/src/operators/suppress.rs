@@ -30,6 +30,7 @@ use crate::{
     topology::{
         Builder, EventTime, GraphNode, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
+        manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
     },
 };
 
@@ -375,7 +376,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let Some(serdes) = serdes.clone() else { return };
             warn_of_retractions(writer, name, is_retracted.get());
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
-            let built = store_builder(&store, &rule.bounds).with_keys(keys);
+            let built = store_builder(&store, &rule).with_keys(keys);
             writer.add_processor(name, parents, suppress_factory(store.clone(), rule.clone(), serdes));
             writer.add_store(built, std::slice::from_ref(name));
         };
@@ -458,7 +459,14 @@ fn names(builder: &mut Builder, given: Option<&Arc<str>>) -> (Arc<str>, Arc<str>
     }
 }
 
-fn store_builder(name: &Arc<str>, bounds: &Bounds) -> StoreBuilder {
+fn store_builder<K>(name: &Arc<str>, rule: &Rule<K>) -> StoreBuilder {
+    let (bounds, settings) = (&rule.bounds, Settings::of(Kind::Suppression));
+    let settings = match rule.until {
+        Until::WindowCloses(_) => settings.with(Setting::Emit, ON_WINDOW_CLOSE),
+        Until::TimeLimit(ms) => settings
+            .with(Setting::Emit, "after a time limit")
+            .with_ms(Setting::Delay, ms),
+    };
     let spec = StoreSpec {
         name: name.clone(),
         kind: StoreKind::Suppress,
@@ -467,7 +475,7 @@ fn store_builder(name: &Arc<str>, bounds: &Bounds) -> StoreBuilder {
         logging: bounds.logging,
         logged_headers: LoggedHeaders::Never,
     };
-    let mut store = StoreBuilder::new(spec);
+    let mut store = StoreBuilder::new(settings, spec);
     for (key, value) in &bounds.topic_config {
         store = store.topic_config(key.clone(), value.clone());
     }

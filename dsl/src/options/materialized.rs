@@ -15,6 +15,7 @@ use crate::{
     topology::{
         Builder, StoreBuilder, Ttl,
         keys::{Content, KeyFormat},
+        manifest::{Kind, Settings},
     },
     window::whole_millis,
 };
@@ -381,7 +382,13 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         // A cache would merge out-of-order updates with the latest one, so versioned stores have none.
         let caching = self.caching.unwrap_or(true) && !self.is_versioned();
         Some(Planned {
-            store: self.builder(store, kind, key.clone(), value.clone(), caching),
+            store: self.builder(
+                store,
+                (Settings::of(Kind::Table), kind),
+                key.clone(),
+                value.clone(),
+                caching,
+            ),
             plan: RowsPlan {
                 store: store.clone(),
                 reuse_key_bytes: self.key.is_none() && inherited_key.is_some() && key.has_unique_encoding(),
@@ -425,7 +432,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         builder: &mut Builder,
         store_name: &Arc<str>,
         inherited: (Option<&SharedSerde<K>>, Option<&SharedSerde<V>>),
-        extent: Extent,
+        (extent, settings): (Extent, Settings),
         on_close: bool,
     ) -> Option<Planned<WindowPlan<K, V>>> {
         let (inherited_key, inherited_value) = inherited;
@@ -463,7 +470,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             }
         };
         let caching = self.caching.unwrap_or(true) && (!on_close || extent.cached_on_close);
-        let mut store = self.builder(store_name, kind, key.clone(), value.clone(), caching);
+        let mut store = self.builder(store_name, (settings, kind), key.clone(), value.clone(), caching);
         store.holds_aggregates();
         if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
             store = store.topic_config("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
@@ -494,7 +501,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     fn builder(
         &self,
         name: &Arc<str>,
-        kind: StoreKind,
+        (settings, kind): (Settings, StoreKind),
         key: SharedSerde<K>,
         value: SharedSerde<V>,
         caching: bool,
@@ -513,7 +520,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             },
         };
         let keys = KeyFormat::of(&key, &value, Content::Table);
-        let mut store = StoreBuilder::new(spec)
+        let mut store = StoreBuilder::new(settings, spec)
             .with_keys(keys)
             .with_serdes(StoreSerdes { key, value });
         store.default_backend = self.backend.is_none();

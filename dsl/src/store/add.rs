@@ -8,6 +8,7 @@ use crate::{
     topology::{
         Builder, StoreBuilder, Ttl,
         keys::{Content, KeyFormat},
+        manifest::{Kind, Settings},
     },
 };
 
@@ -696,7 +697,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             }
             _ => {}
         }
-        let mut store = StoreBuilder::new(spec);
+        let mut store = StoreBuilder::new(Settings::of(Kind::Processor), spec);
         store.topic_config = self.topic_config;
         store.ttl = self.ttl;
         if let Some(resolve) = self.collection {

@@ -3,7 +3,7 @@ use std::{ops::Bound, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, LoggedHeaders, StateError, StoreBackend, StoreKind, StoreSpec};
 
-use crate::topology::{Assemble, StoreBuilder};
+use crate::topology::{Assemble, StoreBuilder, manifest::Settings};
 
 /// The first byte of the rows that belong to a key. Operators use other values for their indexes.
 const KEYED: u8 = 1;
@@ -47,6 +47,11 @@ pub(crate) fn prefix_of(key: &[u8]) -> Vec<u8> {
     prefix
 }
 
+/// Returns the key that a row belongs to, unless the row is part of an index.
+pub(crate) fn key_of(row_key: &[u8]) -> Option<Vec<u8>> {
+    Some(unescape(row_key.strip_prefix(&[KEYED])?)?.0)
+}
+
 /// A bound above all rows of an escaped key and below those of the next key. No row has it.
 pub(crate) fn end_of(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.pop();
@@ -60,15 +65,18 @@ pub(crate) fn malformed(store: &KeyValueStore) -> StateError {
 }
 
 /// A store for the rows of an operator. It has no record cache, so the changelog has the writes in their order.
-pub(crate) fn operator_store(name: Arc<str>) -> StoreBuilder {
-    let mut store = StoreBuilder::new(StoreSpec {
-        name,
-        kind: StoreKind::KeyValue { timestamped: false },
-        backend: StoreBackend::Persistent,
-        caching: false,
-        logging: true,
-        logged_headers: LoggedHeaders::Never,
-    });
+pub(crate) fn operator_store(name: Arc<str>, settings: Settings) -> StoreBuilder {
+    let mut store = StoreBuilder::new(
+        settings,
+        StoreSpec {
+            name,
+            kind: StoreKind::KeyValue { timestamped: false },
+            backend: StoreBackend::Persistent,
+            caching: false,
+            logging: true,
+            logged_headers: LoggedHeaders::Never,
+        },
+    );
     store.default_backend = true;
     store
 }

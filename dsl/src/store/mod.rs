@@ -8,6 +8,7 @@ mod key_value;
 mod list;
 mod map;
 mod queryable;
+mod record_key;
 mod session;
 pub(crate) mod timers;
 mod value;

@@ -9,6 +9,7 @@ use crate::{
     topology::{
         Builder, StoreBuilder,
         keys::{AnySerde, KeyCodec},
+        manifest::{Kind, Settings},
     },
 };
 
@@ -131,6 +132,7 @@ pub(crate) fn timer_store<K: 'static>(
     let store = Store::<(K, String), At>::key_value(name.clone());
     let mut store = store.with(TimerKeys(key.clone()), TimerTimes).resolve(builder);
     store.keys.as_mut()?.codec = Arc::new(TimerKeys(key.clone()));
+    store.settings = Settings::of(Kind::Timers);
     store.timer_keys = Some(Arc::new(key));
     store.default_backend = true;
     Some(store)

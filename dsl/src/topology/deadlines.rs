@@ -6,6 +6,7 @@ use millstream_state::StoreKind;
 use super::{
     StoreBuilder, Topology, TopologyData, TopologyWriter,
     holding::holding,
+    manifest::{Kind, Settings},
     node::{Node, NodeKind, users},
     ordering::reachable,
 };
@@ -86,7 +87,10 @@ impl TopologyWriter {
                 self.argument(&store.spec.name, problem);
             } else if let Some(owner) = self.nodes.iter().find(|node| node.stores.contains(&store.spec.name)) {
                 let owner = owner.name.clone();
-                self.add_store(StoreBuilder::new(store.spec.time_index()), &[owner]);
+                self.add_store(
+                    StoreBuilder::new(Settings::of(Kind::Index), store.spec.time_index()),
+                    &[owner],
+                );
             }
         }
     }

@@ -21,6 +21,8 @@ pub(crate) mod java_hash;
 mod java_tree;
 mod keyed_inputs;
 pub(crate) mod keys;
+#[doc(hidden)]
+pub mod manifest;
 mod naming;
 pub(crate) mod node;
 mod optimize;

@@ -110,4 +110,6 @@ pub(crate) enum Role {
     ToStream,
     /// A processor of the user, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
     Processor(Option<i64>),
+    /// The source of a repartition topic that has a custom partitioner.
+    CustomPartitioner,
 }

@@ -3,7 +3,7 @@ use std::{any::Any, sync::Arc};
 
 use millstream_state::{StoreKind, StoreSpec};
 
-use super::{InternalTopic, StoreSource};
+use super::{InternalTopic, StoreSource, manifest::Settings};
 use crate::serde::RowText;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -24,6 +24,8 @@ pub struct StoreDefinition {
 pub(crate) struct StoreBuilder {
     /// The store specification.
     pub(crate) spec: StoreSpec,
+    /// What its operator declares for the manifest.
+    pub(crate) settings: Settings,
     /// Overrides of and additions to the default changelog topic configs.
     pub(crate) topic_config: Vec<(String, String)>,
     /// The input topic that serves as changelog, without one of its own.
@@ -53,9 +55,10 @@ pub(crate) struct StoreBuilder {
 
 impl StoreBuilder {
     /// A store with the usual changelog.
-    pub(crate) fn new(spec: StoreSpec) -> Self {
+    pub(crate) fn new(settings: Settings, spec: StoreSpec) -> Self {
         Self {
             spec,
+            settings,
             topic_config: Vec::new(),
             source_changelog: None,
             table_source: None,

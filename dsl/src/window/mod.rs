@@ -23,7 +23,7 @@ pub use windowed::{Window, Windowed};
 
 pub(crate) use duration::whole_millis;
 pub(crate) use emit::Emission;
-pub(crate) use shared::SharedWindows;
+pub(crate) use shared::{Alignment, SharedWindows};
 
 /// Windows that depend only on a record's timestamp: tumbling, hopping and unlimited windows.
 #[diagnostic::on_unimplemented(

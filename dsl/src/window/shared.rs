@@ -16,7 +16,7 @@ trait AnyWindows: Send + Sync {
     fn closes(&self) -> bool;
     fn problem(&self) -> Option<String>;
     fn tumbles(&self) -> bool;
-    fn is_custom(&self) -> bool;
+    fn alignment(&self) -> Alignment;
 }
 impl<W: Windows> AnyWindows for W {
     fn each(&self, timestamp: i64, f: &mut dyn FnMut(Window) -> ControlFlow<()>) {
@@ -42,10 +42,25 @@ impl<W: Windows> AnyWindows for W {
         let windows = (self as &dyn Any).downcast_ref::<TimeWindows>();
         windows.is_some_and(TimeWindows::tumbles)
     }
-    fn is_custom(&self) -> bool {
+    fn alignment(&self) -> Alignment {
         let windows = self as &dyn Any;
-        !windows.is::<TimeWindows>() && !windows.is::<UnlimitedWindows>()
+        match (
+            windows.downcast_ref::<TimeWindows>(),
+            windows.downcast_ref::<UnlimitedWindows>(),
+        ) {
+            (Some(time), _) => Alignment::Every(time.advance_ms),
+            (_, Some(unlimited)) => Alignment::From(unlimited.start_ms),
+            _ => Alignment::Custom,
+        }
     }
+}
+
+/// Where windows start, in milliseconds.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Alignment {
+    Every(i64),
+    From(i64),
+    Custom,
 }
 
 /// Any window definition that depends only on a record's timestamp.
@@ -74,6 +89,9 @@ impl SharedWindows {
     pub(crate) fn grace_ms(&self) -> i64 {
         self.0.grace_ms()
     }
+    pub(crate) fn alignment(&self) -> Alignment {
+        self.0.alignment()
+    }
     pub(crate) fn closes(&self) -> bool {
         self.0.closes()
     }
@@ -91,7 +109,7 @@ impl SharedWindows {
                 .err()
         };
         // A panic of custom windows is reported for the records that cause it.
-        self.0.is_custom().then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
+        (self.alignment() == Alignment::Custom).then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
     }
     /// The start of the first window that holds `timestamp`.
     pub(crate) fn first_start(&self, timestamp: i64) -> Option<i64> {

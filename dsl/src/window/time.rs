@@ -21,7 +21,7 @@ use super::{Window, Windows, whole_millis};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeWindows {
     size_ms: i64,
-    advance_ms: i64,
+    pub(super) advance_ms: i64,
     grace_ms: i64,
 }
 

@@ -19,7 +19,7 @@ use super::{Window, Windows};
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnlimitedWindows {
-    start_ms: i64,
+    pub(super) start_ms: i64,
 }
 
 impl UnlimitedWindows {

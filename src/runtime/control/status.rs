@@ -162,7 +162,8 @@ fn grown_input(detail: &str) -> Option<Error> {
     let remedy = if topic.ends_with(CHANGELOG) {
         format!(
             "To keep the state, put `.repartition_with(Repartitioned::named(\"...\").partitions({found}))` before \
-             the stateful operator, stop all instances, and start this version"
+             the stateful operator, stop all instances, and start this version. If the producers do not use Kafka's default \
+             partitioner, pass theirs to `Repartitioned::partitioner`"
         )
     } else {
         format!(

@@ -1,4 +1,5 @@
-//! Checks at start-up that the group matches this version of the application, and recreates it if necessary.
+//! Deploys this version of the application at start-up: [`review`]s its changes, recreates the group if necessary, and
+//! records its manifest. Nothing is written before the review has passed.
 //!
 //! A streams group only admits members with the topology it was created with. Another version needs a new group with
 //! the same committed offsets. A group that has members is never changed. During the switch, the offsets are kept in a
@@ -7,29 +8,43 @@
 //!
 //! The check also detects state without a group, whose input would be processed twice.
 
+mod manifests;
 mod operator;
 mod partitioning;
+mod review;
+mod scan;
 
 use std::{sync::Arc, time::Duration};
 
+pub(crate) use manifests::ManifestWriter;
+use manifests::{ManifestReader, Stored};
 pub(crate) use operator::Operator;
-use operator::REQUEST_LIMIT;
+use operator::{REQUEST_LIMIT, backup_group};
+use review::Review;
 
 use super::topology;
 use crate::cluster::codes::*;
 use crate::{
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, GroupDescription, OffsetToCommit, TopologyDescription,
+        Cluster, ClusterError, ErrorClass, GroupDescription, OffsetToCommit, TopologyDescription,
         derivation::{declare_existing, inputs},
     },
     config::{StreamsConfig, TopologyChanges},
-    dsl::engine::{OffsetReset, TopicRef, Topology},
+    dsl::{
+        engine::{OffsetReset, TopicRef, Topology},
+        topology::manifest::Manifest,
+    },
     error::{Error, ErrorKind, Result},
     membership::changes::{Changes, changes, forget_derived},
 };
 
 const BACKOFF: Duration = Duration::from_millis(200);
+/// The interval at which clients are polled.
+const POLL: Duration = Duration::from_millis(5);
+/// The time that a version may take between recording its manifest and joining the group.
+const JOINING: Duration = Duration::from_secs(3);
+const NEVER: &str = "topology_changes is set to Never";
 const FORBIDDEN: [i32; 3] = [
     TOPIC_AUTHORIZATION_FAILED,
     GROUP_AUTHORIZATION_FAILED,
@@ -40,6 +55,10 @@ const FORBIDDEN: [i32; 3] = [
 enum Failure {
     /// Retry until the start-up timeout, then report this error.
     Retriable(Error),
+    /// Like `Retriable`, while a client awaits a response.
+    Pending(Error),
+    /// The work advances, so the timeout starts again. It continues after this time.
+    Unfinished(Duration),
     Fatal(Error),
 }
 
@@ -54,11 +73,41 @@ impl From<ClusterError> for Failure {
 
 type Attempt<T = ()> = std::result::Result<T, Failure>;
 
-/// Prepares the group for this topology. Every step starts by reading the cluster's current state.
+/// A failed stage is repeated, and starts by reading the cluster's current state.
+enum Stage {
+    /// Waits until the group can admit this version.
+    Inspect,
+    Read(ManifestReader),
+    Review(Box<Review>),
+    /// Has the manifest to record, if there is a new one.
+    PrepareGroup(Option<Record>),
+    Write(ManifestWriter),
+    /// Finds out whether another version has recorded its manifest first.
+    Confirm(ManifestReader),
+    Done,
+}
+
+/// A manifest that has passed its review.
+struct Record {
+    manifest: Manifest,
+    /// The leader of a classic group may yet reject this instance, and the running version must then be able to restart.
+    awaits_tasks: bool,
+}
+
+/// Prepares the group and the manifest for this topology.
 pub(crate) struct Deployment {
     config: Arc<StreamsConfig>,
-    /// Taken once its keyed operators have passed their check.
-    unchecked: Option<Topology>,
+    cluster: Arc<dyn Cluster>,
+    topology: Topology,
+    manifest: Manifest,
+    stage: Stage,
+    /// The streams group at the last inspection.
+    group: Option<GroupDescription>,
+    /// Whether the keyed operators have passed their check.
+    is_partitioned: bool,
+    /// Whether a version that started at the same time has had the time to join.
+    has_waited: bool,
+    unrecorded: Option<Manifest>,
     /// The description of the topology.
     declared: Arc<TopologyDescription>,
     /// `declared`, with the existing partition counts of repartition topics whose input has grown.
@@ -73,12 +122,19 @@ pub(crate) struct Deployment {
 }
 
 impl Deployment {
-    pub(crate) fn new(topology: &Topology, config: &Arc<StreamsConfig>) -> Self {
+    pub(crate) fn new(topology: &Topology, config: &Arc<StreamsConfig>, cluster: Arc<dyn Cluster>) -> Self {
         let declared = topology::describe(topology, config);
         Self {
             description: declared.clone(),
             declared,
-            unchecked: Some(topology.clone()),
+            cluster,
+            topology: topology.clone(),
+            manifest: topology.manifest_of(&config.application_id),
+            stage: Stage::Inspect,
+            group: None,
+            is_partitioned: false,
+            has_waited: false,
+            unrecorded: None,
             config: config.clone(),
             source: read_from_its_beginning(topology),
             began: None,
@@ -92,45 +148,105 @@ impl Deployment {
         self.description.clone()
     }
 
+    /// Returns the manifest that the instance must record once the group has given it a task.
+    pub(crate) fn unrecorded(&self) -> Option<Manifest> {
+        self.unrecorded.clone()
+    }
+
     /// Returns `None` once the application may join its group, or else the backoff before the next step.
     pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
-        if self.description.subtopologies.is_empty() {
-            return Ok(None);
+        while !self.description.subtopologies.is_empty() && !matches!(self.stage, Stage::Done) {
+            let in_time = now.elapsed < *self.began.get_or_insert(now.elapsed) + self.config.startup_timeout;
+            match self.attempt(&mut operator, now) {
+                Ok(next) => (self.stage, self.began) = (next, None),
+                Err(Failure::Unfinished(pause)) => {
+                    self.began = None;
+                    return Ok(Some(pause));
+                }
+                Err(Failure::Retriable(_)) if in_time => return Ok(Some(BACKOFF)),
+                Err(Failure::Pending(_)) if in_time => return Ok(Some(POLL)),
+                Err(Failure::Retriable(error) | Failure::Pending(error) | Failure::Fatal(error)) => return Err(error),
+            }
         }
-        let waited = now.elapsed.saturating_sub(*self.began.get_or_insert(now.elapsed));
-        match self.attempt(&mut operator) {
-            Ok(()) => Ok(None),
-            Err(Failure::Retriable(_)) if waited < self.config.startup_timeout => Ok(Some(BACKOFF)),
-            Err(Failure::Retriable(error) | Failure::Fatal(error)) => Err(error),
+        Ok(None)
+    }
+
+    /// Returns the next stage.
+    fn attempt(&mut self, operator: &mut Operator<'_>, now: Now) -> Attempt<Stage> {
+        let (cluster, config) = (self.cluster.clone(), self.config.clone());
+        match &mut self.stage {
+            Stage::Inspect => self.inspect(operator).map(|()| Stage::Read(ManifestReader::default())),
+            Stage::Read(reader) => {
+                let stored = reader.read(&*cluster, operator, &config.application_id)?;
+                Ok(Stage::Review(Box::new(Review::new(self, stored))))
+            }
+            Stage::Review(review) => {
+                let record = review.run(operator)?;
+                if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited, true) {
+                    self.stage = Stage::Inspect;
+                    return Err(Failure::Unfinished(JOINING));
+                }
+                Ok(Stage::PrepareGroup(record))
+            }
+            Stage::PrepareGroup(_) => {
+                self.prepare_group(operator)?;
+                Ok(self.after_preparation(now))
+            }
+            Stage::Write(writer) => match writer.step(operator.admin, now.elapsed) {
+                Some(pause) => Err(Failure::Unfinished(pause)),
+                None if writer.is_written => Ok(Stage::Confirm(ManifestReader::default())),
+                None => Ok(Stage::Done),
+            },
+            Stage::Confirm(reader) => match reader.read(&*cluster, operator, &config.application_id)? {
+                Stored::Manifest(first) if !first.agrees_with(&self.manifest) => {
+                    (self.stage, self.has_waited) = (Stage::Inspect, false);
+                    Err(self.concurrent_change())
+                }
+                _ => Ok(Stage::Done),
+            },
+            Stage::Done => Ok(Stage::Done),
         }
     }
 
-    fn attempt(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn after_preparation(&mut self, now: Now) -> Stage {
+        match std::mem::replace(&mut self.stage, Stage::Done) {
+            Stage::PrepareGroup(Some(record)) if record.awaits_tasks => self.unrecorded = Some(record.manifest),
+            Stage::PrepareGroup(Some(record)) => {
+                let writer = ManifestWriter::new(&self.cluster, &self.config, &record.manifest, now.wall_ms);
+                return Stage::Write(writer);
+            }
+            _ => {}
+        }
+        Stage::Done
+    }
+
+    fn inspect(&mut self, operator: &mut Operator<'_>) -> Attempt {
         self.fetch_partition_counts(operator)?;
-        if let Some(topology) = &self.unchecked {
-            partitioning::check(topology, &self.config.application_id, &self.description, operator)?;
-            self.unchecked = None;
-        }
-        if self.config.group.is_classic() {
-            return self.in_classic_group(operator);
-        }
-        self.configure(operator)?;
         let group = &self.config.application_id;
-        let found = match operator.groups.describe(group, REQUEST_LIMIT) {
+        if !self.is_partitioned {
+            partitioning::check(&self.topology, group, &self.description, operator)?;
+            self.is_partitioned = true;
+        }
+        self.group = match operator.groups.describe(group, REQUEST_LIMIT) {
+            Err(error) if error.code == UNSUPPORTED_VERSION && self.config.group.is_classic() => None,
             // The join will fail with the same error, and explain it better.
-            Err(error) if error.code == UNSUPPORTED_VERSION => return Ok(()),
+            Err(error) if error.code == UNSUPPORTED_VERSION => {
+                self.stage = Stage::Done;
+                return Err(Failure::Unfinished(Duration::ZERO));
+            }
             found => found?,
         };
-        let Some(found) = found else {
-            return self.without_group(operator);
-        };
-        let members = found.members;
-        let Some(changes) = self.changes_since(found) else {
-            // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
-            // has the offsets.
-            if !self.backup(operator)?.is_empty() {
-                self.finish(operator)?;
-            }
+        let members = self.group.as_ref().map_or(0, |group| group.members);
+        // A classic group has no topology, so only members of a streams group can conflict with it.
+        if self.config.group.is_classic() && members > 0 {
+            let message = format!(
+                "{members} threads of the application are members of the streams group {group}, or were killed less than a minute ago, and this \
+                 instance is set to classic groups: stop them all first, or start it with GroupProtocol::Streams"
+            );
+            return Err(Failure::Retriable(Error::new(ErrorKind::Configuration, message)));
+        }
+        let found = self.group.clone().filter(|_| !self.config.group.is_classic());
+        let Some(changes) = found.and_then(|found| self.changes_since(found)) else {
             return Ok(());
         };
         if members > 0 {
@@ -144,8 +260,32 @@ impl Deployment {
             }
             return Err(Failure::Retriable(error));
         }
-        self.check(operator, &changes)?;
-        self.recreate_group(operator, &changes)
+        match self.config.topology_changes {
+            TopologyChanges::Never => Err(Failure::Fatal(self.topology_error(NEVER, &changes))),
+            _ => Ok(()),
+        }
+    }
+
+    fn prepare_group(&mut self, operator: &mut Operator<'_>) -> Attempt {
+        if self.config.group.is_classic() {
+            return self.without_group(operator);
+        }
+        self.configure(operator)?;
+        let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_LIMIT)? else {
+            return self.without_group(operator);
+        };
+        let is_reviewed = self.group.as_ref() == Some(&found) && found.members == 0;
+        match self.changes_since(found) {
+            Some(changes) if is_reviewed => self.recreate_group(operator, &changes),
+            Some(_) => {
+                self.stage = Stage::Inspect;
+                Err(self.concurrent_change())
+            }
+            // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
+            // has the offsets.
+            None if !self.backup(operator)?.is_empty() => self.finish(operator),
+            None => Ok(()),
+        }
     }
 
     /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
@@ -174,28 +314,6 @@ impl Deployment {
         }
     }
 
-    /// A classic group has no topology, so only members of a streams group can conflict with it.
-    fn in_classic_group(&self, operator: &mut Operator<'_>) -> Attempt {
-        let group = &self.config.application_id;
-        let members = self.streams_group(operator)?.map_or(0, |group| group.members);
-        if members > 0 {
-            let message = format!(
-                "{members} threads of the application are members of the streams group {group}, or were killed less than a minute ago, and this \
-                 instance is set to classic groups: stop them all first, or start it with GroupProtocol::Streams"
-            );
-            return Err(Failure::Retriable(Error::new(ErrorKind::Configuration, message)));
-        }
-        self.without_group(operator)
-    }
-
-    /// Describes the streams group. With the classic protocol, a broker without streams groups is not an error.
-    fn streams_group(&self, operator: &mut Operator<'_>) -> Attempt<Option<GroupDescription>> {
-        match operator.groups.describe(&self.config.application_id, REQUEST_LIMIT) {
-            Err(error) if error.code == UNSUPPORTED_VERSION && self.config.group.is_classic() => Ok(None),
-            found => Ok(found?),
-        }
-    }
-
     fn changes_since(&self, group: GroupDescription) -> Option<Changes> {
         let mut old = group.topology?;
         if group.members == 0 {
@@ -219,56 +337,10 @@ impl Deployment {
 
     /// Returns an error that lists the changes, and the reason why the group is not recreated.
     fn topology_error(&self, why: &str, changes: &Changes) -> Error {
-        const MAX_LISTED: usize = 8;
-        let mut list = changes
-            .sentences
-            .iter()
-            .take(MAX_LISTED)
-            .cloned()
-            .collect::<Vec<_>>()
-            .join("; ");
-        if changes.sentences.len() > MAX_LISTED {
-            list = format!("{list}; and {} more", changes.sentences.len() - MAX_LISTED);
-        }
+        let list = review::listed(changes.sentences.iter());
         let group = &self.config.application_id;
         let message = format!("the topology differs from the one the group {group} was created with ({list}): {why}");
         Error::new(ErrorKind::TopologyChanged, message)
-    }
-
-    /// Fails if `topology_changes` forbids the change, by default because state or records would be lost.
-    fn check(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
-        match self.config.topology_changes {
-            TopologyChanges::Always => return Ok(()),
-            TopologyChanges::Never => {
-                let why = "topology_changes is set to Never";
-                return Err(Failure::Fatal(self.topology_error(why, changes)));
-            }
-            TopologyChanges::WhenNothingIsLost => {}
-        }
-        let mut lost = Vec::new();
-        if !changes.begun.is_empty() {
-            for topic in operator.with_records(&changes.abandoned)? {
-                lost.push(format!(
-                    "the rows in {topic} would be given up, and a new store would start empty"
-                ));
-            }
-        }
-        for topic in operator.with_records(&changes.converted)? {
-            lost.push(format!("the rows in {topic} are those of another kind of store"));
-        }
-        let committed = operator.committed(&self.config.application_id)?;
-        for topic in &changes.unread {
-            let left = operator.unprocessed(topic, &committed)?;
-            if left > 0 {
-                lost.push(format!(
-                    "{left} records in {topic} would be skipped: let the previous version process them"
-                ));
-            }
-        }
-        if lost.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::Fatal(self.topology_error(&lost.join("; "), changes)))
     }
 
     fn recreate_group(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
@@ -389,17 +461,12 @@ impl Deployment {
         Failure::Retriable(Error::new(ErrorKind::Retry, message))
     }
 
-    /// Returns the ID of the group that holds the offsets during a deployment.
     fn backup_group(&self) -> String {
-        format!("{}-topology-change", self.config.application_id)
+        backup_group(&self.config.application_id)
     }
 
     fn backup(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
-        match operator.committed(&self.backup_group()) {
-            // Without access to the backup group, the application cannot have created it.
-            Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
-            committed => Ok(committed?),
-        }
+        Ok(operator.backup(&self.config.application_id)?)
     }
 }
 

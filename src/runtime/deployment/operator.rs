@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::cluster::{Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition};
+use crate::cluster::{
+    Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
+};
 
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
@@ -36,15 +38,6 @@ impl Operator<'_> {
         Ok(found)
     }
 
-    /// Returns the total lag of a topic.
-    pub(super) fn unprocessed(&mut self, topic: &str, committed: &[OffsetToCommit]) -> Result<i64> {
-        let left = self.bounds(topic)?.into_iter().map(|(partition, (first, end))| {
-            let known = committed.iter().find(|o| o.partition == partition);
-            end - known.map_or(first, |o| o.offset.max(first))
-        });
-        Ok(left.sum())
-    }
-
     /// Returns a group's committed offsets, sorted. Those of deleted topics are omitted, because they cannot be
     /// committed again.
     pub(super) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
@@ -63,4 +56,18 @@ impl Operator<'_> {
         });
         Ok(offsets)
     }
+
+    /// Returns the offsets in the application's [`backup_group`].
+    pub(super) fn backup(&mut self, application_id: &str) -> Result<Vec<OffsetToCommit>> {
+        match self.committed(&backup_group(application_id)) {
+            // Without access to the backup group, the application cannot have created it.
+            Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
+            committed => committed,
+        }
+    }
+}
+
+/// Returns the ID of the group that holds the offsets during a deployment.
+pub(super) fn backup_group(application_id: &str) -> String {
+    format!("{application_id}-topology-change")
 }

@@ -12,7 +12,7 @@ pub(crate) use purge::Processed;
 use purge::Purge;
 use replicas::Replicas;
 
-use super::{Next, assembly::Blueprint, updater::sooner};
+use super::{Next, assembly::Blueprint, deployment::ManifestWriter, updater::sooner};
 use crate::cluster::Admin;
 
 /// Short, because a request blocks restoration.
@@ -47,6 +47,7 @@ pub(crate) struct Upkeep {
     purge: Purge,
     partitions: Partitions,
     replicas: Replicas,
+    manifest: Option<ManifestWriter>,
 }
 
 impl Upkeep {
@@ -55,6 +56,7 @@ impl Upkeep {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
             partitions: Partitions::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: Replicas::new(&b.topology, &b.config.application_id),
+            manifest: (b.unrecorded.as_ref()).map(|manifest| ManifestWriter::new(&b.cluster, &b.config, manifest, 0)),
         }
     }
 
@@ -63,7 +65,13 @@ impl Upkeep {
         if running {
             self.replicas.check(admin);
         }
-        let next = self.purge.step(admin, now);
+        let mut next = self.purge.step(admin, now);
+        if let Some(writer) = self.manifest.as_mut().filter(|_| running) {
+            match writer.step(admin, now) {
+                Some(pause) => next = sooner(next, Next::WaitUntil(now + pause)),
+                None => self.manifest = None,
+            }
+        }
         sooner(next, self.partitions.step(admin, now))
     }
 }

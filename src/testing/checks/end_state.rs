@@ -16,7 +16,7 @@ use crate::testing::{
 };
 use crate::{
     cluster::{Isolation, TaskId, TopicPartition},
-    dsl::engine::{InternalTopic, StoreDefinition, Subtopology},
+    dsl::engine::{InternalTopic, StoreDefinition, Subtopology, Topology},
     state::{ChangelogRecord, MemoryDisk, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase},
     task::task_name,
 };
@@ -50,7 +50,9 @@ impl Checker {
         let records = self.check_visible_records()?;
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
-        for (instance, disk) in disks {
+        // Disks keep the tasks of earlier versions, whose IDs may have had another meaning.
+        let is_like_last = |(earlier, _): &(Topology, _)| stores_by_task(earlier) == stores_by_task(&plan.topology);
+        for (instance, disk) in disks.filter(|_| plan.earlier.iter().all(is_like_last)) {
             rows += self.check_stores(plan, instance, disk, compacted, &changelogs)?;
         }
         Ok((records, rows))
@@ -247,6 +249,17 @@ fn comparable(store: &StoreDefinition) -> Option<&InternalTopic> {
     let on_disk = store.spec.backend == StoreBackend::Persistent;
     let is_plain = matches!(store.spec.kind, StoreKind::KeyValue { .. });
     store.changelog.as_ref().filter(|_| on_disk && is_plain)
+}
+
+fn stores_by_task(topology: &Topology) -> Vec<(u32, &Arc<str>, &StoreKind)> {
+    let parts = topology.subtopologies().iter();
+    parts
+        .flat_map(|part| {
+            part.stores
+                .iter()
+                .map(|store| (part.id, &store.spec.name, &store.spec.kind))
+        })
+        .collect()
 }
 
 fn known_task<'a>(plan: &'a Plan, task: &str) -> Check<(&'a Subtopology, TaskId)> {

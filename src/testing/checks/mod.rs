@@ -226,7 +226,11 @@ impl Checker {
         if to_the_end && self.drained.as_ref().is_some_and(|drained| *drained != self.committed) {
             return Ok(Some("async operators hold records, or timers are due".into()));
         }
-        if to_the_end && let Some((place, _)) = self.due.iter().find(|(_, (_, due))| *due <= self.seen) {
+        // The offsets of a topic that only an earlier version has read never change again.
+        let sources = || plan.topology.subtopologies().iter().flat_map(|s| &s.sources);
+        let is_read = |topic: &str| sources().any(|s| s.is_pattern() || s.full_name(&self.application_id) == topic);
+        let mut due = self.due.iter().filter(|(_, (_, due))| *due <= self.seen);
+        if to_the_end && let Some((place, _)) = due.find(|(place, _)| is_read(&place.topic)) {
             return Ok(Some(format!(
                 "the task of {}-{} has due work",
                 place.topic, place.partition

@@ -13,7 +13,7 @@ use crate::{
     serde::SharedSerde,
     store::Store,
     stream::{Derived, KStream},
-    topology::{GraphNode, StoreBuilder, TopologyWriter},
+    topology::{GraphNode, StoreBuilder, TopologyWriter, manifest},
 };
 
 /// Turns the result of a call into output records.
@@ -41,15 +41,17 @@ impl NodeFactory for Factory {
 }
 
 fn held_store(operator: &str) -> StoreBuilder {
-    StoreBuilder::new(StoreSpec {
-        // `millstream topology diff` recognizes the suffix.
-        name: format!("{operator}-held-records").into(),
-        kind: StoreKind::Raw,
-        backend: StoreBackend::Persistent,
-        caching: false,
-        logging: true,
-        logged_headers: LoggedHeaders::Never,
-    })
+    StoreBuilder::new(
+        manifest::Settings::of(manifest::Kind::HeldRecords),
+        StoreSpec {
+            name: format!("{operator}{}", manifest::HELD_RECORDS).into(),
+            kind: StoreKind::Raw,
+            backend: StoreBackend::Persistent,
+            caching: false,
+            logging: true,
+            logged_headers: LoggedHeaders::Never,
+        },
+    )
     .repeating_output()
 }
 

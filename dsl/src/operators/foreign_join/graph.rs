@@ -22,6 +22,7 @@ use crate::{
     topology::{
         Builder, GraphNode, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
         keys::{self, Content, KeyFormat},
+        manifest::{self, Settings},
     },
 };
 
@@ -309,15 +310,18 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
 }
 
 fn subscription_store(name: &Arc<str>, keys: SubscriptionKeys) -> StoreBuilder {
-    let mut store = StoreBuilder::new(StoreSpec {
-        name: name.clone(),
-        kind: StoreKind::KeyValue { timestamped: true },
-        backend: StoreBackend::Persistent,
-        // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
-        caching: false,
-        logging: true,
-        logged_headers: LoggedHeaders::Always,
-    });
+    let mut store = StoreBuilder::new(
+        Settings::of(manifest::Kind::Subscriptions),
+        StoreSpec {
+            name: name.clone(),
+            kind: StoreKind::KeyValue { timestamped: true },
+            backend: StoreBackend::Persistent,
+            // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
+            caching: false,
+            logging: true,
+            logged_headers: LoggedHeaders::Always,
+        },
+    );
     store.default_backend = true;
     store.with_keys(KeyFormat {
         codec: Arc::new(keys),

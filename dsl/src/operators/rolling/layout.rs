@@ -11,6 +11,7 @@ use super::{
     rows::{Fault, Result},
 };
 use crate::serde::framing::{Reader, put_field};
+use crate::topology::manifest::{self, Setting, Settings};
 
 pub(super) const CATALOG_KEY: &[u8] = &[0];
 
@@ -58,6 +59,21 @@ impl Horizon {
 }
 
 impl Plan {
+    pub(super) fn settings(&self) -> Settings {
+        let name = |(input, horizon): (&Input, Horizon)| {
+            format!("{} {} over {} ms", input.kind.name(), input.name, horizon.length)
+        };
+        let mut features: Vec<String> = self.features().map(name).collect();
+        features.sort();
+        Settings::of(manifest::Kind::Rolling)
+            .with(Setting::Features, format_args!("[{}]", features.join(", ")))
+            .with(
+                Setting::Tiles,
+                format_args!("{} ms above {} ms", self.tile, self.exact_up_to),
+            )
+            .with_ms(Setting::Grace, self.grace)
+    }
+
     fn horizon(&self, length: i64) -> Horizon {
         let tile = if length > self.exact_up_to { self.tile } else { 1 };
         Horizon { length, tile }

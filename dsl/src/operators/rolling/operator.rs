@@ -70,7 +70,7 @@ impl<V: 'static> Rolling<V> {
     ) -> (StoreBuilder, Arc<dyn NodeFactory>) {
         let (plan, extractors) = (Arc::new(self.plan), self.extractors);
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
-        let mut store = operator_store(plan.name.clone()).with_serdes(StoreSerdes::<K, Features> {
+        let mut store = operator_store(plan.name.clone(), plan.settings()).with_serdes(StoreSerdes::<K, Features> {
             key: key.clone(),
             value: serde.clone(),
         });

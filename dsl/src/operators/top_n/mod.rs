@@ -17,7 +17,10 @@ use crate::{
     store::composite::operator_store,
     stream::KStream,
     table::{KTable, view::StoredView},
-    topology::{GraphNode, TopologyWriter},
+    topology::{
+        GraphNode, TopologyWriter,
+        manifest::{Kind, Setting, Settings},
+    },
 };
 
 impl<K: 'static, V: 'static> KTable<K, V> {
@@ -85,7 +88,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let merge = merge::operator(planned.plan.clone(), lists.clone(), n, N::IS_FLOAT, send_old.get());
             writer.add_processor(name, parents, merge);
             writer.add_store(planned.store.clone(), std::slice::from_ref(name));
-            writer.add_store(operator_store(lists), std::slice::from_ref(name));
+            let settings = Settings::of(Kind::Ranking).with(Setting::N, n);
+            writer.add_store(operator_store(lists, settings), std::slice::from_ref(name));
         };
         let node = self
             .builder
@@ -112,7 +116,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let Some(factory) = &factory else { return };
             writer.add_processor(name, parents, factory.clone());
             writer.add_store(
-                operator_store(name.clone()).repeating_output(),
+                operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output(),
                 std::slice::from_ref(name),
             );
         };

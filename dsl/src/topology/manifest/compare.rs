@@ -1,0 +1,285 @@
+//! Compares two manifests, and gives each change its verdict.
+use std::{collections::BTreeSet, fmt};
+
+use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
+
+/// One difference between two versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The store or repartition topic.
+    pub name: String,
+    /// A sentence with the operator, and the old and new value.
+    pub what: String,
+    pub verdict: Verdict,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Compatible,
+    /// The tasks adapt their state, as described.
+    Migrated(&'static str),
+    /// Start-up fails, unless it finds that the risk does not apply.
+    Rejected {
+        risk: Risk,
+        /// What would happen.
+        loss: String,
+        remedy: String,
+    },
+}
+
+/// The data that a rejected change would harm. Start-up looks for it in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Risk {
+    /// Any record in the store's changelog.
+    Rows,
+    /// Like `Rows`, including those that the other version may be about to write.
+    Conflict,
+    /// Rows that have not been deleted.
+    PendingRows,
+    /// Like `PendingRows`, if the committed offsets confirm them.
+    HeldRecords,
+    OpenWindows,
+    /// Rows whose keys belong to another partition of the new input.
+    MisplacedKeys,
+    /// Records of a repartition topic above its committed offsets.
+    UnreadRecords,
+}
+
+impl Verdict {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Compatible => "compatible",
+            Self::Migrated(_) => "migrated",
+            Self::Rejected { .. } => "rejected",
+        }
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.verdict {
+            Verdict::Compatible => f.write_str(&self.what),
+            Verdict::Migrated(how) => write!(f, "{}: {how}", self.what),
+            Verdict::Rejected { loss, remedy, .. } => write!(f, "{}: {loss}. Remedy: {remedy}", self.what),
+        }
+    }
+}
+
+/// Returns the changes from `old` to `new`.
+pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
+    let mut changes = Vec::new();
+    let mut add = |name: &String, found: Vec<(String, Verdict)>| {
+        changes.extend(found.into_iter().map(|(what, verdict)| Change {
+            name: name.clone(),
+            what,
+            verdict,
+        }));
+    };
+    let is_added = |(name, store): &(&String, &Store)| store.changelog.is_some() && !old.stores.contains_key(*name);
+    let added: Vec<&str> = new.stores.iter().filter(is_added).map(|(name, _)| &**name).collect();
+    for (name, store) in old.stores.iter().filter(|(name, _)| !new.stores.contains_key(*name)) {
+        add(name, Named { name, store }.removed(&added));
+    }
+    for (name, store) in &new.stores {
+        let own = Named { name, store };
+        match (old.stores.get(name), old.retired.get(name)) {
+            (Some(before), _) => add(name, own.altered(before)),
+            (None, Some(retired)) if store.changelog.is_some() => {
+                add(name, vec![own.returned()]);
+                add(name, own.altered(&retired.store));
+            }
+            (None, _) => add(name, vec![own.added(old)]),
+        }
+    }
+    for topic in old.repartition_topics.difference(&new.repartition_topics) {
+        let verdict = rejected(
+            Risk::UnreadRecords,
+            "its unprocessed records would be skipped",
+            "stop the input and let the previous version process them",
+        );
+        add(
+            topic,
+            vec![(format!("the topic {topic} is not used any more"), verdict)],
+        );
+    }
+    for topic in new.repartition_topics.difference(&old.repartition_topics) {
+        add(topic, vec![(format!("the topic {topic} is new"), Verdict::Compatible)]);
+    }
+    changes
+}
+
+fn rejected(risk: Risk, loss: impl Into<String>, remedy: impl Into<String>) -> Verdict {
+    let (loss, remedy) = (loss.into(), remedy.into());
+    Verdict::Rejected { risk, loss, remedy }
+}
+
+struct Named<'a> {
+    name: &'a str,
+    store: &'a Store,
+}
+
+impl fmt::Display for Named<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the {} {}", self.kind().map_or("store", Kind::name), self.name)
+    }
+}
+
+impl Named<'_> {
+    fn kind(&self) -> Option<Kind> {
+        let declared = self.store.settings.as_ref().map(|settings| settings.kind);
+        declared.or(self.name.ends_with(HELD_RECORDS).then_some(Kind::HeldRecords))
+    }
+
+    /// `added` has the logged stores that the same deployment adds.
+    fn removed(&self, added: &[&str]) -> Vec<(String, Verdict)> {
+        let what = format!("{self} is removed");
+        let Some(topic) = self.store.changelog_topic() else {
+            return vec![(what, Verdict::Compatible)];
+        };
+        let undrained = |risk, work: &str, drain: &str| {
+            let remedy = format!("{drain}, or discard them by deleting the topic {topic}");
+            (
+                what.clone(),
+                rejected(risk, format!("its {work} would be lost"), remedy),
+            )
+        };
+        let finish = "stop the input and call KafkaStreams::finish in the previous version";
+        if let Some((kind, work)) = self.kind().and_then(|kind| Some((kind, kind.pending_work()?))) {
+            let (risk, drain) = match kind {
+                Kind::HeldRecords => (
+                    Risk::HeldRecords,
+                    "stop the input and let the previous version catch up",
+                ),
+                Kind::Timers => (Risk::PendingRows, "let the previous version fire or cancel them"),
+                _ => (Risk::PendingRows, finish),
+            };
+            return vec![undrained(risk, work, drain)];
+        }
+        let mut found = Vec::new();
+        let emit = self.store.settings.as_ref().and_then(|own| own.get(Setting::Emit));
+        if emit == Some(ON_WINDOW_CLOSE) {
+            found.push(undrained(Risk::OpenWindows, "unemitted results", finish));
+        }
+        if !added.is_empty() {
+            let loss = format!(
+                "the rows in {topic} would be given up, and a new store ({}) would start empty",
+                added.join(", ")
+            );
+            let remedy = format!(
+                "if it was renamed, give it the name {} again; otherwise add and remove stores in separate deployments, \
+                 or delete the topic {topic}",
+                self.name
+            );
+            found.push((what.clone(), rejected(Risk::Rows, loss, remedy)));
+        }
+        if found.is_empty() {
+            found.push((what, Verdict::Compatible));
+        }
+        found
+    }
+
+    fn added(&self, old: &Manifest) -> (String, Verdict) {
+        match self.store.tables.iter().find(|table| old.stores.contains_key(*table)) {
+            Some(table) => (
+                format!("{self} is added to the table {table}"),
+                Verdict::Migrated("it is back-filled from the rows of the table"),
+            ),
+            None => (format!("{self} is new, and starts empty"), Verdict::Compatible),
+        }
+    }
+
+    fn returned(&self) -> (String, Verdict) {
+        let risk = match self.kind().and_then(Kind::pending_work) {
+            Some(_) => Risk::PendingRows,
+            None => Risk::Rows,
+        };
+        let topic = self.store.changelog_topic().map_or("", String::as_str);
+        let remedy = format!("give it a new name, or discard the rows by deleting the topic {topic}");
+        let verdict = rejected(risk, "its rows lack the input that was processed without it", remedy);
+        (format!("{self} was removed earlier, and returns"), verdict)
+    }
+
+    fn conflict(&self, before: &Store) -> Verdict {
+        let rename = match before.changelog_topic() {
+            Some(topic) => format!("give the store a new name and delete the topic {topic}"),
+            None if before.on_disk => "give the store a new name".to_owned(),
+            // It is filled again at every start.
+            None => return Verdict::Compatible,
+        };
+        let remedy = format!("to start empty, {rename}; to rebuild the state from the input, run `millstream reset`");
+        rejected(Risk::Conflict, "the stored rows would give wrong results", remedy)
+    }
+
+    fn altered(&self, before: &Store) -> Vec<(String, Verdict)> {
+        let sentence = |setting: &str, old: &str, new: &str| format!("the {setting} of {self} was {old} and is {new}");
+        let mut found = Vec::new();
+        match (&before.settings, &self.store.settings) {
+            (Some(old), Some(new)) if !old.kind.is_like(new.kind) => {
+                let what = sentence("operator", old.kind.name(), new.kind.name());
+                return vec![(what, self.conflict(before))];
+            }
+            (Some(old), Some(new)) => {
+                for (setting, was, is) in differences(old, new) {
+                    let (name, effect) = setting.rule();
+                    let verdict = match effect {
+                        Effect::None => Verdict::Compatible,
+                        Effect::Migration(how) => Verdict::Migrated(how),
+                        Effect::Conflict => self.conflict(before),
+                    };
+                    found.push((sentence(name, was, is), verdict));
+                }
+            }
+            // The cleanup policy is all that reveals the type of an unknown store.
+            _ => {
+                if let (Some(old), Some(new)) = (&before.changelog, &self.store.changelog)
+                    && old.cleanup_policy != new.cleanup_policy
+                {
+                    let what = sentence("cleanup.policy", &old.cleanup_policy, &new.cleanup_policy);
+                    found.push((what, self.conflict(before)));
+                }
+            }
+        }
+        found.extend(self.rerouted(before));
+        found
+    }
+
+    fn rerouted(&self, before: &Store) -> Option<(String, Verdict)> {
+        let (old, new) = (before.partitioner, self.store.partitioner);
+        let name = |partitioner| match partitioner {
+            Partitioner::Producers => "the producers of its source topic",
+            Partitioner::Default => "the default partitioner",
+            Partitioner::Custom => "a custom partitioner",
+        };
+        // Only the default partitioner can be applied to a stored key.
+        let verdict = match new == Partitioner::Default && before.changelog.is_some() {
+            true => rejected(
+                Risk::MisplacedKeys,
+                "keys that move to another partition would lose their state",
+                "give the repartition topic the partition count of the changelog and the previous partitioner \
+                 (Repartitioned::partitions and Repartitioned::partitioner), or run `millstream reset`",
+            ),
+            false => Verdict::Compatible,
+        };
+        let what = format!(
+            "the input of {self} was partitioned by {} and is by {}",
+            name(old),
+            name(new)
+        );
+        (old != new).then_some((what, verdict))
+    }
+}
+
+/// Returns each setting that differs, with its old and new value.
+fn differences<'a>(old: &'a Settings, new: &'a Settings) -> Vec<(Setting, &'a str, &'a str)> {
+    let all: BTreeSet<Setting> = old.values.keys().chain(new.values.keys()).copied().collect();
+    let values = |setting| {
+        let [was, is] = [old, new].map(|settings| settings.get(setting).unwrap_or("not set"));
+        (was != is).then_some((setting, was, is))
+    };
+    let mut found: Vec<_> = all.into_iter().filter_map(values).collect();
+    // Another type of store or window has other settings altogether.
+    if matches!(found.first(), Some((Setting::StoreType | Setting::WindowType, ..))) {
+        found.truncate(1);
+    }
+    found
+}

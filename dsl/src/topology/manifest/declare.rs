@@ -1,0 +1,146 @@
+//! Derives the manifest of a topology.
+use std::collections::BTreeSet;
+
+use millstream_state::StoreKind;
+
+use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
+use crate::topology::{
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
+    node::{Node, NodeKind, Role},
+    ordering::reachable,
+    time_flow::parts,
+};
+
+impl Topology {
+    /// Returns the [description](Self::describe) and the settings of every stateful operator, as JSON.
+    ///
+    /// Save it for each version: `millstream topology diff` compares two such files as start-up would.
+    #[must_use]
+    pub fn manifest(&self) -> String {
+        let mut manifest = self.manifest_of("APP");
+        manifest.description = Some(self.describe());
+        manifest.encode()
+    }
+
+    #[doc(hidden)]
+    pub fn manifest_of(&self, application_id: &str) -> Manifest {
+        let (data, mut manifest) = (&*self.inner, Manifest::default());
+        for subtopology in &data.subtopologies {
+            let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
+            manifest.repartition_topics.extend(names(internal, application_id));
+            for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
+                if let Some(owner) = owner(&data.nodes, store).filter(|owner| subtopology.nodes.contains(owner)) {
+                    let entry = entry(data, (subtopology, owner), store, application_id);
+                    manifest.stores.insert(store.spec.name.to_string(), entry);
+                }
+            }
+        }
+        manifest
+    }
+}
+
+fn is_internal(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Internal(_))
+}
+
+/// Returns nothing if there is a pattern.
+fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
+    let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
+    topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
+}
+
+/// The first user of a store writes it.
+fn owner(nodes: &[Node], store: &StoreBuilder) -> Option<usize> {
+    nodes.iter().position(|node| node.stores.contains(&store.spec.name))
+}
+
+fn read_by(node: &Node) -> Vec<TopicRef> {
+    match &node.kind {
+        NodeKind::Source { topics, .. } => topics.refs(),
+        _ => Vec::new(),
+    }
+}
+
+/// The parents of a repartition source are the sinks of its topic.
+fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
+    let read = read_by(&nodes[index]);
+    let writes = |n: &usize| match &nodes[*n].kind {
+        NodeKind::Sink { target, .. } => target.topic().is_some_and(|t| is_internal(&t) && read.contains(&t)),
+        _ => false,
+    };
+    match read.is_empty() {
+        true => nodes[index].parents.clone(),
+        false => (0..nodes.len()).filter(writes).collect(),
+    }
+}
+
+fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &StoreBuilder, id: &str) -> Store {
+    let nodes = &data.nodes;
+    let above = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
+        parts(nodes, index).flat_map(|part| reachable(part, step)).collect()
+    };
+    let topics = |of: &BTreeSet<usize>| -> Vec<TopicRef> { of.iter().flat_map(|n| read_by(&nodes[*n])).collect() };
+    let in_task = above(&|n| nodes[n].parents.clone());
+    let (inputs, upstream) = (topics(&in_task), topics(&above(&|n| parents(nodes, n))));
+    let through_tables = above(&|n| match nodes[n].role {
+        Role::ToStream => Vec::new(),
+        _ => parents(nodes, n),
+    });
+    let is_parent = |other: &&StoreBuilder| {
+        other.settings.kind == Kind::Table
+            && owner(nodes, other).is_some_and(|n| n != index && through_tables.contains(&n))
+    };
+    let changelog = store.define().changelog.map(|topic| {
+        let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
+        Changelog {
+            topic: topic.full_name(id),
+            cleanup_policy: policy.map(|(_, value)| value.clone()).unwrap_or_default(),
+        }
+    });
+    Store {
+        settings: Some(settings(store)),
+        changelog,
+        on_disk: store.spec.is_on_disk(),
+        partitioner: if !inputs.iter().all(is_internal) {
+            Partitioner::Producers
+        } else if in_task.iter().any(|n| nodes[*n].role == Role::CustomPartitioner) {
+            Partitioner::Custom
+        } else {
+            Partitioner::Default
+        },
+        inputs: names(&inputs, id),
+        task_inputs: names(&part.sources, id),
+        sources: names(upstream.iter().filter(|topic| !is_internal(topic)), id),
+        tables: (data.stores.iter().filter(is_parent))
+            .map(|table| table.spec.name.to_string())
+            .collect(),
+    }
+}
+
+/// Adds the settings of the store to those of its operator.
+fn settings(store: &StoreBuilder) -> Settings {
+    let (store_type, retention_ms) = match store.spec.kind {
+        _ if store.assembler.is_some() => ("composite", None),
+        StoreKind::KeyValue { .. } | StoreKind::Lru { .. } => ("key-value", None),
+        StoreKind::Window {
+            retain_duplicates: true,
+            retention_ms,
+            ..
+        } => ("window with duplicates", Some(retention_ms)),
+        StoreKind::Window { retention_ms, .. } => ("window", Some(retention_ms)),
+        StoreKind::Session { retention_ms, .. } => ("session", Some(retention_ms)),
+        StoreKind::Versioned {
+            history_retention_ms, ..
+        } => ("versioned", Some(history_retention_ms)),
+        StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => ("buffer", None),
+    };
+    let mut settings = store.settings.clone().with(Setting::StoreType, store_type);
+    if let Some(ms) = retention_ms {
+        settings = settings.with_ms(Setting::Retention, ms);
+    }
+    match store.ttl {
+        Some(ttl) if ttl.by_clock => settings.with(Setting::Ttl, format_args!("{} ms by the wall clock", ttl.ms)),
+        Some(ttl) => settings.with_ms(Setting::Ttl, ttl.ms),
+        None => settings,
+    }
+}

@@ -1,0 +1,156 @@
+//! The manifest: what the stored data of an application depends on. Start-up and `millstream topology diff` [`compare`] two.
+mod compare;
+mod declare;
+mod settings;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use compare::{Change, Risk, Verdict, compare};
+pub(crate) use settings::{Kind, ON_WINDOW_CLOSE, Setting, Settings};
+
+/// The version of the JSON format.
+pub const VERSION: u64 = 1;
+
+/// The suffix of the store in which an async operator holds its input.
+pub const HELD_RECORDS: &str = "-held-records";
+
+const TOPIC_SUFFIX: &str = "-millstream-manifest";
+
+/// Returns the topic that holds the manifests of an application.
+pub fn topic(application_id: &str) -> String {
+    format!("{application_id}{TOPIC_SUFFIX}")
+}
+
+/// All topic names are full names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// Counts the manifests of an application.
+    pub generation: u64,
+    pub stores: BTreeMap<String, Store>,
+    pub repartition_topics: BTreeSet<String>,
+    /// Removed stores whose changelogs still exist.
+    pub retired: BTreeMap<String, Retired>,
+    /// The text of `Topology::describe`, in an exported manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// Unknown for a store that only the group's topology lists.
+    settings: Option<Settings>,
+    pub changelog: Option<Changelog>,
+    /// Whether rows that are not logged survive a restart.
+    on_disk: bool,
+    /// The topics whose records reach the store.
+    pub inputs: BTreeSet<String>,
+    partitioner: Partitioner,
+    /// The topics that its tasks read. Empty if they are not all known by name.
+    pub task_inputs: BTreeSet<String>,
+    /// The source topics upstream, also through repartition topics. Empty if they are not all known by name.
+    pub sources: BTreeSet<String>,
+    /// The stores of the tables from which it is computed.
+    tables: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changelog {
+    pub topic: String,
+    pub cleanup_policy: String,
+}
+
+/// What assigns the input of a store to partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Partitioner {
+    /// The producers of a source topic.
+    Producers,
+    Default,
+    Custom,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retired {
+    pub store: Store,
+    /// The sum of the committed offsets of its sources when it was removed.
+    pub offsets: i64,
+}
+
+/// The reason why a text is not a usable manifest.
+#[derive(Debug, thiserror::Error)]
+pub enum Unreadable {
+    #[error("it has format version {0}, and this version of Millstream reads up to {VERSION}")]
+    Newer(u64),
+    /// Has no part of the text, which could be anything.
+    #[error("it is corrupt")]
+    Corrupt,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    version: u64,
+    manifest: T,
+}
+
+impl Manifest {
+    pub fn encode(&self) -> String {
+        let versioned = Versioned {
+            version: VERSION,
+            manifest: self,
+        };
+        // All map keys are strings, so this cannot fail.
+        serde_json::to_string(&versioned).unwrap_or_default()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u64,
+        }
+        match serde_json::from_slice(bytes) {
+            Ok(Header { version }) if version > VERSION => Err(Unreadable::Newer(version)),
+            _ => serde_json::from_slice(bytes)
+                .map(|versioned: Versioned<Self>| versioned.manifest)
+                .map_err(|_| Unreadable::Corrupt),
+        }
+    }
+
+    /// Whether both describe the same stores and topics.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        self.stores == other.stores && self.repartition_topics == other.repartition_topics
+    }
+
+    /// Returns the changelogs and repartition topics in use.
+    pub fn internal_topics(&self) -> BTreeSet<&String> {
+        let changelogs = self.stores.values().filter_map(Store::changelog_topic);
+        changelogs.chain(&self.repartition_topics).collect()
+    }
+
+    /// Adds a store that a streams group uses, unless it is known. The group is right if the two disagree.
+    pub fn include(&mut self, name: &str, changelog: Changelog, is_repartitioned: bool) {
+        let known = self.retired.remove(name).map(|retired| retired.store);
+        let unknown = || Store {
+            settings: None,
+            changelog: Some(changelog),
+            on_disk: true,
+            inputs: BTreeSet::new(),
+            partitioner: match is_repartitioned {
+                true => Partitioner::Default,
+                false => Partitioner::Producers,
+            },
+            task_inputs: BTreeSet::new(),
+            sources: BTreeSet::new(),
+            tables: BTreeSet::new(),
+        };
+        let entry = self.stores.entry(name.to_owned());
+        entry.or_insert_with(|| known.unwrap_or_else(unknown));
+    }
+}
+
+impl Store {
+    pub fn changelog_topic(&self) -> Option<&String> {
+        self.changelog.as_ref().map(|changelog| &changelog.topic)
+    }
+}

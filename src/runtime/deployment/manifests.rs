@@ -1,0 +1,205 @@
+//! The topic that holds the manifests of an application.
+//!
+//! A version appends its manifest as the next generation. If two do so at once, the first record counts, and the other
+//! version compares itself with that. Keys are unique, so compaction cannot change which one is first.
+
+use std::{sync::Arc, time::Duration};
+
+use sha2::{Digest, Sha256};
+
+use super::{Attempt, BACKOFF, FORBIDDEN, Failure, Operator, POLL, REQUEST_LIMIT, scan::Scan};
+use crate::{
+    cluster::{
+        self, Admin, Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
+        codes::TOPIC_ALREADY_EXISTS,
+    },
+    config::StreamsConfig,
+    dsl::topology::manifest::{self, Manifest, Unreadable},
+    error::{Error, ErrorKind},
+    runtime::wake::ThreadWaker,
+};
+
+const WRITE_LIMIT: Duration = Duration::from_secs(10);
+
+pub(super) enum Stored {
+    Manifest(Manifest),
+    Nothing,
+    /// The principal may not read the topic.
+    Forbidden,
+}
+
+#[derive(Default)]
+pub(super) struct ManifestReader {
+    scan: Option<Scan>,
+    current: Option<Manifest>,
+}
+
+impl ManifestReader {
+    pub(super) fn read(&mut self, cluster: &dyn Cluster, operator: &mut Operator<'_>, id: &str) -> Attempt<Stored> {
+        match self.poll(cluster, operator, id) {
+            Ok(()) => Ok(self.current.take().map_or(Stored::Nothing, Stored::Manifest)),
+            Err(Failure::Fatal(error)) if is_forbidden(&error) => Ok(Stored::Forbidden),
+            Err(failure) => {
+                if matches!(failure, Failure::Retriable(_)) {
+                    *self = Self::default();
+                }
+                Err(failure)
+            }
+        }
+    }
+
+    fn poll(&mut self, cluster: &dyn Cluster, operator: &mut Operator<'_>, id: &str) -> Attempt {
+        let topic = manifest::topic(id);
+        let scan = match &mut self.scan {
+            Some(scan) => scan,
+            none => {
+                let bounds = operator.bounds(&topic)?.into_iter().take(1);
+                let ranges = bounds.map(|(partition, (first, end))| (partition, first..end));
+                none.insert(Scan::new(cluster, id, ranges.collect())?)
+            }
+        };
+        let (current, mut unreadable) = (&mut self.current, None);
+        scan.poll(|_, record| {
+            match Manifest::decode(record.value.unwrap_or_default()) {
+                Ok(next) if current.as_ref().is_none_or(|last| next.generation > last.generation) => {
+                    *current = Some(next);
+                }
+                Ok(_) => {}
+                Err(why) => unreadable = Some((record.offset, why)),
+            }
+            unreadable.is_none()
+        })?;
+        let Some((offset, why)) = unreadable else { return Ok(()) };
+        let message = format!("the manifest of the application cannot be read: {why}");
+        let error = Error::new(ErrorKind::TopologyChanged, message)
+            .at(topic, 0)
+            .offset(offset);
+        Err(Failure::Fatal(error.advised(match why {
+            Unreadable::Newer(_) => {
+                "upgrade Millstream; to downgrade, delete this topic and start without changing any operator"
+            }
+            Unreadable::Corrupt => {
+                "delete this topic, and start the last deployed version, which records a new manifest"
+            }
+        })))
+    }
+}
+
+fn is_forbidden(error: &Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<cluster::ClusterError>());
+    cause.is_some_and(|cause| FORBIDDEN.contains(&cause.code))
+}
+
+/// Appends a manifest, or warns that it could not.
+pub(crate) struct ManifestWriter {
+    cluster: Arc<dyn Cluster>,
+    config: Arc<StreamsConfig>,
+    key: String,
+    value: String,
+    producer: Option<Box<dyn Producer>>,
+    is_sent: bool,
+    began: Option<Duration>,
+    pub(super) is_written: bool,
+}
+
+impl ManifestWriter {
+    /// `nonce` distinguishes the keys of instances that write the same manifest.
+    pub(crate) fn new(
+        cluster: &Arc<dyn Cluster>,
+        config: &Arc<StreamsConfig>,
+        manifest: &Manifest,
+        nonce: i64,
+    ) -> Self {
+        let value = manifest.encode();
+        let hash: [u8; 32] = Sha256::digest(&value).into();
+        let hash = u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
+        Self {
+            cluster: cluster.clone(),
+            config: config.clone(),
+            key: format!("{}-{hash:016x}-{nonce}", manifest.generation),
+            value,
+            producer: None,
+            is_sent: false,
+            began: None,
+            is_written: false,
+        }
+    }
+
+    /// Returns `None` once it has succeeded or given up, or else the backoff before the next step.
+    pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
+        let topic = manifest::topic(&self.config.application_id);
+        let in_time = now < *self.began.get_or_insert(now) + WRITE_LIMIT;
+        let error = match self.write(admin, &topic) {
+            Ok(Step::Done(())) => {
+                tracing::info!(topic, "recorded the settings of the stateful operators");
+                self.is_written = true;
+                return None;
+            }
+            Ok(Step::Pending) if in_time => return Some(POLL),
+            Ok(Step::Pending) => format!("no acknowledgement within {WRITE_LIMIT:?}"),
+            Err(e)
+                if in_time && (e.is_unknown_topic() || !matches!(e.class, ErrorClass::Fatal | ErrorClass::Refused)) =>
+            {
+                (self.producer, self.is_sent) = (None, false);
+                return Some(BACKOFF);
+            }
+            Err(error) => error.message,
+        };
+        tracing::warn!(
+            topic,
+            error,
+            "could not record the manifest, so the next deployment cannot be compared with this one; check the topic and \
+             the ACLs CREATE, READ and WRITE on it"
+        );
+        None
+    }
+
+    fn write(&mut self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Step<()>> {
+        let producer = match &mut self.producer {
+            Some(producer) => producer,
+            none => {
+                create(admin, topic, &self.config)?;
+                let config = ProducerConfig {
+                    client_id: format!("{}-start", self.config.application_id),
+                    transactional_id: None,
+                    transaction_timeout: self.config.transaction_timeout,
+                };
+                none.insert(self.cluster.producer(&config, Arc::new(ThreadWaker::default()))?)
+            }
+        };
+        producer.serve()?;
+        if !self.is_sent {
+            let record = ProducerRecord {
+                topic: producer.topic(topic)?,
+                partition: 0,
+                key: Some(self.key.as_bytes()),
+                value: Some(self.value.as_bytes()),
+                timestamp: None,
+                headers: None,
+            };
+            producer.partition_count(record.topic)?;
+            self.is_sent = matches!(producer.send(&record)?, Sent::Queued);
+        }
+        match self.is_sent {
+            true => producer.poll_flush(),
+            false => Ok(Step::Pending),
+        }
+    }
+}
+
+fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster::Result<()> {
+    // An administrator may have created it for a principal that cannot.
+    if !admin.partition_counts(&[name.to_owned()], REQUEST_LIMIT)?.is_empty() {
+        return Ok(());
+    }
+    let topic = TopicInfo {
+        name: name.to_owned(),
+        partitions: 1,
+        replication_factor: config.replication_factor.unwrap_or(-1),
+        configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
+    };
+    match admin.create_topics(&[topic], REQUEST_LIMIT) {
+        Err(error) if error.code == TOPIC_ALREADY_EXISTS => Ok(()),
+        created => created,
+    }
+}

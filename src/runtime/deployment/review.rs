@@ -1,0 +1,399 @@
+//! Compares this version's manifest with the stored one, and looks for the data that a rejected change would harm.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
+
+use super::{
+    Attempt, Deployment, Failure, NEVER, Operator, REQUEST_LIMIT, Record,
+    manifests::Stored,
+    scan::{Ranges, Scan},
+};
+use crate::{
+    cluster::{
+        Cluster, GroupDescription, OffsetToCommit, TopologyDescription,
+        codes::UNSUPPORTED_VERSION,
+        derivation::{all_inputs, derive},
+    },
+    config::{StreamsConfig, TopologyChanges},
+    dsl::{
+        engine::{RawRecord, Topology},
+        topology::manifest::{self, Change, Changelog, Manifest, Retired, Risk, Store, Verdict, compare},
+    },
+    error::{Error, ErrorKind},
+    task::{
+        Pending, held_records,
+        order::{is_marker, processed_below},
+        partition_of,
+    },
+};
+
+/// The records at the end of each changelog partition whose keys are checked, and the unread records that are counted.
+const SAMPLE: i64 = 10_000;
+const MAX_LISTED: usize = 8;
+
+pub(super) struct Review {
+    config: Arc<StreamsConfig>,
+    cluster: Arc<dyn Cluster>,
+    topology: Topology,
+    description: Arc<TopologyDescription>,
+    stored: Stored,
+    /// The stored manifest, completed from the streams group.
+    old: Manifest,
+    new: Manifest,
+    changes: Vec<Change>,
+    /// The changes below this index have been examined.
+    examined: usize,
+    rejections: Vec<(String, String)>,
+    /// Known from the start in a streams group.
+    members: Option<usize>,
+    offsets: Option<Vec<OffsetToCommit>>,
+    /// The scan for the current change, and hashes of the rows that it has found.
+    scan: Option<(Scan, HashSet<u64>)>,
+    /// A change was accepted because the store is empty and the group has no members.
+    pub(super) assumes_no_other_version: bool,
+}
+
+impl Review {
+    pub(super) fn new(deployment: &Deployment, stored: Stored) -> Self {
+        let (config, group) = (&deployment.config, deployment.group.as_ref());
+        let mut old = match &stored {
+            Stored::Manifest(manifest) => manifest.clone(),
+            _ => Manifest::default(),
+        };
+        include_group(&mut old, group, &config.application_id);
+        Self {
+            config: config.clone(),
+            cluster: deployment.cluster.clone(),
+            topology: deployment.topology.clone(),
+            description: deployment.description.clone(),
+            stored,
+            changes: compare(&old, &deployment.manifest),
+            old,
+            new: deployment.manifest.clone(),
+            examined: 0,
+            rejections: Vec::new(),
+            members: (!config.group.is_classic()).then(|| group.map_or(0, |group| group.members)),
+            offsets: None,
+            scan: None,
+            assumes_no_other_version: false,
+        }
+    }
+
+    /// Returns the manifest to record, unless it is stored already or cannot be.
+    pub(super) fn run(&mut self, operator: &mut Operator<'_>) -> Attempt<Option<Record>> {
+        let policy = self.config.topology_changes;
+        let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
+        if policy == TopologyChanges::Never && has_other_topics && matches!(self.stored, Stored::Manifest(_)) {
+            let all = listed(self.changes.iter().map(|change| &change.what));
+            return Err(Failure::Fatal(Error::new(
+                ErrorKind::TopologyChanged,
+                format!("{NEVER}: {all}"),
+            )));
+        }
+        while let Some(change) = self.changes.get(self.examined).cloned() {
+            if let Verdict::Rejected { risk, loss, remedy } = &change.verdict {
+                let found = match policy {
+                    TopologyChanges::Always => None,
+                    _ => self.find(operator, &change.name, *risk)?,
+                };
+                let sentence = |found| format!("{}: {loss} ({found}). Remedy: {remedy}", change.what);
+                self.rejections
+                    .extend(found.map(|found| (change.name.clone(), sentence(found))));
+            }
+            self.examined += 1;
+        }
+        if let Some((name, _)) = self.rejections.first() {
+            let message = format!(
+                "the deployment is rejected: {}",
+                listed(self.rejections.iter().map(|(_, why)| why))
+            );
+            let error = Error::new(ErrorKind::TopologyChanged, message).advised(
+                "apply the remedy, or accept the loss with topology_changes(TopologyChanges::Always) for one deployment",
+            );
+            return Err(Failure::Fatal(match self.old.repartition_topics.contains(name) {
+                true => error,
+                false => error.store(name.as_str()),
+            }));
+        }
+        let record = self.record(operator, has_other_topics)?;
+        // Without a manifest, most differences are only details that the group does not know.
+        let is_news =
+            matches!(self.stored, Stored::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
+        for change in self.changes.iter().filter(|_| is_news) {
+            match (&change.verdict, policy) {
+                (Verdict::Rejected { .. }, TopologyChanges::Always) => {
+                    tracing::warn!("accepted because topology_changes is Always: {change}");
+                }
+                (Verdict::Rejected { .. }, _) => tracing::info!("{}; no data is affected", change.what),
+                (verdict, _) => tracing::info!(verdict = verdict.name(), "{change}"),
+            }
+        }
+        Ok(record)
+    }
+
+    fn record(&mut self, operator: &mut Operator<'_>, has_other_topics: bool) -> Attempt<Option<Record>> {
+        let is_stateless = self.new.internal_topics().is_empty() && self.new.stores.is_empty();
+        let may_be_rejected = match &self.stored {
+            Stored::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
+            Stored::Manifest(_) => has_other_topics,
+            _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
+            Stored::Nothing => self.members(operator)? > 0,
+            Stored::Forbidden => {
+                let topic = manifest::topic(&self.config.application_id);
+                tracing::warn!(
+                    topic,
+                    "could not read the manifest, so changed operator settings go unnoticed; grant the ACLs CREATE, READ \
+                     and WRITE on the topic"
+                );
+                return Ok(None);
+            }
+        };
+        let mut manifest = self.new.clone();
+        manifest.generation = self.old.generation.saturating_add(1);
+        manifest.retired = self.old.retired.clone();
+        for (name, store) in self.old.stores.clone() {
+            if store.changelog.is_some() && !self.new.stores.contains_key(&name) {
+                let offsets = self.position(operator, &store)?;
+                manifest.retired.insert(name, Retired { store, offsets });
+            }
+        }
+        // A store that has no changelog any more stays retired, in case it gets its changelog back.
+        let is_logged = |name: &String| self.new.stores.get(name).is_some_and(|store| store.changelog.is_some());
+        let mut retired = BTreeMap::new();
+        for (name, entry) in manifest.retired.into_iter().filter(|(name, _)| !is_logged(name)) {
+            if has_rows(operator, &entry.store)? {
+                retired.insert(name, entry);
+            }
+        }
+        manifest.retired = retired;
+        let awaits_tasks = may_be_rejected && self.config.group.is_classic();
+        Ok(Some(Record { manifest, awaits_tasks }))
+    }
+
+    /// Describes the data at risk, if there is any.
+    fn find(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
+        let counted = |count: usize, what: &str| (count > 0).then(|| format!("{count} {what}"));
+        if risk == Risk::UnreadRecords {
+            return Ok(counted(self.unread_records(operator, name)?, "or more records"));
+        }
+        let retired = self.old.retired.get(name).cloned();
+        let Some(store) = self
+            .old
+            .stores
+            .get(name)
+            .or(retired.as_ref().map(|r| &r.store))
+            .cloned()
+        else {
+            return Ok(None);
+        };
+        let Some(topic) = store.changelog_topic() else {
+            return Ok(Some("the state directories may have rows".to_owned()));
+        };
+        // A store that has missed no input can return.
+        if let Some(retired) = retired.filter(|_| matches!(risk, Risk::Rows | Risk::PendingRows))
+            && retired.offsets == self.position(operator, &store)?
+        {
+            return Ok(None);
+        }
+        let not_empty = || Some(format!("{topic} is not empty"));
+        Ok(match risk {
+            Risk::Rows | Risk::Conflict if has_rows(operator, &store)? => not_empty(),
+            Risk::Conflict if self.members(operator)? > 0 => Some("the other version is running".to_owned()),
+            Risk::Conflict => {
+                self.assumes_no_other_version = true;
+                None
+            }
+            Risk::HeldRecords if held_records(self.offsets(operator)?) == 0 => None,
+            Risk::PendingRows | Risk::HeldRecords => counted(self.rows(operator, topic, None)?, "are pending"),
+            Risk::OpenWindows if self.has_open_windows(operator, &store)? && has_rows(operator, &store)? => {
+                Some("its tasks have open windows".to_owned())
+            }
+            Risk::MisplacedKeys => {
+                let partitions = self.input_partitions(operator, name)?;
+                let count = self.rows(operator, topic, Some((name, partitions)))?;
+                counted(
+                    count,
+                    &format!("sampled rows of {topic} belong to another of {partitions} partitions"),
+                )
+            }
+            Risk::Rows | Risk::OpenWindows | Risk::UnreadRecords => None,
+        })
+    }
+
+    fn members(&mut self, operator: &mut Operator<'_>) -> Attempt<usize> {
+        if let Some(members) = self.members {
+            return Ok(members);
+        }
+        let group = match operator.groups.members(&self.config.application_id, REQUEST_LIMIT) {
+            Err(error) if error.code == UNSUPPORTED_VERSION => None,
+            group => group?,
+        };
+        Ok(*self.members.insert(group.map_or(0, |group| group.members.len())))
+    }
+
+    /// Includes those that an interrupted deployment has yet to copy back.
+    fn offsets(&mut self, operator: &mut Operator<'_>) -> Attempt<&[OffsetToCommit]> {
+        if self.offsets.is_none() {
+            let id = &self.config.application_id;
+            let all = operator.backup(id)?.into_iter().chain(operator.committed(id)?);
+            let newest: BTreeMap<_, _> = all.map(|offset| (offset.partition.clone(), offset)).collect();
+            self.offsets = Some(newest.into_values().collect());
+        }
+        Ok(self.offsets.as_deref().unwrap_or_default())
+    }
+
+    /// Returns a number that changes when input of the store is processed.
+    fn position(&mut self, operator: &mut Operator<'_>, store: &Store) -> Attempt<i64> {
+        let own = of_topics(self.offsets(operator)?, &store.sources);
+        Ok(own.fold(0, |sum, offset| sum.wrapping_add(offset.offset)))
+    }
+
+    fn has_open_windows(&mut self, operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {
+        let own = of_topics(self.offsets(operator)?, &store.task_inputs);
+        let mut pending = own.filter_map(|offset| Pending::of_offset(&offset.metadata));
+        Ok(pending.any(|pending| pending.is_due || pending.open_stage != u32::MAX))
+    }
+
+    /// Returns the partition count that the new input of a store has, or will be created with.
+    fn input_partitions(&self, operator: &mut Operator<'_>, store: &str) -> Attempt<i32> {
+        let inputs = all_inputs(&self.description);
+        let mut counts = BTreeMap::from_iter(operator.admin.partition_counts(&inputs, REQUEST_LIMIT)?);
+        let declared = self
+            .description
+            .subtopologies
+            .iter()
+            .flat_map(|s| &s.repartition_source_topics);
+        counts.extend(
+            declared
+                .filter(|t| t.partitions > 0)
+                .map(|t| (t.name.clone(), t.partitions)),
+        );
+        derive(&self.description, &mut counts);
+        let own = self.new.stores.get(store).into_iter().flat_map(|store| &store.inputs);
+        // The count is unknown downstream of a pattern, where the group's leader rejects any but that of the changelog.
+        if let Some(count) = own.filter_map(|topic| counts.get(topic)).max() {
+            return Ok(*count);
+        }
+        let changelog = Vec::from_iter(self.old.stores.get(store).and_then(Store::changelog_topic).cloned());
+        let counts = operator.admin.partition_counts(&changelog, REQUEST_LIMIT)?;
+        Ok(counts.first().map_or(1, |(_, count)| *count))
+    }
+
+    /// Counts the rows of a changelog: all, or those of a store's sample that belong to another of so many partitions.
+    fn rows(&mut self, operator: &mut Operator<'_>, topic: &str, misplaced: Option<(&str, i32)>) -> Attempt<usize> {
+        let topology = self.topology.clone();
+        let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE));
+        let ranges = |operator: &mut Operator<'_>| {
+            let bounds = operator.bounds(topic)?.into_iter();
+            Ok(bounds.map(|(p, (first, end))| (p, start(first, end)..end)).collect())
+        };
+        self.count(operator, ranges, |found, partition, record| {
+            let key = record.key.unwrap_or_default();
+            let counts = misplaced.is_none_or(|(store, partitions)| {
+                let key = topology.record_key(store, key);
+                key.is_some_and(|key| partition_of(&key, partitions) != partition)
+            });
+            match record.value.is_some() && counts {
+                true => found.insert(hash((partition, key))),
+                false => found.remove(&hash((partition, key))),
+            };
+            true
+        })
+    }
+
+    /// Markers, aborted records and the markers of transactions do not count.
+    fn unread_records(&mut self, operator: &mut Operator<'_>, topic: &str) -> Attempt<usize> {
+        let offsets = self.offsets(operator)?.to_vec();
+        let ranges = |operator: &mut Operator<'_>| {
+            let unread = operator.bounds(topic)?.into_iter().map(|(partition, (first, end))| {
+                let committed = offsets.iter().find(|offset| offset.partition == partition);
+                let start = committed.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
+                (partition, start..end)
+            });
+            Ok(unread.collect())
+        };
+        self.count(operator, ranges, |found, partition, record| {
+            if !is_marker(record.value) {
+                found.insert(hash((partition, record.offset)));
+            }
+            (found.len() as i64) < SAMPLE
+        })
+    }
+
+    /// Starts or continues the scan for the current change, and returns the size of the set that `visit` has built.
+    fn count(
+        &mut self,
+        operator: &mut Operator<'_>,
+        ranges: impl FnOnce(&mut Operator<'_>) -> Attempt<Ranges>,
+        mut visit: impl FnMut(&mut HashSet<u64>, i32, RawRecord<'_>) -> bool,
+    ) -> Attempt<usize> {
+        let (mut scan, mut found) = match self.scan.take() {
+            Some(running) => running,
+            None => {
+                let scan = Scan::new(&*self.cluster, &self.config.application_id, ranges(operator)?)?;
+                (scan, HashSet::new())
+            }
+        };
+        let polled = scan.poll(|partition, record| visit(&mut found, partition, record));
+        let count = found.len();
+        if matches!(polled, Err(Failure::Pending(_) | Failure::Unfinished(_))) {
+            self.scan = Some((scan, found));
+        }
+        polled.map(|()| count)
+    }
+}
+
+/// Adds what a streams group knows, which is all there is after a version that recorded no manifest.
+fn include_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
+    let topology = group.and_then(|group| group.topology.as_ref());
+    for part in topology.iter().flat_map(|topology| &topology.subtopologies) {
+        let repartitioned = &part.repartition_source_topics;
+        manifest
+            .repartition_topics
+            .extend(repartitioned.iter().map(|topic| topic.name.clone()));
+        for topic in &part.state_changelog_topics {
+            let name = topic
+                .name
+                .strip_prefix(application_id)
+                .and_then(|name| name.strip_prefix('-'));
+            let name = name
+                .and_then(|name| name.strip_suffix("-changelog"))
+                .unwrap_or(&topic.name);
+            let policy = topic.configs.iter().find(|(name, _)| name == "cleanup.policy");
+            let changelog = Changelog {
+                topic: topic.name.clone(),
+                cleanup_policy: policy.map(|(_, value)| value.clone()).unwrap_or_default(),
+            };
+            manifest.include(name, changelog, !repartitioned.is_empty());
+        }
+    }
+}
+
+fn has_rows(operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {
+    let topics = Vec::from_iter(store.changelog_topic().cloned());
+    Ok(!operator.with_records(&topics)?.is_empty())
+}
+
+/// No topics stand for all.
+fn of_topics<'a>(
+    offsets: &'a [OffsetToCommit],
+    topics: &'a BTreeSet<String>,
+) -> impl Iterator<Item = &'a OffsetToCommit> {
+    (offsets.iter()).filter(|offset| topics.is_empty() || topics.contains(&*offset.partition.topic))
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+pub(super) fn listed<'a>(sentences: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more = sentences.len().saturating_sub(MAX_LISTED);
+    let mut list: Vec<String> = sentences.take(MAX_LISTED).cloned().collect();
+    list.extend((more > 0).then(|| format!("and {more} more")));
+    list.join("; ")
+}

@@ -1,0 +1,104 @@
+//! Aborted transactions, and the restoration of stores under at-least-once.
+use std::sync::Arc;
+
+use millstream::{
+    cluster::{Cluster, Isolation, ProducerConfig, ProducerRecord, Step, TopicPartition, Waker},
+    prelude::*,
+};
+use tempfile::tempdir;
+
+use crate::site::*;
+
+struct NoWaker;
+
+impl Waker for NoWaker {
+    fn wake(&self) {}
+}
+
+#[tokio::test]
+async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_processed() {
+    let (site, empty) = (Site::new(&["rates", "in", "out"], 1), tempdir().unwrap());
+    let config = ProducerConfig {
+        client_id: "test".into(),
+        transactional_id: Some("test".into()),
+        transaction_timeout: minutes(1),
+    };
+    let mut producer = site.cluster.producer(&config, Arc::new(NoWaker)).unwrap();
+    while let Step::Pending = producer.poll_init_transactions().unwrap() {}
+    producer.begin_transaction().unwrap();
+    let record = ProducerRecord {
+        topic: producer.topic("rates").unwrap(),
+        partition: 0,
+        key: Some(b"ann"),
+        value: Some(&7_i64.to_be_bytes()),
+        timestamp: Some(ago(HOUR)),
+        headers: None,
+    };
+    producer.send(&record).unwrap();
+    while let Step::Pending = producer.poll_flush().unwrap() {}
+    while let Step::Pending = producer.poll_abort().unwrap() {}
+    for dir in [site.dir.path(), empty.path()] {
+        let builder = StreamsBuilder::with_config(TopologyConfig {
+            optimizations: Optimizations::ALL,
+            ..TopologyConfig::default()
+        });
+        let rates = builder.table_with::<String, i64>("rates", "rates");
+        let input = builder.stream::<String, i64>("in");
+        input.left_join(&rates, |_, rate| rate.copied().unwrap_or(0)).to("out");
+        site.write("in", [("ann", 1, now_ms())]);
+        let app = site.app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
+        site.run_as(app.state_dir(dir), builder.build().unwrap()).await.unwrap();
+    }
+    assert!(!site.cluster.topics().contains(&"shop-rates-changelog".to_owned()));
+    assert_eq!(site.values("out", "ann"), [7, 7]);
+}
+
+/// changes to at-least-once and loses its disk.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn aborted_updates_are_not_restored_under_at_least_once() {
+    let (site, t, empty) = (Site::new(&["in", "out"], 1), ago(HOUR), tempdir().unwrap());
+    let version = |limit: i64| {
+        topology(|builder| {
+            let amounts = builder
+                .stream::<String, i64>("in")
+                .filter(move |_, amount| *amount < limit);
+            let checked = amounts.peek(|_, amount| assert!(*amount < i64::MAX / 2, "an impossible amount"));
+            let totals = Materialized::named("totals").caching(false);
+            checked
+                .group_by_key()
+                .reduce_with(|sum, amount| sum + amount, totals)
+                .to_stream()
+                .to("out");
+        })
+    };
+    site.write("in", [("ann", 5, t)]);
+    site.run(version(i64::MAX)).await.unwrap();
+    let app = site.app().transaction_timeout(minutes(5)).commit_interval(minutes(1));
+    let app = app.start_on(site.cluster.clone(), version(i64::MAX)).await.unwrap();
+    app.until_running(site.left()).await.unwrap();
+    site.write("in", [("ann", 1_000_000, t + 1)]);
+    let changelog = [TopicPartition {
+        topic: "shop-totals-changelog".into(),
+        partition: 0,
+    }];
+    let mut admin = site.cluster.admin("test").unwrap();
+    let mut end = |isolation| admin.offsets(&changelog, isolation, seconds(1)).unwrap()[0].1;
+    site.until("the update is sent", || {
+        end(Isolation::ReadUncommitted) > end(Isolation::ReadCommitted)
+    })
+    .await;
+    site.write("in", [("bob", i64::MAX - 1, t + 2)]);
+    site.until("the instance fails", || app.error().is_some()).await;
+    site.close(app).await.ok();
+    site.run(version(1_000)).await.unwrap();
+
+    site.write("in", [("ann", 1, t + 3)]);
+    let guarantee = ProcessingGuarantee::AtLeastOnce;
+    site.run_as(
+        site.app().state_dir(empty.path()).processing_guarantee(guarantee),
+        version(1_000),
+    )
+    .await
+    .unwrap();
+    assert_eq!(site.values("out", "ann"), [5, 6]);
+}

@@ -1,0 +1,71 @@
+//! Deploys changed versions of an application: each change keeps the state, or is rejected with a remedy that works.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod guarantees;
+mod manifest_topic;
+mod partitions;
+mod removals;
+mod settings;
+mod simulator;
+#[path = "../support/site.rs"]
+mod site;
+
+use millstream::{
+    ErrorKind,
+    cluster::{Cluster, Isolation},
+    prelude::*,
+};
+use site::{Site, publish, topology};
+
+const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
+const MANIFEST: &str = "shop-millstream-manifest";
+
+/// Counts `in` in the store `name`.
+fn windowed(name: &'static str, size_minutes: u64, origin: i64) -> Topology {
+    topology(|builder| {
+        let clicks = builder.stream::<String, i64>("in").group_by_key();
+        let windows = clicks.windowed_by(TimeWindows::of(minutes(size_minutes)));
+        publish(&windows.count_with(name), origin);
+    })
+}
+
+impl Site {
+    async fn run_in(&self, protocol: GroupProtocol, topology: Topology) {
+        self.run_as(self.app().group_protocol(protocol), topology)
+            .await
+            .unwrap();
+    }
+
+    /// Checks that the start fails with an error that has all of `parts`, and that it writes nothing.
+    async fn rejects(&self, protocol: GroupProtocol, topology: Topology, parts: &[&str]) {
+        let before = self.contents();
+        let started = self
+            .app()
+            .group_protocol(protocol)
+            .start_on(self.cluster.clone(), topology);
+        let error = started.await.err().unwrap_or_else(|| panic!("accepted: {parts:?}"));
+        assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
+        for part in parts {
+            assert!(error.to_string().contains(part), "no `{part}` in: {error}");
+        }
+        assert_eq!(self.contents(), before);
+    }
+
+    /// The end of every partition, the committed offsets and the group.
+    fn contents(&self) -> String {
+        let mut admin = self.cluster.admin("test").unwrap();
+        let partitions = admin.partitions(&self.cluster.topics(), self.left()).unwrap();
+        let ends = admin.offsets(&partitions, Isolation::ReadUncommitted, self.left());
+        let mut groups = self.cluster.group_admin("test").unwrap().unwrap();
+        let group = groups.describe("shop", self.left()).unwrap();
+        format!(
+            "{:?}",
+            (partitions, ends, self.cluster.committed_offsets("shop"), group)
+        )
+    }
+
+    fn delete(&self, topic: &str) {
+        let mut admin = self.cluster.admin("test").unwrap();
+        admin.delete_topics(&[topic.to_owned()], self.left()).unwrap();
+    }
+}

@@ -1,0 +1,199 @@
+//! The topic of the manifests: missing, unreadable, forbidden, or written by two versions at once.
+use std::sync::{Arc, Barrier};
+
+use millstream::{
+    cluster::{
+        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Producer,
+        ProducerConfig, Result, Waker,
+    },
+    prelude::*,
+};
+
+use crate::{MANIFEST, PROTOCOLS, site::*, windowed};
+
+fn manifests(site: &Site) -> Vec<(String, String)> {
+    site.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
+}
+
+/// Has counted one record in windows of a minute.
+async fn started(protocol: GroupProtocol) -> (Site, i64) {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
+    site.write("in", [("ann", 1, t)]);
+    site.run_in(protocol, windowed("clicks", 1, t)).await;
+    (site, t)
+}
+
+async fn continues(site: &Site, protocol: GroupProtocol, t: i64) {
+    site.write("in", [("ann", 1, t)]);
+    site.run_in(protocol, windowed("clicks", 1, t)).await;
+    assert_eq!(site.values("out", "ann@0"), [1, 2]);
+}
+
+#[tokio::test]
+async fn only_a_change_is_recorded_and_a_stateless_application_gets_no_topic() {
+    let (site, t) = started(GroupProtocol::Streams).await;
+    continues(&site, GroupProtocol::Streams, t).await;
+    assert_eq!(manifests(&site).len(), 1);
+    let site = Site::new(&["in", "out"], 1);
+    let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    site.run(copy).await.unwrap();
+    assert_eq!(site.cluster.topics(), ["in", "out"]);
+}
+
+#[tokio::test]
+async fn an_application_without_a_manifest_adopts_its_settings() {
+    for protocol in PROTOCOLS {
+        let (site, t) = started(protocol).await;
+        site.delete(MANIFEST);
+        continues(&site, protocol, t).await;
+        site.rejects(protocol, windowed("clicks", 2, t), &["window size"]).await;
+    }
+}
+
+#[tokio::test]
+async fn without_a_manifest_a_streams_group_reveals_renamed_and_converted_stores() {
+    let (site, t) = started(GroupProtocol::Streams).await;
+    site.delete(MANIFEST);
+    let renamed = windowed("visits", 1, t);
+    site.rejects(GroupProtocol::Streams, renamed, &["would be given up"])
+        .await;
+    let plain = topology(|builder| drop(builder.stream::<String, i64>("in").group_by_key().count_with("clicks")));
+    site.rejects(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
+        .await;
+}
+
+#[tokio::test]
+async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
+    let cases = [
+        ("secret", "it is corrupt"),
+        (r#"{"version":1,"manifest":{"stores":"secret"}}"#, "it is corrupt"),
+        (
+            r#"{"version":2,"secret":0}"#,
+            "format version 2, and this version of Millstream reads up to 1",
+        ),
+    ];
+    for ((value, message), protocol) in cases.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
+        let (site, t) = started(protocol).await;
+        site.cluster
+            .write(MANIFEST, StringSerde, StringSerde, [("", value)])
+            .unwrap();
+        site.rejects(
+            protocol,
+            windowed("clicks", 1, t),
+            &[message, MANIFEST, "delete this topic"],
+        )
+        .await;
+        let error = site.run(windowed("clicks", 1, t)).await.unwrap_err();
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+        site.delete(MANIFEST);
+        continues(&site, protocol, t).await;
+    }
+}
+
+/// Later versions must read this text, and find that nothing has changed.
+#[tokio::test]
+async fn the_stored_format_is_stable() {
+    let (site, _) = started(GroupProtocol::Streams).await;
+    let expected = concat!(
+        r#"{"version":1,"manifest":{"generation":1,"stores":{"clicks":{"settings":{"kind":"windowed-aggregation","#,
+        r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
+        r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
+        r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
+        r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[]}},"#,
+        r#""repartition_topics":[],"retired":{}}}"#,
+    );
+    assert_eq!(manifests(&site)[0].1, expected);
+}
+
+/// Runs a function before start-up creates a consumer or a producer.
+#[derive(Clone)]
+struct Hooked(MemoryCluster, Arc<dyn Fn(Client) -> Result<()> + Send + Sync>);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Client {
+    Consumer,
+    Producer,
+}
+
+impl Cluster for Hooked {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        if config.client_id == "shop-start" {
+            self.1(Client::Consumer)?;
+        }
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        if config.client_id == "shop-start" {
+            self.1(Client::Producer)?;
+        }
+        self.0.producer(config, waker)
+    }
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        self.0.group(client_id, group_id, waker)
+    }
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        self.0.admin(client_id)
+    }
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        self.0.group_admin(client_id)
+    }
+}
+
+#[tokio::test]
+async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
+    for denied in [Client::Consumer, Client::Producer] {
+        let (site, t) = started(GroupProtocol::Streams).await;
+        if denied == Client::Producer {
+            site.delete(MANIFEST);
+        }
+        let deny = move |client| match client == denied {
+            true => Err(ClusterError::new(ErrorClass::Fatal, 29, "TOPIC_AUTHORIZATION_FAILED")),
+            false => Ok(()),
+        };
+        site.write("in", [("ann", 1, t)]);
+        let cluster = Hooked(site.cluster.clone(), Arc::new(deny));
+        let app = site.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
+        app.until_caught_up(site.left()).await.unwrap();
+        assert_eq!(site.values("out", "ann@0"), [1, 2]);
+        assert_eq!(manifests(&site).len(), usize::from(denied == Client::Consumer));
+    }
+}
+
+/// Both have passed their review before either records its manifest. Their topics are the same, so the group admits both.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_conflicting_versions_that_start_at_once_only_one_runs() {
+    let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
+    let version = |advance| {
+        topology(|builder| {
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            let windows = TimeWindows::of(minutes(2)).advance_by(minutes(advance));
+            publish(&clicks.windowed_by(windows).count_with("clicks"), 0);
+        })
+    };
+    let (barrier, waits) = (Barrier::new(2), std::sync::atomic::AtomicU32::new(0));
+    let meet = move |client| {
+        if client == Client::Producer && waits.fetch_add(1, std::sync::atomic::Ordering::SeqCst) < 2 {
+            barrier.wait();
+        }
+        Ok(())
+    };
+    let cluster = Hooked(site.cluster.clone(), Arc::new(meet));
+    let (first, other) = tokio::join!(
+        site.app().start_on(cluster.clone(), version(1)),
+        site.app().state_dir(second.path()).start_on(cluster, version(2)),
+    );
+    let (app, error, advance) = match (first, other) {
+        (Ok(app), Err(error)) => (app, error, 1),
+        (Err(error), Ok(app)) => (app, error, 2),
+        (first, other) => panic!("{:?}", (first.err(), other.err())),
+    };
+    assert!(error.message().contains("window advance"), "{error}");
+    site.write("in", [("ann", 1, ago(HOUR))]);
+    app.until_caught_up(site.left()).await.unwrap();
+    site.close(app).await.unwrap();
+    site.cluster.clean_logs();
+    assert_eq!(manifests(&site).len(), 2);
+    site.rejects(GroupProtocol::Streams, version(3 - advance), &["window advance"])
+        .await;
+    site.run(version(advance)).await.unwrap();
+}

@@ -1,0 +1,175 @@
+//! Repartition topics that are added or removed.
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+
+use crate::{PROTOCOLS, site::*};
+
+fn by_value(_: &str, _: &String, value: &i64, count: i32) -> Option<Vec<i32>> {
+    Some(vec![(*value % i64::from(count)) as i32])
+}
+
+/// Writes one record for each of 40 keys to `in`, with the default partitioner or another.
+async fn produce(site: &Site, is_default: bool) {
+    let records = (0..40).map(|n| (format!("user {n}"), n, ago(HOUR)));
+    if is_default {
+        return site.write("in", records);
+    }
+    site.write("raw", records);
+    let sink = Produced::topic("in").partitioner(by_value);
+    let copy = topology(|builder| builder.stream::<String, i64>("raw").to(sink));
+    let app = KafkaStreams::builder("producer").state_dir(site.dir.path());
+    site.run_as(app, copy).await.unwrap();
+}
+
+/// Each writes the number of a key's records to `out`.
+const COUNTERS: [fn(&KStream<String, i64>); 5] = [
+    |input| input.group_by_key().count_with("clicks").to_stream().to("out"),
+    |input| {
+        let windows = input.group_by_key().windowed_by(TimeWindows::of(days(10_000)));
+        let counts = windows.count_with("clicks").to_stream();
+        counts
+            .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
+            .to("out");
+    },
+    |input| {
+        let sessions = input.group_by_key().windowed_by(SessionWindows::of(days(1)));
+        let counts = sessions.count_with("clicks").to_stream();
+        counts
+            .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
+            .to("out");
+    },
+    |input| recent(input, days(1), days(1)),
+    |input| {
+        let counts = input.process_keyed("clicks", |count: &mut i64, _, out| {
+            *count += 1;
+            out.timer_in("idle", days(1));
+            out.emit(*count);
+        });
+        counts.to("out");
+    },
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn state_follows_added_partitions_with_the_previous_count_and_partitioner() {
+    for (counter, protocol) in COUNTERS.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
+        for is_default in [true, false] {
+            let site = Site::new(&["raw", "in", "out"], 2);
+            let pinned = |count| Repartitioned::named("pinned").partitions(count);
+            let behind = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
+            produce(&site, is_default).await;
+            site.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
+                .await;
+            site.cluster.add_partitions("in", 4).unwrap();
+            produce(&site, is_default).await;
+            let parts = ["would lose their state", "Repartitioned::partitioner"];
+            if is_default {
+                site.rejects(protocol, behind(pinned(4)), &parts).await;
+                site.run_in(protocol, behind(pinned(2))).await;
+            } else {
+                site.rejects(protocol, behind(pinned(2)), &parts).await;
+                site.run_in(protocol, behind(pinned(2).partitioner(by_value))).await;
+            }
+            let counts = site.read("out").into_iter().filter(|(_, count)| *count == 2);
+            assert_eq!(BTreeMap::from_iter(counts).len(), 40);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
+    for protocol in PROTOCOLS {
+        let site = Site::new(&["in", "out"], 2);
+        let version = |name: &str| {
+            topology(|builder| {
+                builder
+                    .stream::<String, i64>("in")
+                    .repartition_with(Repartitioned::named(name))
+                    .to("out")
+            })
+        };
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run_in(protocol, version("old")).await;
+        site.write("shop-old-repartition", [("ann", 2, ago(HOUR))]);
+        let parts = ["shop-old-repartition is not used any more", "1 or more records"];
+        site.rejects(protocol, version("new"), &parts).await;
+        site.run_in(protocol, version("old")).await;
+        site.run_in(protocol, version("new")).await;
+        assert_eq!(site.values("out", "ann"), [1, 2]);
+    }
+}
+
+/// the advice of the error to keep its state.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
+    let (site, t) = (Site::new(&["raw", "in", "out"], 2), ago(HOUR));
+    let produce = async |time| {
+        site.write("raw", (0..40).map(|n| (format!("user {n}"), n, time)));
+        let by_value = |_: &str, _: &String, value: &i64, count: i32| Some(vec![(*value % i64::from(count)) as i32]);
+        let copy = topology(|builder| {
+            builder
+                .stream::<String, i64>("raw")
+                .to(Produced::topic("in").partitioner(by_value))
+        });
+        site.run_as(KafkaStreams::builder("producer").state_dir(site.dir.path()), copy)
+            .await
+            .unwrap();
+    };
+    let version = |is_pinned: bool| {
+        topology(|builder| {
+            let mut clicks = builder.stream::<String, i64>("in");
+            if is_pinned {
+                clicks = clicks.repartition_with(Repartitioned::named("pinned").partitions(2));
+            }
+            clicks.group_by_key().count_with("clicks").to_stream().to("out");
+        })
+    };
+    produce(t).await;
+    site.run(version(false)).await.unwrap();
+    site.cluster.add_partitions("in", 4).unwrap();
+    produce(t + 1).await;
+    if is_rejected(site.run(version(true)).await) {
+        return;
+    }
+    let wrong = BTreeMap::from_iter(site.read("out"))
+        .into_values()
+        .filter(|count| *count != 2)
+        .count();
+    assert_eq!(wrong, 0, "of 40 keys, so many have lost their count");
+}
+
+/// Whether any are depends on the moment of closing, so the test goes back and forth.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
+    let site = Site::new(&["in", "out"], 3);
+    let app = || {
+        site.app()
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .stream_threads(3)
+    };
+    let version = |event_time| {
+        topology(|builder| {
+            builder.event_time(event_time);
+            let groups = builder
+                .stream::<String, i64>("in")
+                .group_by_with(|_, n| format!("group {}", n % 5), Grouped::named("groups"));
+            groups.count_with("counts").to_stream().to("out");
+        })
+    };
+    let ordered = EventTime::ordered().max_delay(millis(100));
+    for round in 1..=6 {
+        site.write("in", (0..30).map(|n| (format!("user {n}"), n, now_ms())));
+        let old = app()
+            .start_on(site.cluster.clone(), version(ordered.close_when_idle(millis(500))))
+            .await
+            .unwrap();
+        old.until_caught_up(site.left()).await.unwrap();
+        tokio::time::sleep(millis(round * 170)).await;
+        assert_eq!(old.lag().await.unwrap(), 0);
+        site.close(old).await.unwrap();
+        site.run_as(app(), version(EventTime::default())).await.unwrap();
+        if site.left() < seconds(8) {
+            break;
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Operators that are removed, renamed or brought back.
+use millstream::prelude::*;
+
+use crate::{PROTOCOLS, site::*};
+
+type Define = fn(&StreamsBuilder, &KStream<String, i64>);
+
+fn with(define: Define) -> Topology {
+    topology(|builder| {
+        let input = builder.stream("in");
+        input.to("copy");
+        define(builder, &input);
+    })
+}
+
+fn without() -> Topology {
+    with(|_, _| ())
+}
+
+fn site() -> Site {
+    Site::new(&["in", "other", "out", "copy"], 1)
+}
+
+fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Windowed<String>, i64> {
+    let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
+    windows.emit(emit).count_with("clicks")
+}
+
+/// Each holds one result back after one record. The other parts are a text of the error, and the changelog.
+const HOLDERS: [(Define, &str, &str); 4] = [
+    (
+        |_, input| publish(&per_minute(input, EmitStrategy::OnWindowClose), 0),
+        "the windowed aggregation clicks is removed: its unemitted results would be lost",
+        "shop-clicks-changelog",
+    ),
+    (
+        |_, input| {
+            let until = Suppressed::until_window_closes(BufferConfig::unbounded()).named("final");
+            publish(&per_minute(input, EmitStrategy::OnWindowUpdate).suppress(until), 0);
+        },
+        "its suppressed updates would be lost (1 are pending)",
+        "shop-final-store-changelog",
+    ),
+    (
+        |builder, input| {
+            let (other, names) = (
+                builder.stream::<String, i64>("other"),
+                StreamJoined::new().store_named("pairs"),
+            );
+            let windows = JoinWindows::of(minutes(1));
+            input
+                .try_left_join_stream_with(&other, |_, n, _| Ok::<_, BoxError>(*n), windows, names)
+                .to("out");
+        },
+        "its unmatched records would be lost",
+        "shop-pairs-left-shared-join-store-changelog",
+    ),
+    (
+        |builder, input| {
+            let rates = builder.table_with::<String, i64>("other", Materialized::named("rates").versioned(hours(1)));
+            let joined = Joined::named("priced").grace(minutes(1));
+            input.left_join_with(&rates, |_, n, _| *n, joined).to("out");
+        },
+        "its buffered records would be lost",
+        "shop-priced-Buffer-changelog",
+    ),
+];
+
+#[tokio::test]
+async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
+    for protocol in PROTOCOLS {
+        for (define, message, _) in HOLDERS {
+            let site = site();
+            site.write("in", [("ann", 1, ago(HOUR))]);
+            site.run_in(protocol, with(define)).await;
+            site.rejects(protocol, without(), &[message, "KafkaStreams::finish"])
+                .await;
+            let app = site.app().group_protocol(protocol);
+            let app = app.start_on(site.cluster.clone(), with(define)).await.unwrap();
+            app.finish(site.left()).await.unwrap();
+            site.close(app).await.unwrap();
+            site.run_in(protocol, without()).await;
+            assert_eq!(site.read("out").len(), 1, "{message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn pending_work_is_discarded_with_its_changelog() {
+    let timers: (Define, _, _) = (
+        |_, input| unconfirmed(input).to("out"),
+        "its timers would be lost",
+        "shop-unconfirmed-timers-changelog",
+    );
+    for (define, message, changelog) in HOLDERS.into_iter().chain([timers]) {
+        let site = site();
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run(with(define)).await.unwrap();
+        let remedy = format!("deleting the topic {changelog}");
+        site.rejects(GroupProtocol::Streams, without(), &[message, &remedy])
+            .await;
+        site.delete(changelog);
+        site.write("in", [("bob", 1, ago(0))]);
+        site.run(without()).await.unwrap();
+        assert_eq!((site.read("out").len(), site.read("copy").len()), (0, 2));
+    }
+}
+
+#[tokio::test]
+async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_cancelled() {
+    for protocol in PROTOCOLS {
+        let (site, t) = (site(), ago(6 * HOUR));
+        let timers = || with(|_, input| unconfirmed(input).to("out"));
+        site.write("in", [("ann", 70, t), ("bob", 80, t)]);
+        site.run_in(protocol, timers()).await;
+        site.rejects(protocol, without(), &["unconfirmed-timers", "2 are pending"])
+            .await;
+        site.write("in", [("ann", 0, t + 1), ("cem", 0, t + HOUR)]);
+        site.run_in(protocol, timers()).await;
+        site.run_in(protocol, without()).await;
+        assert_eq!(site.read("out"), [("bob".to_owned(), 80)]);
+    }
+}
+
+/// Leaves 5 records in the operator `echo`.
+async fn hang(site: &Site, app: KafkaStreamsBuilder) {
+    let hanging = with(|_, input| {
+        let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
+        input
+            .map_values_async(call, Async::named("echo").timeout(hours(1)))
+            .to("out");
+    });
+    site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
+    let app = app.start_on(site.cluster.clone(), hanging).await.unwrap();
+    let is_committed = || site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
+    site.until("the input is committed", is_committed).await;
+    site.close(app).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return() {
+    for protocol in PROTOCOLS {
+        for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
+            let site = site();
+            let app = || {
+                let app = site.app().group_protocol(protocol).commit_interval(millis(50));
+                app.processing_guarantee(guarantee)
+            };
+            hang(&site, app()).await;
+            let parts = [
+                "async operator echo-held-records is removed",
+                "5 are pending",
+                "catch up",
+            ];
+            site.rejects(protocol, without(), &parts).await;
+            let working = || with(|_, input| echo(input).to("out"));
+            site.run_as(app(), working()).await.unwrap();
+            site.write("in", [("bob", 1, ago(0))]);
+            site.run_as(app(), without()).await.unwrap();
+            site.run_as(app(), working()).await.unwrap();
+            assert_eq!(site.values("out", "ann"), [0, 1, 2, 3, 4]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn held_records_are_found_without_a_manifest_and_can_be_discarded() {
+    let site = site();
+    hang(&site, site.app()).await;
+    site.delete(crate::MANIFEST);
+    let remedy = "deleting the topic shop-echo-held-records-changelog";
+    site.rejects(GroupProtocol::Streams, without(), &[remedy]).await;
+    site.delete("shop-echo-held-records-changelog");
+    site.run(without()).await.unwrap();
+}
+
+fn counting(names: &[&str]) -> Topology {
+    topology(|builder| {
+        let input = builder.stream::<String, i64>("in");
+        input.to("copy");
+        for name in names {
+            input.group_by_key().count_with(*name).to_stream().to("out");
+        }
+    })
+}
+
+#[tokio::test]
+async fn a_store_that_has_missed_input_returns_empty_or_under_a_new_name() {
+    for protocol in PROTOCOLS {
+        for name in ["clicks", "clicks-again"] {
+            let site = site();
+            for names in [&["clicks"][..], &[]] {
+                site.write("in", [("ann", 1, ago(HOUR))]);
+                site.run_in(protocol, counting(names)).await;
+            }
+            let parts = [
+                "the table clicks was removed earlier",
+                "deleting the topic shop-clicks-changelog",
+            ];
+            site.rejects(protocol, counting(&["clicks"]), &parts).await;
+            if name == "clicks" {
+                site.delete("shop-clicks-changelog");
+            }
+            site.write("in", [("ann", 1, ago(HOUR))]);
+            site.run_in(protocol, counting(&[name])).await;
+            assert_eq!(site.values("out", "ann"), [1, 1]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_has_missed_no_input_returns_with_its_rows() {
+    for protocol in PROTOCOLS {
+        let site = site();
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run_in(protocol, counting(&["clicks"])).await;
+        site.run_in(protocol, counting(&[])).await;
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run_in(protocol, counting(&["clicks"])).await;
+        assert_eq!(site.values("out", "ann"), [1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_store_is_replaced_in_two_deployments() {
+    for protocol in PROTOCOLS {
+        let site = site();
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run_in(protocol, counting(&["clicks"])).await;
+        let parts = ["give it the name clicks again", "separate deployments"];
+        site.rejects(protocol, counting(&["visits"]), &parts).await;
+        site.run_in(protocol, counting(&["clicks", "visits"])).await;
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run_in(protocol, counting(&["visits"])).await;
+        assert_eq!(site.values("out", "ann"), [1, 1]);
+    }
+}
+
+/// The group rejects the removal only after the start-up check.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_that_a_classic_group_rejects_retires_no_store() {
+    let (site, second) = (site(), tempfile::tempdir().unwrap());
+    let app = || site.app().group_protocol(GroupProtocol::Classic);
+    site.write("in", [("ann", 1, ago(HOUR))]);
+    let old = app()
+        .start_on(site.cluster.clone(), counting(&["clicks"]))
+        .await
+        .unwrap();
+    old.until_caught_up(site.left()).await.unwrap();
+    assert!(is_rejected(
+        site.run_as(app().state_dir(second.path()), counting(&[])).await
+    ));
+    site.write("in", [("ann", 1, ago(HOUR))]);
+    old.until_caught_up(site.left()).await.unwrap();
+    site.close(old).await.unwrap();
+    site.write("in", [("ann", 1, ago(HOUR))]);
+    site.run_as(app(), counting(&["clicks"])).await.unwrap();
+    assert_eq!(site.values("out", "ann"), [1, 2, 3]);
+}
+
+/// record is abandoned.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_an_async_operator_does_not_drop_its_held_records() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
+    let hanging = topology(|builder| {
+        let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
+        builder
+            .stream::<String, i64>("in")
+            .map_values_async(call, Async::named("echo").timeout(hours(1)))
+            .to("out");
+    });
+    site.write("in", (0..50).map(|n| ("ann", n, t + n)));
+    let old = site.app().start_on(site.cluster.clone(), hanging).await.unwrap();
+    site.until("the input is committed", || {
+        site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 50)
+    })
+    .await;
+    site.close(old).await.unwrap();
+    let direct = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    if is_rejected(site.run(direct).await) {
+        return;
+    }
+    assert_eq!(site.read("out").len(), 50);
+}
+
+/// The manual says that a new store starts empty.
+#[tokio::test]
+async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
+    let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(3 * DAY));
+    let version = |has_timers: bool| {
+        topology(|builder| {
+            let payments = builder.stream::<String, i64>("in");
+            payments.to("copy");
+            if has_timers {
+                unconfirmed(&payments).to("out");
+            }
+        })
+    };
+    site.write("in", [("ann", 70, t)]);
+    site.run(version(true)).await.unwrap();
+    site.write("in", [("ann", 0, t + MINUTE), ("bob", 0, t + DAY)]);
+    if is_rejected(site.run(version(false)).await) {
+        return;
+    }
+    site.write("in", [("bob", 0, t + 2 * DAY)]);
+    if is_rejected(site.run(version(true)).await) {
+        return;
+    }
+    assert_eq!(site.values("out", "ann"), [0; 0], "payments reported as unconfirmed");
+}

@@ -1,0 +1,214 @@
+//! Changed settings of an operator that keeps its name.
+use millstream::{TopologyChanges, prelude::*};
+
+use crate::{PROTOCOLS, site::*, windowed};
+
+type Define = fn(&KStream<String, i64>);
+
+fn of(define: Define) -> Topology {
+    topology(|builder| define(&builder.stream("in")))
+}
+
+fn time(input: &KStream<String, i64>, windows: TimeWindows, emit: EmitStrategy) {
+    let _ = input
+        .group_by_key()
+        .windowed_by(windows)
+        .emit(emit)
+        .count_with("clicks");
+}
+
+fn tumbling(input: &KStream<String, i64>) {
+    time(input, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowUpdate);
+}
+
+fn sliding(input: &KStream<String, i64>, size: u64) {
+    let windows = SlidingWindows::of(minutes(size));
+    let _ = input.group_by_key().windowed_by(windows).count_with("clicks");
+}
+
+fn sessions(input: &KStream<String, i64>, gap: u64) {
+    let windows = SessionWindows::of(minutes(gap));
+    let _ = input.group_by_key().windowed_by(windows).count_with("clicks");
+}
+
+fn cogrouped(input: &KStream<String, i64>, size: u64) {
+    let sums = input.group_by_key().cogroup(|_, n, sum: i64| sum + n);
+    let windows = sums.windowed_by(TimeWindows::of(minutes(size)));
+    let _ = windows.aggregate_with(|| 0, Materialized::named("clicks"));
+}
+
+fn joined(input: &KStream<String, i64>, size: u64) {
+    let windows = JoinWindows::of(minutes(size));
+    let names = StreamJoined::new().store_named("clicks");
+    let _ = input.try_join_stream_with(
+        &input.map_values(|n| *n),
+        |_, a, b| Ok::<_, BoxError>(a + b),
+        windows,
+        names,
+    );
+}
+
+fn suppressed(input: &KStream<String, i64>, until: Suppressed<Windowed<String>>) {
+    let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(2)));
+    let _ = windows.count_with("counts").suppress(until.named("clicks"));
+}
+
+const CONFLICTS: [(Define, Define, &str); 11] = [
+    (
+        tumbling,
+        |s| {
+            time(
+                s,
+                TimeWindows::of(minutes(2)).advance_by(minutes(1)),
+                EmitStrategy::OnWindowUpdate,
+            )
+        },
+        "window advance of the windowed aggregation clicks was 120000 ms and is 60000 ms",
+    ),
+    (
+        tumbling,
+        |s| time(s, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowClose),
+        "was on update and is on window close",
+    ),
+    (tumbling, |s| sliding(s, 2), "was time and is sliding"),
+    (tumbling, |s| sessions(s, 2), "was window and is session"),
+    (
+        tumbling,
+        |s| drop(s.group_by_key().count_with("clicks")),
+        "was windowed aggregation and is table",
+    ),
+    (|s| sliding(s, 1), |s| sliding(s, 2), "was 60000 ms and is 120000 ms"),
+    (|s| sessions(s, 1), |s| sessions(s, 2), "inactivity gap"),
+    (|s| cogrouped(s, 1), |s| cogrouped(s, 2), "window size"),
+    (
+        |s| joined(s, 1),
+        |s| joined(s, 2),
+        "was 60000 ms before and 60000 ms after",
+    ),
+    (
+        |s| suppressed(s, Suppressed::until_window_closes(BufferConfig::unbounded())),
+        |s| suppressed(s, Suppressed::until_time_limit(minutes(1), BufferConfig::unbounded())),
+        "suppression buffer clicks-store was on window close and is after a time limit",
+    ),
+    (
+        |s| drop(s.group_by_key().count_with("recent")),
+        |s| recent(s, hours(1), hours(1)),
+        "was table and is rolling operator",
+    ),
+];
+
+#[tokio::test]
+async fn settings_that_would_misread_the_rows_are_rejected_and_the_previous_version_still_starts() {
+    for protocol in PROTOCOLS {
+        for (old, new, message) in CONFLICTS {
+            let site = Site::new(&["in", "out"], 1);
+            site.write("in", [("ann", 1, ago(HOUR))]);
+            site.run_in(protocol, of(old)).await;
+            site.rejects(protocol, of(new), &[message, "Remedy"]).await;
+            site.run_in(protocol, of(old)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_window_size_starts_empty_under_a_new_name() {
+    for protocol in PROTOCOLS {
+        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
+        site.run_in(protocol, windowed("clicks", 1, t)).await;
+        site.write("in", [("ann", 1, t + 9 * MINUTE), ("ann", 1, t + 9 * MINUTE)]);
+        let parts = [
+            "window size of the windowed aggregation clicks was 60000 ms and is 600000 ms",
+            "give the store a new name and delete the topic shop-clicks-changelog",
+        ];
+        site.rejects(protocol, windowed("clicks", 10, t), &parts).await;
+        site.delete("shop-clicks-changelog");
+        site.run_in(protocol, windowed("clicks-10", 10, t)).await;
+        assert_eq!(site.values("out", "ann@0").last(), Some(&2));
+    }
+}
+
+#[tokio::test]
+async fn always_accepts_a_rejected_change_for_good() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    site.write("in", [("ann", 1, t)]);
+    site.run(windowed("clicks", 1, t)).await.unwrap();
+    let accepting = site.app().topology_changes(TopologyChanges::Always);
+    site.run_as(accepting, windowed("clicks", 10, t)).await.unwrap();
+    site.write("in", [("ann", 1, t + 9 * MINUTE)]);
+    site.run(windowed("clicks", 10, t)).await.unwrap();
+    assert_eq!(site.values("out", "ann@0"), [1, 2]);
+}
+
+#[tokio::test]
+async fn never_rejects_another_store_in_both_kinds_of_group() {
+    for protocol in PROTOCOLS {
+        let site = Site::new(&["in", "out"], 1);
+        let app = || {
+            site.app()
+                .group_protocol(protocol)
+                .topology_changes(TopologyChanges::Never)
+        };
+        site.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
+        site.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
+        let error = site.run_as(app(), windowed("visits", 1, 0)).await.unwrap_err();
+        assert!(error.message().contains("set to Never"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs() {
+    for protocol in PROTOCOLS {
+        let (site, second) = (Site::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
+        let hopping: Define = |s| {
+            let windows = TimeWindows::of(minutes(2)).advance_by(minutes(1));
+            time(s, windows, EmitStrategy::OnWindowUpdate);
+        };
+        let app = || site.app().group_protocol(protocol);
+        let old = app().start_on(site.cluster.clone(), of(tumbling)).await.unwrap();
+        let error = site
+            .run_as(app().state_dir(second.path()), of(hopping))
+            .await
+            .unwrap_err();
+        assert!(error.message().contains("the other version is running"), "{error}");
+        site.close(old).await.unwrap();
+        site.run_in(protocol, of(hopping)).await;
+    }
+}
+
+#[tokio::test]
+async fn another_ttl_and_another_time_limit_keep_the_state() {
+    let version = |n| {
+        topology(|builder| {
+            let store = Materialized::named("clicks").ttl(days(n));
+            let counts = builder.stream::<String, i64>("in").group_by_key().count_with(store);
+            counts.to_stream().to("out");
+            let _ = counts.suppress(Suppressed::until_time_limit(hours(n), BufferConfig::unbounded()).named("calm"));
+        })
+    };
+    let site = Site::new(&["in", "out"], 1);
+    for n in [1, 2] {
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        site.run(version(n)).await.unwrap();
+    }
+    assert_eq!(site.values("out", "ann"), [1, 2]);
+}
+
+/// Windows grow from one minute to ten under the same store name. The manual asks for a rebuild, unchecked.
+#[tokio::test]
+async fn another_window_size_is_rejected_or_right() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let version = |size| {
+        topology(|builder| {
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            publish(&clicks.windowed_by(TimeWindows::of(size)).count_with("clicks"), t);
+        })
+    };
+    site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
+    site.run(version(minutes(1))).await.unwrap();
+    site.write("in", [("ann", 1, t + 9 * MINUTE)]);
+    if is_rejected(site.run(version(minutes(10))).await) {
+        return;
+    }
+    assert_eq!(site.values("out", "ann@0").last(), Some(&9));
+}
