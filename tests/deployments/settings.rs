@@ -53,7 +53,17 @@ fn suppressed(input: &KStream<String, i64>, until: Suppressed<Windowed<String>>)
     let _ = windows.count_with("counts").suppress(until.named("clicks"));
 }
 
-const CONFLICTS: [(Define, Define, &str); 11] = [
+const CONFLICTS: [(Define, Define, &str); 12] = [
+    (
+        |s| drop(s.to_table_with("sold").top_n("best", 1, |key, _| key.clone(), |n| *n)),
+        |s| {
+            drop(
+                s.to_table_with("sold")
+                    .top_n("best", 1, |key, _| key.clone(), |n| *n as f64),
+            )
+        },
+        "was integer and is float",
+    ),
     (
         tumbling,
         |s| {

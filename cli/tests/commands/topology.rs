@@ -49,6 +49,41 @@ fn manifests_give_each_change_a_verdict() {
 }
 
 #[test]
+fn changes_of_features_rankings_and_tables_are_migrated() {
+    let version = |horizon: u64, n: Option<usize>| {
+        let builder = StreamsBuilder::new();
+        let mut features = Rolling::<i64>::named("recent");
+        let [count] = features.count("payments", [hours(horizon)]);
+        let payments = builder.stream::<String, i64>("payments").group_by_key();
+        payments.rolling(features, move |_, r| r[count]).to("out");
+        let sold = builder.table_with::<String, i64>("sold", "sold");
+        let _ = n.map(|n| sold.top_n("best", n, |key, _| key.clone(), |sold| *sold));
+        builder.build().unwrap().manifest()
+    };
+    for (old, new, line) in [
+        (
+            version(1, None),
+            version(2, None),
+            "the feature list of the rolling operator recent was",
+        ),
+        (
+            version(1, None),
+            version(1, Some(3)),
+            "the ranking best-ranks is added to the table sold",
+        ),
+        (
+            version(1, Some(3)),
+            version(1, Some(5)),
+            "the n of the ranking best-lists was 3 and is 5",
+        ),
+    ] {
+        let (outcome, text) = diff(&old, &new);
+        let line = format!("migrated    {line}");
+        assert!(outcome == Ok(Exit::Done) && text.contains(&line), "{text}");
+    }
+}
+
+#[test]
 fn a_manifest_is_compared_with_a_description_by_names_only() {
     let builder = StreamsBuilder::new();
     counting(&builder);

@@ -80,6 +80,53 @@ fn counts_of(topics: [&str; 2]) -> Topology {
     builder.build().unwrap()
 }
 
+/// Counts `clicks` in windows of so many minutes, and optionally keeps the counts until their windows close.
+fn windows(size: u64, is_suppressed: bool) -> Topology {
+    let builder = StreamsBuilder::new();
+    let clicks = builder.stream::<String, String>("manifest-clicks").group_by_key();
+    let counts = clicks.windowed_by(TimeWindows::of(minutes(size))).count_with("counts");
+    if is_suppressed {
+        let _ = counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("final"));
+    }
+    builder.build().unwrap()
+}
+
+#[test]
+fn the_manifest_rejects_another_window_size_and_the_loss_of_pending_results() {
+    let server = KafkaServer::shared().unwrap();
+    let (observer, runtime) = (server.observer().unwrap(), Runtime::new().unwrap());
+    observer.create_topic("manifest-clicks", 2).unwrap();
+    observer
+        .produce("manifest-clicks", &[NewRecord::new("ann", "x")])
+        .unwrap();
+    for (id, protocol) in [
+        ("manifest-streams", GroupProtocol::Streams),
+        ("manifest-classic", GroupProtocol::Classic),
+    ] {
+        let dir = tempdir().unwrap();
+        let run = |topology, is_finished: bool| {
+            runtime.block_on(async {
+                let app = app(id, server.bootstrap(), &dir).group_protocol(protocol);
+                let app = app.start(topology).await?;
+                app.until_caught_up(TIMEOUT).await?;
+                if is_finished {
+                    app.finish(TIMEOUT).await?;
+                }
+                app.close(CloseOptions::default()).await
+            })
+        };
+        run(windows(1, true), false).unwrap();
+        for (topology, part) in [(windows(2, true), "window size"), (windows(1, false), "1 are pending")] {
+            let error = run(topology, false).unwrap_err();
+            assert!(error.message().contains(part), "{error}");
+        }
+        run(windows(1, true), true).unwrap();
+        run(windows(1, false), false).unwrap();
+        let manifests = observer.read_committed(&format!("{id}-millstream-manifest"));
+        assert_eq!(manifests.unwrap().len(), 2);
+    }
+}
+
 #[test]
 fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_group() {
     let server = KafkaServer::shared().unwrap();

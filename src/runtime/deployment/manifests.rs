@@ -137,9 +137,7 @@ impl ManifestWriter {
             }
             Ok(Step::Pending) if in_time => return Some(POLL),
             Ok(Step::Pending) => format!("no acknowledgement within {WRITE_LIMIT:?}"),
-            Err(e)
-                if in_time && (e.is_unknown_topic() || !matches!(e.class, ErrorClass::Fatal | ErrorClass::Refused)) =>
-            {
+            Err(error) if in_time && is_temporary(&error) => {
                 (self.producer, self.is_sent) = (None, false);
                 return Some(BACKOFF);
             }
@@ -185,6 +183,12 @@ impl ManifestWriter {
             false => Ok(Step::Pending),
         }
     }
+}
+
+fn is_temporary(error: &cluster::ClusterError) -> bool {
+    let is_final = matches!(error.class, ErrorClass::Fatal | ErrorClass::Refused) || FORBIDDEN.contains(&error.code);
+    // Brokers learn of a new topic one by one.
+    error.is_unknown_topic() || !is_final
 }
 
 fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster::Result<()> {

@@ -88,7 +88,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let merge = merge::operator(planned.plan.clone(), lists.clone(), n, N::IS_FLOAT, send_old.get());
             writer.add_processor(name, parents, merge);
             writer.add_store(planned.store.clone(), std::slice::from_ref(name));
-            let settings = Settings::of(Kind::Ranking).with(Setting::N, n);
+            let scores = if N::IS_FLOAT { "float" } else { "integer" };
+            let settings = Settings::of(Kind::Ranking)
+                .with(Setting::N, n)
+                .with(Setting::ScoreType, scores);
             writer.add_store(operator_store(lists, settings), std::slice::from_ref(name));
         };
         let node = self

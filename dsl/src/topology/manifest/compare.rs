@@ -182,7 +182,9 @@ impl Named<'_> {
         match self.store.tables.iter().find(|table| old.stores.contains_key(*table)) {
             Some(table) => (
                 format!("{self} is added to the table {table}"),
-                Verdict::Migrated("it is back-filled from the rows of the table"),
+                Verdict::Migrated(
+                    "it is back-filled from the rows of the table, which needs exactly-once for an aggregation",
+                ),
             ),
             None => (format!("{self} is new, and starts empty"), Verdict::Compatible),
         }

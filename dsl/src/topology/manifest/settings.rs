@@ -92,6 +92,7 @@ pub(crate) enum Setting {
     Features,
     Tiles,
     N,
+    ScoreType,
 }
 
 /// The effect of changing a setting.
@@ -125,6 +126,7 @@ impl Setting {
             Self::Ttl => ("TTL", Effect::None),
             Self::Features => ("feature list", Migration(INCOMPLETE)),
             Self::Tiles => ("tiling", Migration(INCOMPLETE)),
+            Self::ScoreType => ("score type", Conflict),
             Self::N => ("n", Migration("the lists are ranked again")),
         }
     }

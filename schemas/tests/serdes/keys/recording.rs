@@ -233,8 +233,10 @@ impl Snapshot {
                 o.metadata,
             )
         };
+        // Recordings stand for earlier releases, which have no manifest.
+        let recorded = cluster.topics().into_iter().filter(|name| !name.ends_with("-manifest"));
         Self {
-            topics: cluster.topics().into_iter().map(topic).collect(),
+            topics: recorded.map(topic).collect(),
             committed: cluster.committed_offsets(APP).into_iter().map(offset).collect(),
         }
     }
