@@ -187,6 +187,22 @@ async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs(
 }
 
 #[tokio::test]
+async fn a_classic_group_extends_the_retention_of_a_changelog_but_does_not_shorten_it() {
+    let site = Site::new(&["in", "out"], 1);
+    for (declared, expected) in [(1, 2), (3, 4), (2, 4)] {
+        let version = topology(|builder| {
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            let store = Materialized::named("clicks").retention(days(declared));
+            let _ = clicks.windowed_by(TimeWindows::of(minutes(1))).count_with(store);
+        });
+        site.run_in(GroupProtocol::Classic, version).await;
+        let configs = site.cluster.topic_configs("shop-clicks-changelog").unwrap();
+        let retention = ("retention.ms".to_owned(), (expected * DAY).to_string());
+        assert!(configs.contains(&retention), "{configs:?}");
+    }
+}
+
+#[tokio::test]
 async fn another_ttl_and_another_time_limit_keep_the_state() {
     let version = |n| {
         topology(|builder| {

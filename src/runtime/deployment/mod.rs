@@ -11,6 +11,7 @@
 mod manifests;
 mod operator;
 mod partitioning;
+mod retention;
 mod review;
 mod scan;
 
@@ -92,6 +93,8 @@ struct Record {
     manifest: Manifest,
     /// The leader of a classic group may yet reject this instance, and the running version must then be able to restart.
     awaits_tasks: bool,
+    /// The changelogs of the stores that have changed.
+    altered: Vec<String>,
 }
 
 /// Prepares the group and the manifest for this topology.
@@ -268,7 +271,11 @@ impl Deployment {
 
     fn prepare_group(&mut self, operator: &mut Operator<'_>) -> Attempt {
         if self.config.group.is_classic() {
-            return self.without_group(operator);
+            self.without_group(operator)?;
+            if let Stage::PrepareGroup(Some(record)) = &self.stage {
+                retention::extend(operator.admin, &self.description, &record.altered);
+            }
+            return Ok(());
         }
         self.configure(operator)?;
         let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_LIMIT)? else {

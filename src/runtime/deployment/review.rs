@@ -120,9 +120,9 @@ impl Review {
         }
         let record = self.record(operator, has_other_topics)?;
         // Without a manifest, most differences are only details that the group does not know.
-        let is_news =
+        let is_informative =
             matches!(self.stored, Stored::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
-        for change in self.changes.iter().filter(|_| is_news) {
+        for change in self.changes.iter().filter(|_| is_informative) {
             match (&change.verdict, policy) {
                 (Verdict::Rejected { .. }, TopologyChanges::Always) => {
                     tracing::warn!("accepted because topology_changes is Always: {change}");
@@ -170,7 +170,16 @@ impl Review {
         }
         manifest.retired = retired;
         let awaits_tasks = may_be_rejected && self.config.group.is_classic();
-        Ok(Some(Record { manifest, awaits_tasks }))
+        let altered = self
+            .changes
+            .iter()
+            .filter_map(|change| self.old.stores.get(&change.name));
+        let altered = altered.filter_map(Store::changelog_topic).cloned().collect();
+        Ok(Some(Record {
+            manifest,
+            awaits_tasks,
+            altered,
+        }))
     }
 
     /// Describes the data at risk, if there is any.

@@ -1,0 +1,33 @@
+//! Extends the retention of existing changelogs in a classic group, whose leader only creates missing topics.
+
+use super::REQUEST_LIMIT;
+use crate::cluster::{Admin, Result, TopicInfo, TopologyDescription};
+
+/// The settings that keep the rows of window, session and versioned stores.
+const SETTINGS: [&str; 2] = ["retention.ms", "min.compaction.lag.ms"];
+
+/// Never shortens it, because the previous version may still be running. A failure is only logged.
+pub(super) fn extend(admin: &mut dyn Admin, description: &TopologyDescription, changelogs: &[String]) {
+    let topics = description.subtopologies.iter().flat_map(|s| &s.state_changelog_topics);
+    for topic in topics.filter(|topic| changelogs.contains(&topic.name)) {
+        for setting in topic.configs.iter().filter(|(name, _)| SETTINGS.contains(&&**name)) {
+            if let Err(error) = raise(admin, topic, setting) {
+                tracing::warn!(topic = topic.name, ?setting, %error, "could not extend the retention of a changelog; change it with kafka-configs");
+            }
+        }
+    }
+}
+
+fn raise(admin: &mut dyn Admin, topic: &TopicInfo, setting: &(String, String)) -> Result<()> {
+    // A negative value is unlimited.
+    let ms = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
+    let current = admin.topic_setting(std::slice::from_ref(&topic.name), &setting.0, REQUEST_LIMIT)?;
+    match current
+        .into_iter()
+        .flatten()
+        .any(|current| ms(&current) < ms(&setting.1))
+    {
+        true => admin.set_topic_configs(&topic.name, std::slice::from_ref(setting), REQUEST_LIMIT),
+        false => Ok(()),
+    }
+}
