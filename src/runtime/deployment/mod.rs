@@ -1,13 +1,7 @@
 //! Deploys this version of the application at start-up: [`review`]s its changes, recreates the group if necessary, and
 //! records its manifest. Nothing is written before the review has passed.
-//!
-//! A streams group only admits members with the topology it was created with. Another version needs a new group with
-//! the same committed offsets. A group that has members is never changed. During the switch, the offsets are kept in a
-//! backup group, where an instance finds them after a crash or a concurrent start. The backup is deleted only once the
-//! new group has all of them.
-//!
-//! The check also detects state without a group, whose input would be processed twice.
 
+mod group;
 mod manifests;
 mod operator;
 mod partitioning;
@@ -20,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 pub(crate) use manifests::ManifestWriter;
 use manifests::{ManifestReader, Stored};
 pub(crate) use operator::Operator;
-use operator::{REQUEST_LIMIT, backup_group};
+use operator::REQUEST_LIMIT;
 use review::Review;
 
 use super::topology;
@@ -28,7 +22,7 @@ use crate::cluster::codes::*;
 use crate::{
     clock::Now,
     cluster::{
-        Cluster, ClusterError, ErrorClass, GroupDescription, OffsetToCommit, TopologyDescription,
+        Cluster, ClusterError, ErrorClass, GroupDescription, TopologyDescription,
         derivation::{declare_existing, inputs},
     },
     config::{StreamsConfig, TopologyChanges},
@@ -269,58 +263,6 @@ impl Deployment {
         }
     }
 
-    fn prepare_group(&mut self, operator: &mut Operator<'_>) -> Attempt {
-        if self.config.group.is_classic() {
-            self.without_group(operator)?;
-            if let Stage::PrepareGroup(Some(record)) = &self.stage {
-                retention::extend(operator.admin, &self.description, &record.altered);
-            }
-            return Ok(());
-        }
-        self.configure(operator)?;
-        let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_LIMIT)? else {
-            return self.without_group(operator);
-        };
-        let is_reviewed = self.group.as_ref() == Some(&found) && found.members == 0;
-        match self.changes_since(found) {
-            Some(changes) if is_reviewed => self.recreate_group(operator, &changes),
-            Some(_) => {
-                self.stage = Stage::Inspect;
-                Err(self.concurrent_change())
-            }
-            // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
-            // has the offsets.
-            None if !self.backup(operator)?.is_empty() => self.finish(operator),
-            None => Ok(()),
-        }
-    }
-
-    /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
-    fn configure(&mut self, operator: &mut Operator<'_>) -> Attempt {
-        let configs = self.config.group.of_streams_group();
-        if std::mem::replace(&mut self.configured, true) || configs.is_empty() {
-            return Ok(());
-        }
-        let group = &self.config.application_id;
-        match operator.groups.set_configs(group, &configs, REQUEST_LIMIT) {
-            Err(error) if FORBIDDEN.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
-                tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
-                Ok(())
-            }
-            Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
-                self.configured = false;
-                Err(error.into())
-            }
-            Err(error) => {
-                let message = format!("the cluster rejected settings of the group {group}: {}", error.message);
-                Err(Failure::Fatal(
-                    Error::new(ErrorKind::Configuration, message).caused_by(error),
-                ))
-            }
-            Ok(()) => Ok(()),
-        }
-    }
-
     fn changes_since(&self, group: GroupDescription) -> Option<Changes> {
         let mut old = group.topology?;
         if group.members == 0 {
@@ -350,130 +292,12 @@ impl Deployment {
         Error::new(ErrorKind::TopologyChanged, message)
     }
 
-    fn recreate_group(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
-        let group = &self.config.application_id;
-        tracing::info!(
-            group,
-            changes = changes.sentences.join("; "),
-            "recreating the group for this topology"
-        );
-        for (topic, settings) in &changes.settings {
-            // The group applies settings only when it creates a topic.
-            if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_LIMIT) {
-                tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
-            }
-        }
-        let offsets = operator.committed(group)?;
-        if !offsets.is_empty() {
-            operator.groups.commit(&self.backup_group(), &offsets, REQUEST_LIMIT)?;
-        }
-        // Another instance may have recreated the group and resumed processing in the meantime.
-        let again = operator.committed(group)?;
-        let same = operator.groups.describe(group, REQUEST_LIMIT)?;
-        let still = same.is_some_and(|group| self.changes_since(group).is_some());
-        if again != offsets || !still {
-            return Err(self.concurrent_change());
-        }
-        operator.groups.delete(group, REQUEST_LIMIT)?;
-        self.finish(operator)
-    }
-
-    /// Commits the backed-up offsets that the group lacks, then deletes the backup.
-    fn finish(&self, operator: &mut Operator<'_>) -> Attempt {
-        let group = &self.config.application_id;
-        let backup = self.backup(operator)?;
-        let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
-            let absent = backup
-                .iter()
-                .filter(|o| !present.iter().any(|p| p.partition == o.partition));
-            absent.cloned().collect()
-        };
-        let offsets = missing(&operator.committed(group)?);
-        if !offsets.is_empty() {
-            operator.groups.commit(group, &offsets, REQUEST_LIMIT)?;
-            if !missing(&operator.committed(group)?).is_empty() {
-                return Err(self.concurrent_change());
-            }
-        }
-        operator.groups.delete(&self.backup_group(), REQUEST_LIMIT)?;
-        tracing::info!(
-            group,
-            partitions = backup.len(),
-            "restored the committed offsets in the recreated group"
-        );
-        Ok(())
-    }
-
-    /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
-    fn without_group(&self, operator: &mut Operator<'_>) -> Attempt {
-        let group = &self.config.application_id;
-        if !self.backup(operator)?.is_empty() {
-            return self.finish(operator);
-        }
-        let subtopologies = self.description.subtopologies.iter();
-        let changelogs = subtopologies.flat_map(|s| s.state_changelog_topics.iter().map(|topic| topic.name.clone()));
-        let changelogs: Vec<String> = changelogs.collect();
-        let with_rows = operator.with_records(&changelogs)?;
-        if changelogs.is_empty() {
-            return Ok(());
-        }
-        match operator.committed(group) {
-            Ok(offsets) if offsets.is_empty() => {}
-            Err(error) if error.code != UNSTABLE_OFFSET_COMMIT => return Err(error.into()),
-            // An open transaction also shows that the group is in use. Each task checks its own offsets when it opens.
-            _ => return Ok(()),
-        }
-        if with_rows.is_empty() {
-            return self.begin(operator);
-        }
-        // Check again, because another instance may have created the group and written state in the meantime.
-        if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_LIMIT)?.is_some() {
-            return Err(self.concurrent_change());
-        }
-        let message = format!(
-            "there is state ({}), but no group {group} and no committed offset: the group was deleted, or its offsets \
-             have expired. Input that is already in the state would be processed a second time",
-            with_rows.join(", ")
-        );
-        Err(Failure::Fatal(Error::new(ErrorKind::OffsetsLost, message)))
-    }
-
-    /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
-    /// an application that failed before its first commit would otherwise seem to have lost its offsets.
-    fn begin(&self, operator: &mut Operator<'_>) -> Attempt {
-        let Some(source) = &self.source else { return Ok(()) };
-        let Some((partition, (first, _))) = operator.bounds(source)?.into_iter().next() else {
-            return Ok(());
-        };
-        let offset = OffsetToCommit {
-            partition,
-            offset: first,
-            metadata: String::new(),
-        };
-        let committed = operator
-            .groups
-            .commit(&self.config.application_id, &[offset], REQUEST_LIMIT);
-        match committed {
-            // The classic group has members, so one of them has already done this.
-            Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),
-            committed => Ok(committed?),
-        }
-    }
-
     fn concurrent_change(&self) -> Failure {
         let message = format!(
             "the group {} changed while it was being inspected",
             self.config.application_id
         );
         Failure::Retriable(Error::new(ErrorKind::Retry, message))
-    }
-
-    fn backup_group(&self) -> String {
-        backup_group(&self.config.application_id)
-    }
-
-    fn backup(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
-        Ok(operator.backup(&self.config.application_id)?)
     }
 }
 
