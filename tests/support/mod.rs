@@ -8,6 +8,7 @@
 
 pub mod log;
 pub mod old_broker;
+pub mod site;
 
 use std::{
     collections::BTreeMap,

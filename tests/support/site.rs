@@ -1,0 +1,227 @@
+//! Runs successive versions of one application on the same cluster, and has topology parts for them.
+#![allow(
+    dead_code,
+    unreachable_pub,
+    clippy::unwrap_used,
+    reason = "tests; every scenario uses its own part"
+)]
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use millstream::{
+    ErrorKind,
+    cluster::memory::{MemoryClusterConfig, SystemClock},
+    prelude::*,
+};
+use tempfile::{TempDir, tempdir};
+
+pub const SECOND: i64 = 1_000;
+pub const MINUTE: i64 = 60 * SECOND;
+pub const HOUR: i64 = 60 * MINUTE;
+pub const DAY: i64 = 24 * HOUR;
+
+pub fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+}
+
+/// A full hour, about so long ago.
+pub fn ago(ms: i64) -> i64 {
+    (now_ms() - ms) / HOUR * HOUR
+}
+
+/// A cluster and a state directory for successive versions of one application. All waiting ends within 25 seconds.
+pub struct Site {
+    pub cluster: MemoryCluster,
+    pub dir: TempDir,
+    pub deadline: Instant,
+}
+
+impl Site {
+    pub fn new(topics: &[&str], partitions: i32) -> Self {
+        let config = MemoryClusterConfig {
+            heartbeat_interval_ms: 200,
+            ..MemoryClusterConfig::default()
+        };
+        let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
+        cluster.create_topics(topics, partitions).unwrap();
+        Self {
+            cluster,
+            dir: tempdir().unwrap(),
+            deadline: Instant::now() + seconds(25),
+        }
+    }
+
+    pub fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(millis(500))
+    }
+
+    pub fn app(&self) -> KafkaStreamsBuilder {
+        KafkaStreams::builder("shop")
+            .state_dir(self.dir.path())
+            .startup_timeout(self.left())
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+    }
+
+    /// Starts, processes all input, and closes.
+    pub async fn run_as(&self, app: KafkaStreamsBuilder, topology: Topology) -> millstream::Result<()> {
+        let app = app.start_on(self.cluster.clone(), topology).await?;
+        let result = match app.until_running(self.left()).await {
+            Ok(()) => app.until_caught_up(self.left()).await,
+            failed => failed,
+        };
+        let result = app.error().map_or(result, Err);
+        result.and(self.close(app).await)
+    }
+
+    pub async fn run(&self, topology: Topology) -> millstream::Result<()> {
+        self.run_as(self.app(), topology).await
+    }
+
+    pub async fn close(&self, app: KafkaStreams) -> millstream::Result<()> {
+        app.close(CloseOptions::default().timeout(self.left())).await
+    }
+
+    pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
+        while !done() {
+            assert!(Instant::now() < self.deadline, "timed out until {what}");
+            tokio::time::sleep(millis(20)).await;
+        }
+    }
+
+    /// Key, value and timestamp.
+    pub fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
+        let mut writer = self.cluster.writer(topic, StringSerde, I64Serde).unwrap();
+        for (key, value, time) in records {
+            writer.send_at(key, value, time).unwrap();
+        }
+        writer.flush().unwrap();
+    }
+
+    pub fn read(&self, topic: &str) -> Vec<(String, i64)> {
+        self.cluster.read(topic, StringSerde, I64Serde).unwrap()
+    }
+
+    pub fn values(&self, topic: &str, key: &str) -> Vec<i64> {
+        self.read(topic)
+            .into_iter()
+            .filter(|(k, _)| k == key)
+            .map(|(_, value)| value)
+            .collect()
+    }
+
+    /// The number of rows of a changelog that compaction keeps and that contain this text.
+    pub fn rows_with(&self, changelog: &str, text: &str) -> usize {
+        let records = self
+            .cluster
+            .read(changelog, BytesSerde, OptionSerde::new(BytesSerde))
+            .unwrap();
+        let rows: BTreeMap<Vec<u8>, Option<Vec<u8>>> = records.into_iter().collect();
+        let has = |bytes: &[u8]| bytes.windows(text.len()).any(|part| part == text.as_bytes());
+        rows.iter()
+            .filter(|(key, value)| value.as_ref().is_some_and(|value| has(key) || has(value)))
+            .count()
+    }
+}
+
+/// Whether the version was rejected with an error that names a cause. Any other error fails the test.
+pub fn is_rejected(result: millstream::Result<()>) -> bool {
+    use ErrorKind::{Configuration, IncorrectlyPartitioned, PartitionsAdded, State, Topology, TopologyChanged};
+    let Err(error) = result else { return false };
+    let clear = [
+        Configuration,
+        IncorrectlyPartitioned,
+        PartitionsAdded,
+        State,
+        Topology,
+        TopologyChanged,
+    ];
+    assert!(clear.contains(&error.kind()), "{error}");
+    true
+}
+
+pub fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
+    let builder = StreamsBuilder::new();
+    define(&builder);
+    builder.build().unwrap()
+}
+
+/// Writes the results of windows to `out`, as `key@minute`, counted from `origin`.
+pub fn publish(windows: &KTable<Windowed<String>, i64>, origin: i64) {
+    let name = move |w: &Windowed<String>| format!("{}@{}", w.key, (w.window.start - origin) / MINUTE);
+    windows
+        .to_stream()
+        .map(move |window, count| (name(window), count.unwrap_or(-1)))
+        .to("out");
+}
+
+/// An amount opens a payment and zero confirms it. Emits the amounts that are unconfirmed after 15 minutes.
+pub fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
+    payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {
+        KeyedEvent::Record(0) => {
+            *open = 0;
+            out.cancel_timer("timeout");
+        }
+        KeyedEvent::Record(amount) => {
+            *open += amount;
+            out.timer_in("timeout", minutes(15));
+        }
+        KeyedEvent::Timer(_) => out.emit(std::mem::take(open)),
+    })
+}
+
+/// Returns the value of the call.
+pub fn echo(stream: &KStream<String, i64>) -> KStream<String, i64> {
+    let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
+    stream.map_values_async(call, Async::named("echo"))
+}
+
+/// A service that executes each idempotency key once, as the manual recommends.
+#[derive(Clone, Default)]
+pub struct Ledger(Arc<Mutex<BTreeMap<String, i64>>>);
+
+impl Ledger {
+    pub fn topology(&self) -> Topology {
+        let ledger = self.clone();
+        let book = move |call: Call<String, i64>| {
+            ledger
+                .0
+                .lock()
+                .unwrap()
+                .entry(call.id.to_string())
+                .or_insert(call.value);
+            async { Ok::<_, BoxError>(()) }
+        };
+        topology(|builder| {
+            builder
+                .stream::<String, i64>("in")
+                .for_each_async(book, Async::named("book"))
+        })
+    }
+
+    pub fn booked(&self) -> Vec<i64> {
+        let mut amounts: Vec<i64> = self.0.lock().unwrap().values().copied().collect();
+        amounts.sort_unstable();
+        amounts
+    }
+}
+
+/// Writes the number of the key's records within `horizon` to `out`, or -1 if the feature says that it is incomplete.
+pub fn recent(input: &KStream<String, i64>, horizon: Duration, grace: Duration) {
+    let mut features = Rolling::<i64>::named("recent").grace(grace);
+    let [count] = features.count("payments", [horizon]);
+    let result = move |_: &i64, r: &Features| if r.is_complete(count) { r[count] } else { -1 };
+    input.group_by_key().rolling(features, result).to("out");
+}
+
+/// Writes the length of the top list of each group to `out`. The group is the part of the key before the slash.
+pub fn ranking(table: &KTable<String, i64>, n: usize) {
+    let group = |key: &String, _: &i64| key.split('/').next().unwrap().to_owned();
+    let lists = table.top_n("best", n, group, |sold| *sold).to_stream();
+    lists
+        .map_values(|list| list.as_ref().map_or(0, |list| list.len() as i64))
+        .to("out");
+}
