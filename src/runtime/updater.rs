@@ -31,7 +31,7 @@ use crate::{
     clock::{Now, before},
     cluster::{Admin, ClusterError, Consumer, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
     config::StreamsConfig,
-    dsl::engine::{OffsetReset, SourceIndex, Subtopology, Topology},
+    dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::counters::{Metrics, add},
@@ -51,6 +51,8 @@ pub(crate) struct OpenRequest {
     pub(crate) inputs: Vec<TopicPartition>,
     /// The source partitions of the application that have had a committed offset.
     pub(crate) coverage: Lineage,
+    /// Final results for which the retention of their stores is extended.
+    pub(crate) retained: Vec<ExpiredResults>,
     pub(crate) reply: Sender<Opened>,
     pub(crate) waker: Arc<dyn Waker>,
 }
@@ -396,6 +398,9 @@ impl StateUpdater {
                 opened
             }
         };
+        if retain(&mut database, &request.retained, &changelogs)? {
+            standby = None;
+        }
         let identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
         for table in &mut tables {
             // No record of a recreated topic has been processed.
@@ -655,4 +660,21 @@ pub(super) fn sooner(a: Next, b: Next) -> Next {
         (Next::WaitUntil(a), Next::WaitUntil(b)) => Next::WaitUntil(a.min(b)),
         _ => Next::Again,
     }
+}
+
+/// Extends the retention of stores, and empties those that have to be restored with it. Returns whether there was one.
+fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
+    let mut is_wiped = false;
+    for results in retained {
+        let store = database.extend_retention(&results.store, results.retention_ms);
+        if let Some(changelog) = changelogs
+            .iter()
+            .find(|c| results.are_deleted && Some(c.store) == store)
+        {
+            let failed = |e| Error::new(ErrorKind::State, "the state cannot be restored").caused_by(e);
+            database.wipe(changelog.store).map_err(failed)?;
+            is_wiped = true;
+        }
+    }
+    Ok(is_wiped)
 }

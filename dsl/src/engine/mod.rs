@@ -14,6 +14,7 @@ mod encoded;
 mod environment;
 mod error;
 pub(crate) mod factory;
+pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
@@ -40,6 +41,8 @@ pub use calls::CallMetrics;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::Asked;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
+#[doc(hidden)]
+pub use grace::ExpiredResults;
 pub use handlers::{
     DeserializationHandler, ErrorContext, Handlers, LogAndContinue, LogAndFail, ProcessingHandler, ProductionHandler,
     Response,

@@ -58,6 +58,9 @@ impl TaskGraph {
             } else if clock.now() < clock.newest.get() {
                 saved.push((node.behind_name(), clock.now()));
             }
+            if let Some(grace) = node.operator.grace().filter(|_| clock.now() >= 0) {
+                saved.push((name("#c", &node.id), grace.closed(clock.now())));
+            }
             if let Some(scheduled) = node
                 .scheduled
                 .as_ref()
@@ -96,6 +99,9 @@ impl TaskGraph {
             clock.newest.update(|known| known.max(newest));
             clock.advance(value(&node.behind_name()).unwrap_or(newest));
             clock.advance(value(&node.now_name()).unwrap_or(-1));
+            if let Some((grace, closed)) = node.operator.grace().zip(value(&name("#c", &node.id))) {
+                grace.close_until(closed);
+            }
             if let (Some(scheduled), [Some(time), Some(place)]) =
                 (&node.scheduled, node.stamp_names().map(|name| value(&name)))
             {
@@ -166,6 +172,7 @@ impl TaskGraph {
             let time = if stored <= limit { stored.max(to) } else { to };
             clock.now.set(time.saturating_sub(lag_ms).min(clock.now()));
             clock.newest.set(time);
+            node.operator.grace().inspect(|grace| grace.reopen());
             let open_from = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
             if let Some(emitted) = node
                 .operator

@@ -89,6 +89,8 @@ pub(crate) struct Emitted {
     pub(crate) next: Cell<i64>,
     /// The number of rows of that time that have also been emitted.
     pub(crate) rows: Cell<i64>,
+    /// The position comes from a commit.
+    pub(crate) is_restored: Cell<bool>,
 }
 
 /// An operator whose results depend on a clock.
@@ -114,6 +116,9 @@ pub(crate) trait TimedOperator {
     /// Gives it the highest timestamp that its sources had delivered before a restart.
     fn resume(&self, _source_time: i64) {}
     fn emitted(&self) -> Option<&Emitted> {
+        None
+    }
+    fn grace(&self) -> Option<&super::grace::Grace> {
         None
     }
     /// Whether the records of its sources advance its clock even if they do not reach it.

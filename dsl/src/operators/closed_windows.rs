@@ -13,6 +13,7 @@ use millstream_state::Headers;
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessResult, TaskContext,
+        grace::Grace,
         time::{Clock, Emitted, HasTime, Timing},
     },
     window::{Emission, EmitStrategy, Window},
@@ -49,6 +50,7 @@ pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission, has_inc
 pub(crate) struct ClosedWindows {
     pub(crate) clock: Rc<Clock>,
     pub(crate) emitted: Rc<Emitted>,
+    pub(crate) grace: Rc<Grace>,
     /// False: the aggregation emits updates instead.
     on_close: bool,
     /// How long after its time a row closes.
@@ -66,20 +68,27 @@ impl ClosedWindows {
         scope: &mut NodeScope<'_>,
         store: &str,
         emission: Emission,
-        span_ms: i64,
-        offset_ms: i64,
+        (span_ms, grace_ms, offset_ms): (i64, i64, i64),
     ) -> Self {
-        let emitted = Rc::new(Emitted::default());
+        let (emitted, grace) = (Rc::new(Emitted::default()), Rc::new(Grace::of(grace_ms)));
         let on_close = emission.strategy == EmitStrategy::OnWindowClose;
         if on_close {
-            let (get, set) = (emitted.clone(), emitted.clone());
+            let (get, set, grace) = (emitted.clone(), emitted.clone(), grace.clone());
             scope.keep_metadata(
                 store,
                 move || match get.next.get() {
                     0 => -1,
                     next => next.saturating_add(offset_ms),
                 },
-                move |time| set.next.set(time.saturating_sub(offset_ms).max(0)),
+                move |time| {
+                    let next = time.saturating_sub(offset_ms).max(0);
+                    set.next.set(next);
+                    set.is_restored.set(true);
+                    // Kafka Streams and earlier versions commit nothing else that tells what has closed.
+                    if next > 0 {
+                        grace.close_until(next.saturating_add(span_ms.saturating_sub(grace_ms) - 1));
+                    }
+                },
             );
         }
         // In Kafka Streams each stream of a cogroup has its own clock, so one can update a window that another has closed.
@@ -91,12 +100,19 @@ impl ClosedWindows {
                 Rc::default()
             },
             emitted,
+            grace,
             on_close,
             span_ms,
             throttled_until: Cell::new(i64::MIN),
             fetched: RefCell::default(),
             fetched_to: Cell::new(-1),
         }
+    }
+
+    /// The time up to which windows have closed.
+    #[inline]
+    pub(crate) fn until(&self) -> i64 {
+        self.grace.closed(self.clock.now())
     }
 
     fn last_closed(&self) -> i64 {
@@ -166,7 +182,7 @@ impl ClosedWindows {
         rows: &dyn ClosedRows,
         to: i64,
     ) -> Result<VecDeque<ClosedRow>, Box<ProcessError>> {
-        let Emitted { next, rows: count } = &*self.emitted;
+        let Emitted { next, rows: count, .. } = &*self.emitted;
         let mut fetched: VecDeque<_> = rows.fetch(cx, next.get(), to)?.into();
         self.fetched_to.set(to);
         let emitted = fetched.iter().zip(0..count.get());
@@ -192,7 +208,7 @@ impl ClosedWindows {
         headers: &Headers,
         has_time: HasTime<'_>,
     ) -> ProcessResult {
-        let Emitted { next, rows: count } = &*self.emitted;
+        let Emitted { next, rows: count, .. } = &*self.emitted;
         if next.get() > to {
             return Ok(());
         }

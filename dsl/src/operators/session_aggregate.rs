@@ -10,7 +10,9 @@ use millstream_state::{Headers, SessionStore, WindowList};
 use crate::{
     engine::{
         BoxError, Change, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
-        TaskContext, port,
+        TaskContext,
+        grace::Grace,
+        port,
         time::{Clock, Emitted, HasTime, TimedOperator},
     },
     serde::{write, write_key},
@@ -71,7 +73,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
             windows,
             fold: fold.clone(),
             merge: merge.clone(),
-            closed: ClosedWindows::open(scope, &plan.store, emission, span_ms, 0),
+            closed: ClosedWindows::open(scope, &plan.store, emission, (span_ms, windows.grace_ms, 0)),
             plan: plan.clone(),
             store,
             output,
@@ -116,16 +118,14 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             self.closed
                 .before_expiry(cx, self, self.store.kept_from(record.timestamp), record.headers)?;
         }
-        let closed = clock
-            .now()
-            .saturating_sub(self.windows.grace_ms)
-            .saturating_sub(self.windows.gap_ms);
+        let closed = self.closed.until().saturating_sub(self.windows.gap_ms);
         let (from, to) = (
             record.timestamp.saturating_sub(self.windows.gap_ms),
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
         // Kafka Streams extends a closed session as long as the store has it, which counts its records in two final results.
         let is_strict = self.late.is_some() || clock.is_ahead() || cx.time.exact.get() || cx.time.interrupted.get();
+        let is_strict = is_strict || self.closed.grace.is_ahead(clock.now());
         let from = if is_strict { from.max(closed) } else { from };
         self.store
             .find_into(key, from, to, found)
@@ -292,6 +292,9 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for SessionAggregate<K, V
     }
     fn stored_time(&self) -> (i64, i64) {
         (self.store.observed_time(), self.store.observed_time())
+    }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.closed.grace)
     }
     fn is_due(&self) -> bool {
         self.closed.is_due()

@@ -13,7 +13,9 @@ use millstream_state::{ListedRow, WindowList};
 
 use crate::{
     engine::{
-        DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port,
+        DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
+        grace::Grace,
+        port,
         time::{Clock, Emitted, HasTime, TimedOperator},
     },
     serde::SharedSerde,
@@ -45,11 +47,12 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
     emission: Emission,
 ) -> Arc<dyn NodeFactory> {
     let span_ms = windows.difference_ms.saturating_add(windows.grace_ms).saturating_add(1);
+    let times_ms = (span_ms, windows.grace_ms, windows.difference_ms);
     timing(&plan.store, span_ms, emission, true).of(factory(move |scope| {
         let operator = SlidingAggregate {
             windows,
             value: value.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, windows.difference_ms))?,
+            results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?,
             windows_around: RefCell::default(),
         };
         Ok(port(scope.on_time(operator)))
@@ -108,7 +111,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let closed = self.results.closed.clock.now().saturating_sub(self.windows.grace_ms);
+        let closed = self.results.closed.until();
         let last = self.window(record.timestamp);
         if last.end < closed {
             self.results.drop_late(cx, record.timestamp, last, closed);
@@ -291,6 +294,9 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for SlidingAggregate<K, V
     }
     fn stored_time(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.difference_ms)
+    }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.results.closed.grace)
     }
     fn is_due(&self) -> bool {
         self.results.closed.is_due()

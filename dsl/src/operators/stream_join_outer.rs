@@ -7,7 +7,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 use millstream_state::{KeyValueStore, RowList, UpdateContext};
 
 use crate::{
-    engine::{ProcessError, time::Clock},
+    engine::{ProcessError, grace::Grace, time::Clock},
     serde::{Serde, SerdeError},
     table::faults,
 };
@@ -33,6 +33,7 @@ impl JoinSide {
 /// The time state that both sides of a join share.
 pub(crate) struct JoinTime {
     pub(crate) clock: Clock,
+    pub(crate) grace: Grace,
     /// No waiting record is due until the clock has passed this time.
     pub(crate) open_until: Cell<i64>,
     /// Like `rows_from`, for the side with the shorter window.
@@ -50,6 +51,7 @@ impl Default for JoinTime {
     fn default() -> Self {
         Self {
             clock: Clock::default(),
+            grace: Grace::of(0),
             open_until: Cell::new(-1),
             short_rows_from: Cell::new(0),
             earliest: Cell::new(i64::MAX),

@@ -9,7 +9,9 @@ use millstream_state::{Headers, RowList, WindowList, WindowStore};
 
 use crate::{
     engine::{
-        BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port,
+        BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext,
+        grace::Grace,
+        port,
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
@@ -78,6 +80,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             children: scope.children()?,
             buffers: Cell::default(),
         };
+        side.time.grace.ms.set(grace_ms);
         Ok(match plan.side {
             JoinSide::Left => port(scope.on_time(side)),
             JoinSide::Right => port(side),
@@ -170,7 +173,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 key_buffer.as_slice()
             }
         };
-        let from = record.timestamp.saturating_sub(plan.windows.before_ms).max(0);
+        let from = self.first_partner_time(record.timestamp);
         let to = record.timestamp.saturating_add(plan.windows.after_ms).max(0);
         let mut alone = true;
         self.other
@@ -202,6 +205,19 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             }
             _ => self.forward(cx, record, None, record.timestamp),
         }
+    }
+
+    #[inline]
+    fn first_partner_time(&self, timestamp: i64) -> i64 {
+        let (windows, grace, now) = (&self.plan.windows, &self.time.grace, self.time.clock.now());
+        let from = timestamp.saturating_sub(windows.before_ms).max(0);
+        if !(self.plan.other_is_outer && grace.is_ahead(now)) {
+            return from;
+        }
+        // A longer grace period extends the retention to records that have been emitted as unmatched.
+        let former_retention_ms =
+            (windows.before_ms.saturating_add(windows.after_ms)).saturating_add(now - grace.closed(now));
+        from.max(self.other.observed_time().min(now).saturating_sub(former_retention_ms))
     }
 
     fn forward(
@@ -435,6 +451,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
         let newest = self.left.observed_time().max(self.other.observed_time());
         (newest, newest)
     }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.time.grace)
+    }
     fn is_due(&self) -> bool {
         self.waiting.is_some() && self.time.open_until.get() < self.time.clock.now()
     }
@@ -460,7 +479,7 @@ struct Remember<K, V> {
     store: Rc<WindowStore>,
     late: Option<Children<K, V>>,
     time: Rc<JoinTime>,
-    /// How long after its timestamp a record is on time.
+    /// How long after its timestamp a record is on time, apart from the grace period.
     open_ms: i64,
     children: Children<K, V>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
@@ -482,7 +501,7 @@ pub(crate) fn remember_factory<K: 'static, V: 'static>(
             store: getter::window(scope, &store)?,
             late: scope.take_late(),
             time: scope.context().shared(&join),
-            open_ms: windows.after_ms.saturating_add(windows.grace_ms).max(0),
+            open_ms: windows.after_ms.max(windows.grace_ms.saturating_neg()),
             children: scope.children()?,
             buffers: RefCell::default(),
         }))
@@ -518,7 +537,7 @@ impl<K, V> Remember<K, V> {
 impl<K, V> Receiver<K, V> for Remember<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if let Some(late) = &self.late
-            && record.timestamp.saturating_add(self.open_ms) < self.time.clock.now()
+            && record.timestamp.saturating_add(self.open_ms) < self.time.grace.closed(self.time.clock.now())
         {
             return late.forward(cx, record);
         }

@@ -8,7 +8,9 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port,
+        DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming,
+        grace::Grace,
+        port,
         time::{Clock, Emitted, HasTime, TimedOperator},
     },
     stream::factory,
@@ -41,11 +43,11 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     } else {
         0
     };
+    let times_ms = (span_ms, windows.grace_ms(), size_ms.saturating_sub(1));
     timing(&plan.store, span_ms, emission, false).of(factory(move |scope| {
         let operator = WindowAggregate {
             windows: windows.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission, (span_ms, size_ms.saturating_sub(1)))?
-                .keeping_decoded(scope),
+            results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?.keeping_decoded(scope),
             stored: RefCell::default(),
         };
         Ok(port(scope.on_time(operator)))
@@ -86,7 +88,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let results = &self.results;
-        let closed = results.closed.clock.now().saturating_sub(self.windows.grace_ms());
+        let closed = results.closed.until();
         // The window definition may be user code.
         let updated = cx.call(&results.node, || {
             self.windows.each(record.timestamp, |window| {
@@ -150,6 +152,9 @@ impl<K: 'static, V: 'static, A: 'static> TimedOperator for WindowAggregate<K, V,
     }
     fn stored_time(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.size_ms().saturating_sub(1))
+    }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.results.closed.grace)
     }
     fn is_due(&self) -> bool {
         self.results.closed.is_due()

@@ -54,7 +54,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         fold: &Fold<K, V, A>,
         plan: &WindowPlan<K, A>,
         emission: Emission,
-        (span_ms, offset_ms): (i64, i64),
+        times_ms: (i64, i64, i64),
     ) -> Result<Self, Box<ProcessError>> {
         let late = scope.take_late();
         let (store, output) = plan.open(scope, emission)?;
@@ -63,7 +63,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             plan: plan.clone(),
             store,
             emission,
-            closed: ClosedWindows::open(scope, &plan.store, emission, span_ms, offset_ms),
+            closed: ClosedWindows::open(scope, &plan.store, emission, times_ms),
             late,
             missed: Cell::new(0),
             taken: Cell::new(false),

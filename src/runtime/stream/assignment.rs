@@ -192,6 +192,7 @@ impl StreamThread {
     /// Closes a task, removes its slot and drops its uncommitted writes.
     pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
         self.cx.views.hide(id, self.link.member);
+        self.migrations.cancel(id);
         if let Some(slot) = self.slots.remove(&id) {
             self.release_slot(slot, clean);
         }
@@ -291,6 +292,7 @@ impl StreamThread {
                     committed: committed.clone(),
                     inputs: self.link.shared.inputs(task),
                     coverage: self.expiry.coverage(),
+                    retained: self.migrations.retained(task),
                     reply: self.opened.0.clone(),
                     waker: self.cx.waker.clone(),
                 }));
@@ -343,7 +345,8 @@ impl StreamThread {
                 if let Some(slot) = self.slots.get_mut(&opened.task) {
                     slot.become_(Slot::Running(Box::new(task)));
                 }
-                Ok(())
+                self.plan_migration(opened.task)
+                    .inspect_err(|_| self.revive(opened.task))
             }
             // The task was revoked while it was being opened.
             Ok(task) => {

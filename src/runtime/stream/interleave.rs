@@ -173,7 +173,7 @@ impl StreamThread {
             let Some(group) = self.interleaving.groups.get_mut(&id.subtopology) else {
                 continue;
             };
-            let is_migrating = self.key_migrations.contains_key(id);
+            let is_migrating = self.key_migrations.contains_key(id) || self.migrations.blocks(*id);
             match Slot::running_mut(slot).filter(|_| !is_migrating && !self.backfills.is_pending(*id)) {
                 Some(task) => {
                     pass.refill(task, group)?;

@@ -8,6 +8,7 @@ mod expiry;
 mod fetch;
 mod interleave;
 mod key_migration;
+mod migration;
 mod offsets;
 mod ordering;
 mod overlap;
@@ -153,6 +154,7 @@ pub(crate) struct StreamThread {
     corrupt_tasks: Vec<String>,
     backfills: backfill::Backfills,
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
+    migrations: migration::Migrations,
     notes: Notes,
 }
 
@@ -212,6 +214,7 @@ impl StreamThread {
             corrupt_tasks: Vec::new(),
             backfills: backfill::Backfills::default(),
             key_migrations: BTreeMap::new(),
+            migrations: migration::Migrations::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
@@ -286,7 +289,7 @@ impl StreamThread {
         if self.secure_positions(now)? {
             return Ok(Next::Again);
         }
-        let is_migrating = self.migrate_keys(now)?;
+        let is_migrating = self.migrate_keys(now)? | self.migrate()?;
         let (mut work, at) = self.work(now, round::LONGEST)?;
         let now = Now { elapsed: at, ..now };
         self.keep_order(now, &mut work)?;
@@ -356,6 +359,7 @@ impl StreamThread {
             ThreadState::Starting
         } else if self.slots.values().all(Slot::is_running)
             && self.key_migrations.is_empty()
+            && !self.migrations.blocks_any()
             && (self.link.shared.is_settled() || !self.slots.is_empty())
         {
             ThreadState::Running

@@ -42,7 +42,7 @@ impl StreamThread {
             };
         let mut publishes = false;
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-            if self.key_migrations.contains_key(&task.id()) {
+            if self.key_migrations.contains_key(&task.id()) || self.migrations.blocks(task.id()) {
                 continue;
             }
             task.end_scans(self.consumer.as_mut())?;

@@ -61,6 +61,7 @@ impl StreamThread {
             && self.leaving.is_none()
             && self.starts.waiting.is_empty()
             && self.key_migrations.is_empty()
+            && self.migrations.is_empty()
             && !self.slots.keys().any(|id| self.backfills.is_pending(*id));
         let is_healthy = self.aborts_in_a_row == 0 && self.output.can_overlap();
         let is_quick = self.longest_step < config.transaction_timeout / TIMEOUT_SHARE;

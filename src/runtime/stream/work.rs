@@ -75,7 +75,7 @@ impl StreamThread {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
                     continue;
                 };
-                if self.key_migrations.contains_key(id) {
+                if self.key_migrations.contains_key(id) || self.migrations.blocks(*id) {
                     continue;
                 }
                 let consumer = self.consumer.as_mut();

@@ -1,6 +1,7 @@
 //! Reads, writes and expiry in a segmented store.
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
 
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
@@ -14,6 +15,7 @@ pub(crate) type LendTimes<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
 /// A cached row can be any number of segments ahead. A scan skips the empty ones in between.
 const MAX_LENT_SEGMENTS: i64 = 4;
+const MAX_SCANNED_SEGMENTS: i64 = 1_024;
 
 impl Segments {
     /// Returns whether a row is visible: it has not expired, or is still in the record cache.
@@ -109,9 +111,24 @@ impl Segments {
         Ok(Some(found))
     }
 
+    /// Moves `from` to the first segment with a row, if an extended retention spans many.
+    fn skip_empty(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
+        let span_ms = core.observed().saturating_sub(from.max(readable_from));
+        if span_ms / MAX_SCANNED_SEGMENTS <= self.first_time(1) {
+            return from;
+        }
+        // The scan itself reports an error.
+        let rows = core
+            .page((Bound::Unbounded, Bound::Unbounded), false, 1)
+            .unwrap_or_default();
+        let first = rows.first().and_then(|row| self.time_of(&row.key));
+        first.map_or(from, |time| from.max(self.first_time(self.id(time))))
+    }
+
     /// Returns, in order, the segments in which a scan may find rows of this time range. Their number is small for any
     /// range.
     pub(crate) fn seen(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
+        let from = self.skip_empty(core, from, readable_from);
         let range = |first: i64, observed: i64| {
             let (first, last) = (from.max(first), to.min(observed));
             (first <= last).then(|| self.id(first)..=self.id(last))

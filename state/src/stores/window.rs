@@ -87,6 +87,12 @@ impl WindowStore {
         self.segments.readable_from(observed)
     }
 
+    /// Like [`readable_from`](Self::readable_from), for the rows that have not been deleted.
+    #[doc(hidden)]
+    pub fn kept_from(&self, observed: i64) -> i64 {
+        self.segments.kept_from(observed)
+    }
+
     /// Name of the store.
     pub fn name(&self) -> &str {
         &self.core.spec.name

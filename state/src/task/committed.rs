@@ -124,6 +124,16 @@ impl TaskDatabase {
         &self.specs
     }
 
+    /// Raises the retention of a window or session store until the database is closed. Returns the store's index.
+    #[doc(hidden)]
+    pub fn extend_retention(&mut self, store: &str, to_ms: i64) -> Option<StoreIndex> {
+        let (index, spec) = (0..).zip(&mut self.specs).find(|(_, spec)| *spec.name == *store)?;
+        if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut spec.kind {
+            *retention_ms = to_ms.max(*retention_ms);
+        }
+        Some(StoreIndex(index))
+    }
+
     fn is_in_memory(&self, store: StoreIndex) -> bool {
         self.specs.get(store.0 as usize).is_some_and(|spec| !spec.is_on_disk())
     }

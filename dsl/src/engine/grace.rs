@@ -1,0 +1,100 @@
+//! Keeps results final when a deployment changes the grace period.
+//!
+//! A longer one must not reopen what has closed. A shorter one also shortens the retention, which then hides closed windows
+//! that have not been emitted.
+use std::{cell::Cell, sync::Arc};
+
+use super::{TaskGraph, time::TimedNode};
+
+/// The grace period of an operator. The time up to which it has closed is saved with its clock and never goes back.
+pub(crate) struct Grace {
+    pub(crate) ms: Cell<i64>,
+    /// What had closed when the task was opened.
+    floor: Cell<i64>,
+}
+
+impl Grace {
+    pub(crate) fn of(ms: i64) -> Self {
+        Self {
+            ms: Cell::new(ms),
+            floor: Cell::new(i64::MIN),
+        }
+    }
+
+    /// The time up to which windows have closed at the clock time `now`.
+    #[inline]
+    pub(crate) fn closed(&self, now: i64) -> i64 {
+        now.saturating_sub(self.ms.get()).max(self.floor.get())
+    }
+
+    /// Whether it is further than this grace period alone would have it.
+    #[inline]
+    pub(crate) fn is_ahead(&self, now: i64) -> bool {
+        self.floor.get() > now.saturating_sub(self.ms.get())
+    }
+
+    pub(crate) fn close_until(&self, time: i64) {
+        self.floor.update(|known| known.max(time));
+    }
+
+    pub(super) fn reopen(&self) {
+        self.floor.set(i64::MIN);
+    }
+}
+
+/// Final results that were not emitted before the retention of their store was shortened.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct ExpiredResults {
+    /// The name of the store.
+    pub store: Arc<str>,
+    /// The retention that covers them.
+    pub retention_ms: i64,
+    /// Whether restoration may have deleted them, rather than only hidden them.
+    pub are_deleted: bool,
+    /// The first row time that the configured retention covers.
+    until: i64,
+}
+
+impl TimedNode {
+    fn store(&self) -> &str {
+        self.id.rsplit_once('/').map_or(&self.id, |(store, _)| store)
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Finds them in a task that was just opened. With unchanged settings there are none, because a window is emitted before
+    /// the write that expires it.
+    pub fn expired_results(&self) -> Vec<ExpiredResults> {
+        let of_node = |node: &TimedNode| {
+            let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
+            let (next, store, (observed, _)) = (emitted.next.get(), node.store(), node.operator.stored_time());
+            let (window, session) = (self.state().window(store), self.state().session(store));
+            let kept_from = |time| match &window {
+                Some(store) => Some((store.readable_from(time), store.kept_from(time))),
+                None => session
+                    .as_ref()
+                    .map(|store| (store.kept_from(time), store.kept_from(time))),
+            };
+            // Under at-least-once the store can be ahead of the commit. What it has expired since then was emitted.
+            let (committed, _) = kept_from(observed.min(node.operator.clock().newest()))?;
+            let (until, kept) = kept_from(observed)?;
+            (next < committed).then(|| ExpiredResults {
+                store: store.into(),
+                retention_ms: observed.saturating_sub(next).saturating_add(1),
+                are_deleted: next < kept,
+                until,
+            })
+        };
+        self.timed.iter().filter_map(of_node).collect()
+    }
+
+    /// Whether the configured retention is long enough again.
+    pub fn has_emitted(&self, results: &ExpiredResults) -> bool {
+        let nodes = self.timed.iter().filter(|node| node.store() == &*results.store);
+        nodes
+            .filter_map(|node| node.operator.emitted())
+            .all(|emitted| emitted.next.get() >= results.until)
+    }
+}

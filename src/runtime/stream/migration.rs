@@ -1,0 +1,120 @@
+//! Migrates a task whose state was written under other settings, after its keys have been checked.
+//!
+//! A migration needs the task opened in another way, so the task commits and is reopened before and after it. Its progress is
+//! part of the task's commits, so any later owner continues it.
+
+use std::collections::BTreeMap;
+
+use super::{StreamThread, slot::Slot};
+use crate::{cluster::TaskId, dsl::engine::ExpiredResults, error::Result};
+
+/// How a task is opened.
+#[derive(Default)]
+enum Opening {
+    #[default]
+    Plain,
+    /// With a retention that covers these results, which it then emits like any others.
+    Retaining(Vec<ExpiredResults>),
+}
+
+#[derive(Default)]
+struct Migration {
+    opening: Opening,
+    /// Set while the task commits before it is reopened.
+    next: Option<Opening>,
+}
+
+/// The unfinished migrations of a stream thread.
+#[derive(Default)]
+pub(super) struct Migrations(BTreeMap<TaskId, Migration>);
+
+impl Migration {
+    fn blocks_input(&self) -> bool {
+        self.next.is_some()
+    }
+}
+
+impl Migrations {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the task must not process input yet.
+    pub(super) fn blocks(&self, id: TaskId) -> bool {
+        self.0.get(&id).is_some_and(Migration::blocks_input)
+    }
+
+    pub(super) fn blocks_any(&self) -> bool {
+        self.0.values().any(Migration::blocks_input)
+    }
+
+    pub(super) fn cancel(&mut self, id: TaskId) {
+        self.0.remove(&id);
+    }
+
+    /// Returns the results that the task's stores must retain when it is opened.
+    pub(super) fn retained(&self, id: TaskId) -> Vec<ExpiredResults> {
+        match self.0.get(&id).map(|migration| &migration.opening) {
+            Some(Opening::Retaining(results)) => results.clone(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl StreamThread {
+    /// Decides what a task that was just built has to migrate.
+    pub(super) fn plan_migration(&mut self, id: TaskId) -> Result<()> {
+        let Some(task) = self.slots.get_mut(&id).and_then(Slot::running_mut) else {
+            return Ok(());
+        };
+        let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
+        let mut expired = task.graph().expired_results();
+        for results in &expired {
+            let (task, store) = (&**task.name(), &*results.store);
+            tracing::info!(
+                task,
+                store,
+                "emitting the final results that a shorter retention has expired"
+            );
+        }
+        let has_expired = !expired.is_empty();
+        if let Opening::Retaining(restored) = &mut opening {
+            restored.iter_mut().for_each(|results| results.are_deleted = false);
+            expired.extend(restored.iter().cloned());
+        }
+        let next = match opening {
+            _ if has_expired => Some(Opening::Retaining(expired)),
+            Opening::Retaining(_) => None,
+            Opening::Plain => return Ok(()),
+        };
+        task.require_commit();
+        self.migrations.0.insert(id, Migration { opening, next });
+        Ok(())
+    }
+
+    /// Advances each migration by one step, and returns whether there is more to do immediately.
+    pub(super) fn migrate(&mut self) -> Result<bool> {
+        let (mut more, mut reopened) = (false, Vec::new());
+        for (id, migration) in &mut self.migrations.0 {
+            let task = self.slots.get_mut(id).and_then(Slot::running_mut);
+            let Some(task) = task.filter(|_| !self.key_migrations.contains_key(id)) else {
+                continue;
+            };
+            let is_done = match &migration.opening {
+                _ if migration.next.is_some() => true,
+                Opening::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
+                Opening::Plain => true,
+            };
+            if is_done && task.is_dirty() {
+                migration.next.get_or_insert_default();
+                self.commit_requested = true;
+            } else if is_done {
+                migration.opening = migration.next.replace(Opening::Plain).unwrap_or_default();
+                reopened.push(*id);
+                more = true;
+            }
+        }
+        reopened.into_iter().for_each(|id| self.revive(id));
+        Ok(more)
+    }
+}

@@ -1,0 +1,44 @@
+//! Changes between two versions of an application for which a task migrates its state.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod grace;
+#[path = "../support/site.rs"]
+mod site;
+
+use millstream::prelude::*;
+use site::Site;
+
+/// A guarantee, with or without ordering.
+#[derive(Clone, Copy, Debug)]
+struct Mode {
+    guarantee: ProcessingGuarantee,
+    is_ordered: bool,
+}
+
+impl Mode {
+    fn all() -> impl Iterator<Item = Self> {
+        let guarantees = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
+        guarantees
+            .into_iter()
+            .flat_map(|guarantee| [false, true].map(|is_ordered| Self { guarantee, is_ordered }))
+    }
+
+    fn topology(self, define: impl FnOnce(&StreamsBuilder)) -> Topology {
+        site::topology(|builder| {
+            if self.is_ordered {
+                builder.event_time(EventTime::ordered().max_delay(millis(100)));
+            }
+            define(builder);
+        })
+    }
+
+    async fn try_run(self, site: &Site, define: impl FnOnce(&StreamsBuilder)) -> millstream::Result<()> {
+        let app = site.app().processing_guarantee(self.guarantee);
+        site.run_as(app, self.topology(define)).await
+    }
+
+    async fn run(self, site: &Site, define: impl FnOnce(&StreamsBuilder)) {
+        let result = self.try_run(site, define).await;
+        result.unwrap_or_else(|error| panic!("{self:?}: {error}"));
+    }
+}
