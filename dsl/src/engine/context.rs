@@ -67,6 +67,7 @@ pub struct TaskContext {
     pub(super) shared: super::shared::SharedObjects,
     pub(super) timer: CallTimer,
     pub(crate) time: super::time::TaskTime,
+    pub(crate) marks: super::marks::Marks,
     pub(crate) encoded: super::encoded::Encoded,
     /// The size of the last input record.
     record_bytes: Cell<usize>,
@@ -154,6 +155,7 @@ impl TaskContext {
             shared: super::shared::SharedObjects::default(),
             timer: CallTimer::default(),
             time: super::time::TaskTime::default(),
+            marks: super::marks::Marks::default(),
             encoded: super::encoded::Encoded::default(),
             record_bytes: Cell::new(0),
             keeps_decoded: Cell::new(false),

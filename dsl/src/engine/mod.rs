@@ -18,6 +18,7 @@ pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
+pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
 pub(crate) mod poll;

@@ -4,7 +4,7 @@ use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 const STREAM_TIME: &str = "#time";
 
 /// A short name for a value of an operator: brokers keep 4096 bytes of metadata. Part of the stored format (FNV-1a, 32 bits).
-fn name(prefix: &str, id: &str) -> String {
+pub(super) fn name(prefix: &str, id: &str) -> String {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     format!("{prefix}{:08x}", id.bytes().fold(0x811c_9dc5, mix))
 }
@@ -42,7 +42,7 @@ impl TaskGraph {
     /// Returns the values that [`restore_times`](Self::restore_times) needs.
     #[doc(hidden)]
     pub fn saved_times(&self) -> Vec<(String, i64)> {
-        let mut saved = Vec::new();
+        let mut saved = self.context.marks.saved();
         saved.extend(
             self.context
                 .time
@@ -81,6 +81,7 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn restore_times(&self, saved: &[(String, i64)], source_times: &[i64]) {
         let value = |name: &str| saved.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
+        self.context.marks.restore(saved, source_times);
         for node in &self.timed {
             let source_time = node
                 .sources
@@ -96,6 +97,8 @@ impl TaskGraph {
             };
             let clock = node.operator.clock();
             let newest = value(&node.newest_name()).unwrap_or(estimate);
+            let known = value(&node.newest_name()).map(|_| node.node);
+            self.context.marks.known_clocks.borrow_mut().extend(known);
             clock.newest.update(|known| known.max(newest));
             clock.advance(value(&node.behind_name()).unwrap_or(newest));
             clock.advance(value(&node.now_name()).unwrap_or(-1));
@@ -173,6 +176,7 @@ impl TaskGraph {
             clock.now.set(time.saturating_sub(lag_ms).min(clock.now()));
             clock.newest.set(time);
             node.operator.grace().inspect(|grace| grace.reopen());
+            node.operator.rewound(cx, limit)?;
             let open_from = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
             if let Some(emitted) = node
                 .operator

@@ -118,6 +118,10 @@ pub(crate) trait TimedOperator {
     fn emitted(&self) -> Option<&Emitted> {
         None
     }
+    /// States that its clock was set back, after it may have dropped or expired records up to `lost_until`.
+    fn rewound(&self, _cx: &TaskContext, _lost_until: i64) -> ProcessResult {
+        Ok(())
+    }
     fn grace(&self) -> Option<&super::grace::Grace> {
         None
     }

@@ -1,8 +1,11 @@
 //! Adds the operator for rolling features to a grouped stream.
-use super::{KGroupedStream, operator_node::operator_node};
+use std::sync::Arc;
+
+use super::KGroupedStream;
 use crate::{
     operators::{Features, Rolling, late::connect_late},
     stream::KStream,
+    topology::{GraphNode, TopologyWriter, node::Role},
 };
 
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
@@ -45,11 +48,14 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             builder.argument(&name, problem);
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
-        let made = key.map(|key| -> super::operator_node::MadeOperator {
-            let (store, factory) = features.into_operator(key, Box::new(output));
-            (store, Box::new(move || factory.clone()))
-        });
-        let mut node = operator_node(name.clone(), made);
+        let made = key.map(|key| features.into_operator(key, Box::new(output)));
+        let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            let Some((store, factory)) = &made else { return };
+            writer.add_processor(name, parents, factory.clone());
+            writer.set_role(name, Role::Rolling);
+            writer.add_store(store.clone(), std::slice::from_ref(name));
+        };
+        let mut node = GraphNode::new(name.clone(), write);
         node.value_changing = true;
         let node = builder.add(&[parent.node], node);
         if let Some(late) = self.late.take() {

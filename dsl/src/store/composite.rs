@@ -6,7 +6,7 @@ use millstream_state::{KeyValueStore, LoggedHeaders, StateError, StoreBackend, S
 use crate::topology::{Assemble, StoreBuilder};
 
 /// The first byte of the rows that belong to a key. Operators use other values for their indexes.
-const KEYED: u8 = 1;
+pub(crate) const KEYED: u8 = 1;
 
 /// Appends a key so that no key is a prefix of another, and byte order is preserved.
 pub(crate) fn escape(key: &[u8], out: &mut Vec<u8>) {

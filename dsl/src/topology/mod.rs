@@ -1,4 +1,5 @@
 //! The immutable topology: nodes, stores, sub-topologies, internal topics, co-partition groups.
+mod added_features;
 mod assemble;
 mod build;
 mod call_site;

@@ -108,6 +108,8 @@ pub(crate) enum Role {
     Other,
     /// Passes the updates of a table on unchanged.
     ToStream,
+    /// Computes rolling features.
+    Rolling,
     /// A processor of the user, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
     Processor(Option<i64>),
 }

@@ -36,6 +36,8 @@ pub(super) struct Expiry {
     recommit_at: Duration,
     /// Partitions of running tasks that had no offset before the last recommit.
     missing: BTreeSet<TopicPartition>,
+    /// The result of the last probe.
+    pub(super) offsets: Vec<OffsetToCommit>,
     /// The coverage is known, so tasks may be opened.
     pub(super) is_informed: bool,
 }
@@ -55,6 +57,7 @@ impl Expiry {
             backoff: BACKOFF,
             recommit_at: now.elapsed + RECOMMIT_INTERVAL,
             missing: BTreeSet::new(),
+            offsets: Vec::new(),
         }
     }
 
@@ -167,6 +170,7 @@ impl StreamThread {
     fn probed(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
         let expiry = &mut self.expiry;
         expiry.is_informed = true;
+        expiry.offsets = offsets.to_vec();
         if expiry.learn(offsets) {
             expiry.probe_soon(now);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {

@@ -6,7 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::{StreamThread, slot::Slot};
-use crate::{cluster::TaskId, dsl::engine::ExpiredResults, error::Result};
+use crate::{
+    cluster::{OffsetToCommit, TaskId},
+    dsl::engine::ExpiredResults,
+    error::Result,
+    task::CommittedMetadata,
+};
 
 /// How a task is opened.
 #[derive(Default)]
@@ -67,6 +72,17 @@ impl StreamThread {
         let Some(task) = self.slots.get_mut(&id).and_then(Slot::running_mut) else {
             return Ok(());
         };
+        let topology = &self.cx.topology;
+        let Some(subtopology) = topology.subtopologies().iter().find(|s| s.id == id.subtopology) else {
+            return Ok(());
+        };
+        topology.mark_added_features(subtopology, task.graph(), &|topic, name| {
+            highest_mark(
+                &self.expiry.offsets,
+                &topic.full_name(&self.cx.config.application_id),
+                name,
+            )
+        });
         let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
         let mut expired = task.graph().expired_results();
         for results in &expired {
@@ -117,4 +133,13 @@ impl StreamThread {
         reopened.into_iter().for_each(|id| self.revive(id));
         Ok(more)
     }
+}
+
+/// Returns the highest value of a mark among the offsets of a topic. The partition time stands in for a missing mark.
+fn highest_mark(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
+    let mark = |offset: &OffsetToCommit| {
+        let metadata = CommittedMetadata::decode(&offset.metadata);
+        CommittedMetadata::value_of(&metadata.processors, name).unwrap_or(metadata.partition_time)
+    };
+    offsets.iter().filter(|o| *o.partition.topic == *topic).map(mark).max()
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{engine::time::HasTime, serde::framing::Reader, store::composite::prefix_of};
 
-const INDEX: u8 = 2;
+pub(super) const INDEX: u8 = 2;
 const NEVER: i64 = i64::MAX;
 
 pub(super) struct IdleKeys {
@@ -51,6 +51,19 @@ impl IdleKeys {
         let due = self.due(newest);
         self.note(due);
         Ok(self.store.put(&index_key(due, key), Some(&[]), -1, context)?)
+    }
+
+    /// Moves an index row to an earlier time if the retention has become shorter.
+    pub(super) fn refile(&self, row_key: &[u8], rows: &mut Rows, context: &dyn UpdateContext) -> Result<()> {
+        let mut fields = Reader(row_key.get(1..).unwrap_or_default());
+        let (due, key) = (fields.long()?, fields.0);
+        rows.select(key);
+        let newest = rows.get(Row::Head)?.map(History::newest_of).transpose()?;
+        if let Some(newest) = newest.filter(|newest| self.due(*newest) < due) {
+            self.file(key, newest, context)?;
+            self.store.put(row_key, None, -1, context)?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_due(&self, now: i64) -> bool {

@@ -2,17 +2,16 @@
 //!
 //! Entries have one cell per slot. A catalog row assigns slots to inputs by name and never reuses one, so that features
 //! can be added, removed and reordered without rewriting a row.
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use millstream_state::KeyValueStore;
 
 use super::{
+    catalog::Catalog,
     partial::{Kind, Partial},
-    rows::{Fault, Result},
+    rows::Result,
 };
 use crate::serde::framing::{Reader, put_field};
-
-pub(super) const CATALOG_KEY: &[u8] = &[0];
 
 /// A value that is extracted from each record.
 #[derive(Clone)]
@@ -85,7 +84,7 @@ impl Plan {
         input.horizons.iter().any(|length| self.horizon(*length).is_tiled())
     }
 
-    fn input_id(&self, input: &Input) -> String {
+    pub(super) fn input_id(&self, input: &Input) -> String {
         let id = format!("{} {}", input.kind.name(), input.name);
         match input.kind.is_distinct() && self.is_tiled(input) {
             // The rows of its values match the logs only under the same settings.
@@ -98,9 +97,6 @@ impl Plan {
         format!("{}/{} {}", horizon.length, horizon.tile, self.input_id(input))
     }
 }
-
-/// A generation that counts changes, the input in each slot, and for each feature the time after which it is complete.
-type Catalog = (u64, Vec<Option<String>>, BTreeMap<String, i64>);
 
 pub(super) struct Slot {
     /// The index in [`Plan::inputs`].
@@ -135,27 +131,28 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Also returns the new catalog row, if the definition has changed. New features count as added at `now`.
-    pub(super) fn read(plan: &Plan, store: &KeyValueStore, now: i64) -> Result<(Self, Option<Vec<u8>>)> {
-        let mut row = Vec::new();
-        let ((mut generation, mut ids, known), now): (Catalog, _) = match store.get(CATALOG_KEY, &mut row)? {
-            Some(_) => (serde_json::from_slice(&row).map_err(|_| Fault::Malformed)?, now),
-            None => (Catalog::default(), -1),
-        };
+    /// Also returns the new catalog, if the definition has changed. New features count as added at `now`, and those of a new
+    /// store at `first`.
+    pub(super) fn read(plan: &Plan, store: &KeyValueStore, now: i64, first: i64) -> Result<(Self, Option<Catalog>)> {
+        let stored = Catalog::read(store)?;
+        let now = if stored.is_some() { now } else { first };
+        let stored = stored.unwrap_or_default();
+        let Catalog {
+            inputs: mut ids,
+            mut added,
+            retention,
+            ..
+        } = stored.reduced_to(plan);
         let wanted: Vec<_> = plan.inputs.iter().map(|input| Some(plan.input_id(input))).collect();
-        ids.iter_mut()
-            .filter(|id| !wanted.contains(id))
-            .for_each(|id| *id = None);
         let new: Vec<_> = wanted.iter().filter(|id| !ids.contains(id)).cloned().collect();
         ids.extend(new);
         let mut horizons: Vec<_> = plan.features().map(|(_, horizon)| horizon).collect();
         horizons.sort_unstable();
         horizons.dedup();
-        let (mut added, mut features) = (BTreeMap::new(), Vec::new());
+        let mut features = Vec::new();
         for (input, horizon) in plan.features() {
             let (input_id, id) = (Some(plan.input_id(input)), plan.feature_id(input, horizon));
-            let added_at = known.get(&id).copied().unwrap_or(now);
-            added.insert(id, added_at);
+            let added_at = *added.entry(id).or_insert(now);
             features.push(Placed {
                 name: input.name.clone(),
                 kind: input.kind.clone(),
@@ -165,11 +162,7 @@ impl Layout {
                 added_at,
             });
         }
-        let mut changed = None;
-        if added != known {
-            generation = generation.wrapping_add(1);
-            changed = Some(serde_json::json!([generation, ids, added]).to_string().into_bytes());
-        }
+        let generation = stored.generation.wrapping_add(u64::from(added != stored.added));
         let slot = |id: &Option<String>| {
             let input = wanted.iter().position(|wanted| wanted == id)?;
             let (kind, is_tiled) = (plan.inputs[input].kind.clone(), plan.is_tiled(&plan.inputs[input]));
@@ -188,7 +181,13 @@ impl Layout {
             longest: horizons.last().copied().unwrap_or(plan.longest_exact()),
             horizons,
         };
-        Ok((layout, changed))
+        let catalog = Catalog {
+            generation,
+            inputs: ids,
+            added,
+            retention,
+        };
+        Ok((layout, (catalog != stored).then_some(catalog)))
     }
 
     /// Merges the cells of an entry or summary into one total per slot.

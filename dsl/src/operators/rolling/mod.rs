@@ -4,6 +4,7 @@
 //! queries. A key has a head row (`history`), immutable pages of older records (`log`), and a row for each distinct
 //! value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every prefix of
 //! the changelog is a usable state.
+mod catalog;
 mod definition;
 mod distinct;
 mod evaluate;
@@ -16,6 +17,7 @@ mod operator;
 mod partial;
 mod query;
 mod rows;
+mod sweep;
 
 pub use definition::Rolling;
 pub use features::{Feature, Features};

@@ -5,19 +5,24 @@ use millstream_state::{KeyValueStore, UpdateContext};
 
 use super::{
     Features, Rolling,
+    catalog::Catalog,
     definition::Extract,
     distinct::Occurrence,
     evaluate::Bands,
     expiry::IdleKeys,
     features::FeaturesSerde,
     history::History,
-    layout::{CATALOG_KEY, Layout, Plan},
+    layout::{Layout, Plan},
     rows::{Fault, Result, Row, Rows},
+    sweep::Sweep,
 };
 use crate::{
     engine::{
-        Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Timing,
+        Children, DropReason, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, TaskContext,
+        Timing,
         factory::{ObservesOrder, factory},
+        grace::Grace,
+        marks::Mark,
         mutants::is_injected,
         port,
         time::{Clock, HasTime, TimedOperator},
@@ -42,7 +47,7 @@ struct Definition<K, V, W> {
 struct Update {
     layout: Layout,
     /// The catalog row, until it is written.
-    catalog: Option<Vec<u8>>,
+    catalog: Option<Catalog>,
     rows: Rows,
     history: History,
     bands: Bands,
@@ -56,7 +61,9 @@ struct Operator<K, V, W> {
     definition: Arc<Definition<K, V, W>>,
     store: Rc<KeyValueStore>,
     clock: Clock,
+    grace: Grace,
     idle: IdleKeys,
+    sweep: Sweep,
     update: Cell<Option<Box<Update>>>,
     children: Children<K, W>,
     late: Option<Children<K, V>>,
@@ -90,7 +97,11 @@ impl<V: 'static> Rolling<V> {
         });
         let factory = factory(move |scope| {
             let store = getter::key_value(scope, &definition.plan.name)?;
+            forget_mark_once_cataloged(scope, store.clone());
+            let plan = &definition.plan;
             let operator = Operator {
+                grace: Grace::of(plan.grace),
+                sweep: Sweep::open(plan, store.clone()).map_err(|fault| fault.in_node(&plan.name))?,
                 definition: definition.clone(),
                 idle: IdleKeys::new(store.clone(), definition.plan.retention()),
                 store,
@@ -105,14 +116,29 @@ impl<V: 'static> Rolling<V> {
     }
 }
 
+/// Keeps the offset metadata small: the catalog takes over the time at which the operator was added.
+fn forget_mark_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
+    let name = scope.name().clone();
+    scope.on_flush(move |cx| {
+        if cx.marks.get(Mark::AddedAt, &name).is_some()
+            && Catalog::read(&store).map_err(|fault| fault.in_node(&name))?.is_some()
+        {
+            cx.marks.remove(Mark::AddedAt, &name);
+        }
+        Ok(())
+    });
+}
+
 impl Update {
-    fn open(plan: &Plan, store: &Rc<KeyValueStore>, now: i64) -> Result<Box<Self>> {
-        let (layout, catalog) = Layout::read(plan, store, now)?;
-        if catalog.is_some() && layout.features.iter().any(|feature| feature.added_at == now) {
+    fn open(plan: &Plan, store: &Rc<KeyValueStore>, now: i64, first: i64) -> Result<Box<Self>> {
+        let (layout, catalog) = Layout::read(plan, store, now, first)?;
+        let times = layout.features.iter().map(|feature| feature.added_at);
+        let since = times.filter(|time| *time >= 0 && [now, first].contains(time)).max();
+        if let Some(since_ms) = since.filter(|_| catalog.is_some()) {
             let operator = &*plan.name;
             tracing::warn!(
                 operator,
-                since_ms = now,
+                since_ms,
                 "new rolling features are incomplete until their horizon has passed"
             );
         }
@@ -181,7 +207,7 @@ impl Update {
         } = self;
         let time = context.timestamp();
         if let Some(catalog) = &self.catalog {
-            rows.store.put(CATALOG_KEY, Some(catalog), -1, context)?;
+            catalog.write(&rows.store, context)?;
             self.catalog = None;
         }
         if history.newest < 0 {
@@ -229,7 +255,10 @@ impl<K, V, W> Operator<K, V, W> {
         let failed = |fault: Fault| fault.in_node(&plan.name);
         let mut update = match self.update.take() {
             Some(update) => update,
-            None => Update::open(plan, &self.store, self.clock.now().max(cx.stream_time())).map_err(failed)?,
+            None => {
+                let first = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
+                Update::open(plan, &self.store, self.clock.now().max(cx.stream_time()), first).map_err(failed)?
+            }
         };
         let result = cx.call(&plan.name, || -> Result<W> {
             write_key(&**key, record.key, &mut update.key).map_err(Fault::Unwritable)?;
@@ -253,7 +282,7 @@ impl<K, V, W> Receiver<K, V> for Operator<K, V, W> {
             return Ok(());
         }
         self.clock.observe(record.timestamp);
-        let cutoff = self.clock.now().saturating_sub(plan.grace).max(0);
+        let cutoff = self.grace.closed(self.clock.now()).max(0);
         if record.timestamp < cutoff {
             if let Some(late) = &self.late {
                 return late.forward(cx, record);
@@ -279,14 +308,30 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
     fn stored_time(&self) -> (i64, i64) {
         (-1, -1)
     }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.grace)
+    }
+    fn rewound(&self, cx: &TaskContext, lost_until: i64) -> ProcessResult {
+        let failed = |fault: Fault| fault.in_node(&self.definition.plan.name);
+        let Some(mut catalog) = Catalog::read(&self.store).map_err(failed)? else {
+            return Ok(());
+        };
+        catalog.added.values_mut().for_each(|time| *time = lost_until);
+        let context = cx.update_context(lost_until, cx.no_headers());
+        catalog.write(&self.store, &context).map_err(failed)
+    }
     fn is_due(&self) -> bool {
-        self.idle.is_due(self.clock.now())
+        self.sweep.is_due() || self.idle.is_due(self.clock.now())
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        let now = self.clock.now();
-        let expired = self
-            .idle
-            .expire(now, &cx.update_context(now, cx.no_headers()), has_time);
-        expired.map_err(|fault| fault.in_node(&self.definition.plan.name))
+        let (plan, now) = (&*self.definition.plan, self.clock.now());
+        let (context, failed) = (cx.update_context(now.max(0), cx.no_headers()), |fault: Fault| {
+            fault.in_node(&plan.name)
+        });
+        self.sweep.run(plan, &self.idle, &context, has_time).map_err(failed)?;
+        if self.sweep.is_due() {
+            return Ok(());
+        }
+        self.idle.expire(now, &context, has_time).map_err(failed)
     }
 }

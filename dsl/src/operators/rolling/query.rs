@@ -21,7 +21,7 @@ impl FeaturesSerde {
     /// Returns `None` if records that the time needs have expired.
     fn evaluate(&self, rows: &mut Rows, head: &[u8], as_of: Option<i64>) -> Result<Option<(i64, Vec<u8>)>, Fault> {
         let newest = History::newest_of(head)?;
-        let (layout, _) = Layout::read(&self.plan, &rows.store, newest)?;
+        let (layout, _) = Layout::read(&self.plan, &rows.store, newest, -1)?;
         let (mut history, time) = (History::new(&layout), as_of.unwrap_or(newest));
         history.read(&layout, head)?;
         let has_expired = |f: &Placed| history.covers(f.horizon, newest) && !history.covers(f.horizon, time);

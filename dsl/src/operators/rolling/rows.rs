@@ -13,13 +13,20 @@ use crate::{
     },
     store::{
         StoreFailure,
-        composite::{malformed, write_prefix},
+        composite::{KEYED, malformed, unescape, write_prefix},
     },
     table::faults,
     topology::AssembleError,
 };
 
 const PAGE_CACHE_BYTES: usize = 1 << 20;
+const VALUE: u8 = 2;
+
+/// Returns the slot if this is the key of the row of a distinct value.
+pub(super) fn slot_of_value(row_key: &[u8]) -> Option<usize> {
+    let (_, rest) = unescape(row_key.strip_prefix(&[KEYED])?)?;
+    usize::try_from(Reader(rest.strip_prefix(&[VALUE])?).varint().ok()?).ok()
+}
 
 pub(super) type Result<T> = std::result::Result<T, Fault>;
 
@@ -135,7 +142,7 @@ impl Rows {
                 put_varint(number, &mut self.key);
             }
             Row::Value(slot, value) => {
-                self.key.push(2);
+                self.key.push(VALUE);
                 put_varint(slot as u64, &mut self.key);
                 self.key.extend_from_slice(value);
             }

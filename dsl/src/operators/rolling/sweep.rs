@@ -1,0 +1,94 @@
+//! One pass over the store after a change of the features: deletes the values of removed distinct counts, and files keys by a
+//! shorter retention.
+//!
+//! While it lasts, a row has the key at which it continues.
+use std::{cell::RefCell, rc::Rc};
+
+use millstream_state::{KeyValueStore, UpdateContext};
+
+use super::{
+    catalog::Catalog,
+    expiry::{INDEX, IdleKeys},
+    layout::Plan,
+    partial::Kind,
+    rows::{Fault, Result, Rows, slot_of_value},
+};
+use crate::{engine::time::HasTime, store::composite::KEYED};
+
+/// Below the index, which earlier versions read to the end of the store.
+const POSITION: &[u8] = &[0, 1];
+
+pub(super) struct Sweep {
+    store: Rc<KeyValueStore>,
+    from: RefCell<Option<Vec<u8>>>,
+}
+
+/// Returns the first row that the change from a catalog to a plan can affect.
+fn first_affected(catalog: &Catalog, plan: &Plan) -> Option<Vec<u8>> {
+    let reduced = catalog.reduced_to(plan);
+    let mut removed = catalog
+        .inputs
+        .iter()
+        .zip(&reduced.inputs)
+        .filter(|(_, kept)| kept.is_none());
+    if removed.any(|(id, _)| id.as_ref().is_some_and(|id| id.contains(Kind::Distinct.name()))) {
+        return Some(vec![KEYED]);
+    }
+    (catalog.retention_or(plan.grace) > plan.retention()).then(|| vec![INDEX])
+}
+
+impl Sweep {
+    pub(super) fn open(plan: &Plan, store: Rc<KeyValueStore>) -> Result<Self> {
+        let mut row = Vec::new();
+        let interrupted = store.get(POSITION, &mut row)?.map(|_| row);
+        let new = match Catalog::read(&store) {
+            // The first record reports it.
+            Err(Fault::Malformed) => None,
+            catalog => catalog?.and_then(|catalog| first_affected(&catalog, plan)),
+        };
+        let from = RefCell::new(interrupted.into_iter().chain(new).min());
+        Ok(Self { store, from })
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.from.borrow().is_some()
+    }
+
+    pub(super) fn run(
+        &self,
+        plan: &Plan,
+        idle: &IdleKeys,
+        context: &dyn UpdateContext,
+        has_time: HasTime<'_>,
+    ) -> Result<()> {
+        let Some(from) = self.from.borrow().clone() else {
+            return Ok(());
+        };
+        // The catalog no longer shows the change once it is written, and must not list a feature that has lost rows.
+        let stored = Catalog::read(&self.store)?.unwrap_or_default();
+        let catalog = stored.reduced_to(plan);
+        if catalog != stored {
+            self.store.put(POSITION, Some(&from), -1, context)?;
+            catalog.write(&self.store, context)?;
+        }
+        let (mut rows, mut next, mut continues) = (Rows::new(self.store.clone()), None, true);
+        for row in self.store.range(Some(&from), None, false) {
+            let key = row?.key;
+            if !continues {
+                next = Some(key.to_vec());
+                break;
+            }
+            if key.first() == Some(&INDEX) {
+                idle.refile(&key, &mut rows, context)?;
+            } else if slot_of_value(&key).is_some_and(|slot| catalog.inputs.get(slot) == Some(&None)) {
+                self.store.put(&key, None, -1, context)?;
+            }
+            continues = has_time();
+        }
+        self.store.put(POSITION, next.as_deref(), -1, context)?;
+        self.from.replace(next);
+        // Reports the work also if there was no row.
+        has_time();
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds the time up to which an application had processed input without a `rolling` operator.
+//!
+//! Behind a new repartition topic the operator's own task is new, so each task upstream commits that time too.
+use std::collections::BTreeSet;
+
+use super::{
+    Subtopology, TopicRef, Topology, TopologyData,
+    holding::beyond,
+    node::{NodeKind, Role},
+};
+use crate::engine::{TaskGraph, marks::Mark};
+
+/// Takes a source topic and the name of a mark. Returns the highest value of the mark among the topic's committed offsets, where
+/// the partition time stands in for a missing mark.
+type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
+
+impl TopologyData {
+    /// Returns the topics from which records reach a node, also through repartition topics.
+    pub(super) fn topics_upstream(&self, index: usize) -> Vec<TopicRef> {
+        let topics = self.nodes.iter().enumerate().filter_map(|(n, node)| match &node.kind {
+            NodeKind::Source { topics, .. } => beyond(&self.nodes, n).contains(&index).then(|| topics.refs()),
+            _ => None,
+        });
+        topics.flatten().collect()
+    }
+}
+
+impl TaskGraph {
+    /// Returns the highest timestamp that the task had read from these topics when it was opened, or -1.
+    pub(super) fn time_read_from(&self, topics: &[TopicRef]) -> i64 {
+        let times = self.context.marks.source_times.borrow();
+        let read = self
+            .sources()
+            .iter()
+            .zip(&*times)
+            .filter(|(topic, _)| topics.contains(topic));
+        read.fold(-1, |highest, (_, time)| highest.max(*time))
+    }
+}
+
+impl Topology {
+    /// Marks that time in a task that was just opened.
+    #[doc(hidden)]
+    pub fn mark_added_features(&self, subtopology: &Subtopology, graph: &TaskGraph, committed: Committed<'_>) {
+        let marks = &graph.context.marks;
+        let (known, members) = (marks.take(Mark::AddedAt), BTreeSet::from_iter(&subtopology.nodes));
+        let nodes = self.inner.nodes.iter().enumerate();
+        for (index, node) in nodes.filter(|(_, node)| node.role == Role::Rolling) {
+            let (name, topics) = (Mark::AddedAt.name(&node.name), self.inner.topics_upstream(index));
+            let (own, others): (Vec<_>, Vec<_>) = topics.into_iter().partition(|t| graph.sources().contains(t));
+            let upstream = others.iter().filter_map(|topic| committed(topic, &name));
+            let time = match known.get(&name) {
+                _ if own.is_empty() => continue,
+                Some(time) => *time,
+                None if marks.known_clocks.borrow().contains(&index) => -1,
+                None if members.contains(&index) => upstream.fold(graph.time_read_from(&own), i64::max),
+                None => graph.time_read_from(&own),
+            };
+            marks.set(Mark::AddedAt, &node.name, time);
+        }
+    }
+}

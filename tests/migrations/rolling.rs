@@ -1,0 +1,129 @@
+//! Changes of rolling features.
+use millstream::prelude::*;
+
+use crate::{Mode, site::*};
+
+const CHANGELOG: &str = "shop-recent-changelog";
+
+/// Copies the input, with or without features over ten days. They follow a repartition topic if `is_regrouped`.
+fn payments(builder: &StreamsBuilder, has_features: bool, is_regrouped: bool) {
+    let mut payments = builder.stream::<String, i64>("in");
+    payments.to("copy");
+    if has_features && is_regrouped {
+        payments = payments.repartition_with(Repartitioned::named("by-card"));
+    }
+    if has_features {
+        recent(&payments, days(10), hours(1));
+    }
+}
+
+/// The operator is restarted before its first record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_rolling_operator_does_not_claim_a_complete_horizon() {
+    for (mode, is_regrouped) in Mode::all().flat_map(|mode| [(mode, false), (mode, true)]) {
+        let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(20 * DAY));
+        site.write("in", (0..5).map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&site, |builder| payments(builder, false, is_regrouped)).await;
+        mode.run(&site, |builder| payments(builder, true, is_regrouped)).await;
+        site.write("in", [5, 14, 15].map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&site, |builder| payments(builder, true, is_regrouped)).await;
+        assert_eq!(site.values("out", "ann"), [-1, -1, 3], "{mode:?} {is_regrouped}");
+    }
+}
+
+/// Most partitions of the operator get their first record only after a restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_that_was_there_from_the_start_is_complete() {
+    let (site, t) = (Site::new(&["in", "out"], 4), ago(DAY));
+    let version = || {
+        topology(|builder| {
+            let large = builder.stream::<String, i64>("in").filter(|_, amount| *amount > 0);
+            recent(
+                &large.repartition_with(Repartitioned::named("by-card")),
+                days(10),
+                hours(1),
+            );
+        })
+    };
+    for amount in [0, 1] {
+        site.write("in", (0..20).map(|n| (format!("card {n}"), amount, t)));
+        site.run(version()).await.unwrap();
+    }
+    let counts: Vec<i64> = site.read("out").into_iter().map(|(_, count)| count).collect();
+    assert_eq!(counts, [1; 20]);
+}
+
+#[tokio::test]
+async fn features_that_a_bad_timestamp_has_emptied_are_incomplete() {
+    let (site, t) = (Site::new(&["in", "out"], 1), now_ms() - MINUTE);
+    let version = || topology(|builder| recent(&builder.stream("in"), minutes(10), minutes(1)));
+    site.write("in", (0..3).map(|n| ("ann", 1, t + n)));
+    site.write("in", [("bob", 1, t + 50 * MINUTE)]);
+    site.run(version()).await.unwrap();
+    site.run_as(site.app().rewind_stream_time(t + 2), version())
+        .await
+        .unwrap();
+    site.write("in", [("ann", 1, t + 10), ("ann", 1, t + 15 * MINUTE)]);
+    site.run(version()).await.unwrap();
+    assert_eq!(site.values("out", "ann"), [1, 2, 3, -1, 1]);
+}
+
+/// The key has expired, so its features at an earlier time would lack a record.
+#[tokio::test]
+async fn a_longer_grace_period_admits_no_record_that_was_late() {
+    let (site, t) = (Site::new(&["in", "out"], 1), ago(DAY));
+    let version = |grace| topology(|builder| recent(&builder.stream("in"), minutes(10), grace));
+    site.write("in", [("ann", 1, t), ("bob", 1, t + HOUR)]);
+    site.run(version(minutes(1))).await.unwrap();
+    site.write(
+        "in",
+        [("ann", 1, t + MINUTE), ("bob", 1, t + 2 * HOUR), ("cem", 1, t + HOUR)],
+    );
+    site.run(version(hours(5))).await.unwrap();
+    assert_eq!([site.values("out", "ann"), site.values("out", "cem")], [[1], [1]]);
+}
+
+/// A distinct count of addresses over one hour is removed. The key stays active.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_values_of_a_removed_distinct_count_are_deleted() {
+    let version = |builder: &StreamsBuilder, has_addresses: bool| {
+        let mut features = Rolling::<i64>::named("recent");
+        if has_addresses {
+            features.distinct("addresses", [hours(1)], |n| (*n > 0).then(|| format!("address-{n}")));
+        }
+        let [shops] = features.distinct("shops", [days(4)], |n| format!("shop-{}", n % 5));
+        let payments = builder.stream::<String, i64>("in").group_by_key();
+        payments.rolling(features, move |_, r| r[shops]).to("out");
+    };
+    for mode in Mode::all() {
+        let (site, t) = (Site::new(&["in", "out"], 1), ago(9 * DAY));
+        site.write("in", (1..=40).map(|n| ("ann", n, t + n * MINUTE)));
+        mode.run(&site, |builder| version(builder, true)).await;
+        let before = site.rows_with(CHANGELOG, "address-");
+        site.write("in", [("ann", 0, t + HOUR)]);
+        mode.run(&site, |builder| version(builder, false)).await;
+        assert_eq!(site.rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
+        assert_eq!(site.values("out", "ann").last(), Some(&5));
+        // The records themselves leave with the longest horizon.
+        site.write("in", (3..300).map(|n| ("ann", 0, t + n * 30 * MINUTE)));
+        mode.run(&site, |builder| version(builder, false)).await;
+        assert_eq!(site.rows_with(CHANGELOG, "address-"), 0, "{mode:?}");
+    }
+}
+
+/// Twenty days after the change, the keys from before must be gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_keys_expire_by_the_shortened_horizon_or_grace_period() {
+    let before = [(days(90), hours(1)), (days(1), days(90))];
+    for (mode, (horizon, grace)) in Mode::all().flat_map(|mode| before.map(|before| (mode, before))) {
+        let (site, t) = (Site::new(&["in", "out"], 1), ago(30 * DAY));
+        site.write("in", (0..10).map(|n| (format!("former-{n}"), 1, t + n)));
+        mode.run(&site, |builder| recent(&builder.stream("in"), horizon, grace))
+            .await;
+        site.write("in", (1..=20).map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&site, |builder| recent(&builder.stream("in"), days(1), hours(1)))
+            .await;
+        assert_eq!(site.rows_with(CHANGELOG, "former-"), 0, "{mode:?}");
+        assert_eq!(site.values("out", "ann").last(), Some(&2));
+    }
+}
