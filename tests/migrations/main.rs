@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod grace;
+mod ranking;
 mod rolling;
 #[path = "../support/site.rs"]
 mod site;

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The number of lists rebuilt between two commit opportunities after N has changed.
-const RESIZED_PER_STEP: usize = 256;
+pub(super) const RESIZED_PER_STEP: usize = 256;
 /// The number of marked groups that triggers a commit request.
 const MAX_UNCONFIRMED: usize = 100_000;
 
@@ -77,7 +77,7 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
     })
 }
 
-fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
+pub(super) fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 

@@ -1,11 +1,23 @@
 //! Merges the top lists that the upstream tasks send for a group.
-use std::{rc::Rc, sync::Arc};
+//!
+//! After a change of N it merges all groups again: in a rolling restart, the longer lists may have reached the old version.
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
 
-use millstream_state::{KeyValueStore, StateError, UpdateContext};
+use millstream_state::{Headers, KeyValueStore, StateError};
 
-use super::rank::{flip, ranks};
+use super::{
+    local::{RESIZED_PER_STEP, outside_record},
+    rank::{flip, ranks},
+};
 use crate::{
-    engine::{Change, NodeFactory, ProcessResult, Receiver, Record, TaskContext, factory::factory, port},
+    engine::{
+        Cancellable, Change, NodeFactory, ProcessError, ProcessResult, PunctuationType, Receiver, Record, TaskContext,
+        factory::factory, port,
+    },
     serde::{
         framing::{Malformed, Reader, put_field},
         write_key,
@@ -17,6 +29,9 @@ use crate::{
     },
 };
 
+/// The key, among the lists, of the N that the results were merged for. It is 0 while they are merged again.
+const MERGED_FOR: &[u8] = &[0];
+
 struct Merge<G, L> {
     plan: RowsPlan<G, L>,
     n: usize,
@@ -25,6 +40,10 @@ struct Merge<G, L> {
     lists: Rc<KeyValueStore>,
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
+    /// The stored value of [`MERGED_FOR`].
+    merged_for: Cell<Option<u64>>,
+    /// While the results are for another N: the next group to merge, and the punctuation that does so.
+    resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
 
 pub(super) fn operator<G: 'static, L: 'static>(
@@ -35,14 +54,21 @@ pub(super) fn operator<G: 'static, L: 'static>(
     send_old: bool,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port(Merge {
+        let merge = Rc::new(Merge {
             plan: plan.clone(),
             n,
             is_float,
             lists: getter::key_value(scope, &lists)?,
             results: getter::key_value(scope, &plan.store)?,
             output: Output::open(scope, Some(&plan), send_old)?,
-        }))
+            merged_for: Cell::new(None),
+            resizing: RefCell::default(),
+        });
+        let (started, acknowledged) = (merge.clone(), merge.clone());
+        scope.on_init(move |cx| started.check_n(cx));
+        // Under at-least-once processing, the new N must not be logged before the results.
+        scope.on_acknowledged(move |cx| Ok(acknowledged.merged_for.get() == Some(0) && acknowledged.record_n(cx)?));
+        Ok(port::<G, Vec<u8>>(merge))
     })
 }
 
@@ -54,21 +80,72 @@ fn parse(message: &[u8]) -> Result<([u8; 4], &[u8]), Malformed> {
 }
 
 impl<G: 'static, L: 'static> Merge<G, L> {
-    /// Replaces the list of one partition, and returns the serialized result.
-    fn merge(
-        &self,
-        group: &[u8],
-        (partition, list): ([u8; 4], &[u8]),
-        context: &dyn UpdateContext,
-    ) -> Result<Vec<u8>, StateError> {
-        let prefix = prefix_of(group);
-        self.lists.put(
-            &[&prefix[..], &partition].concat(),
-            (!list.is_empty()).then_some(list),
-            -1,
-            context,
-        )?;
-        let rows = self.lists.prefix(&prefix).collect::<Result<Vec<_>, _>>()?;
+    fn stored<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
+        result.map_err(|error| faults::store(&self.plan.store, error))
+    }
+
+    fn check_n(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
+        let mut row = Vec::new();
+        let found = self.stored(self.lists.get(MERGED_FOR, &mut row))?;
+        self.merged_for
+            .set(found.and(row.first_chunk().copied().map(u64::from_be_bytes)));
+        if self.merged_for.get() == Some(self.n as u64) || self.results.range(None, None, false).next().is_none() {
+            return Ok(());
+        }
+        let this = Rc::downgrade(self);
+        let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
+        let punctuation = cx.schedule(&self.plan.store, 1, PunctuationType::WallClock, Rc::new(step));
+        self.resizing.replace(Some((Vec::new(), punctuation)));
+        Ok(())
+    }
+
+    /// Returns whether the stored N has changed.
+    fn record_n(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
+        let n = if self.resizing.borrow().is_some() {
+            0
+        } else {
+            self.n as u64
+        };
+        let has_changed = self.merged_for.replace(Some(n)) != Some(n);
+        if has_changed {
+            self.stored(
+                self.lists
+                    .put(MERGED_FOR, Some(&n.to_be_bytes()), -1, &outside_record(cx)),
+            )?;
+        }
+        Ok(has_changed)
+    }
+
+    fn resize(&self, cx: &TaskContext) -> ProcessResult {
+        self.record_n(cx)?;
+        let Some((from, punctuation)) = self.resizing.take() else {
+            return Ok(());
+        };
+        let rows = self.results.range(Some(&from), None, false).take(RESIZED_PER_STEP + 1);
+        let rows: Vec<_> = self.stored(rows.collect())?;
+        for row in rows.iter().take(RESIZED_PER_STEP) {
+            let result = self.stored(self.merge(&row.key))?;
+            // A result whose key has been migrated to another encoding has no lists under it.
+            if *result != *row.value && !result.is_empty() {
+                let key = self.plan.key.deserialize(&row.key);
+                let key = key.map_err(|e| faults::row::<G>(&self.plan.store, self.results.name(), e))?;
+                let origin = (row.timestamp, cx.no_headers());
+                cx.deferred(&row.key, || {
+                    let emitted = self.emit(cx, (&key, &row.key), &result, origin);
+                    emitted.or_else(|error| cx.operator_failed(error, origin.0, origin.1))
+                })?;
+            }
+        }
+        match rows.get(RESIZED_PER_STEP) {
+            Some(next) => *self.resizing.borrow_mut() = Some((next.key.to_vec(), punctuation)),
+            None => punctuation.cancel(),
+        }
+        Ok(())
+    }
+
+    /// Returns the serialized result of a group.
+    fn merge(&self, group: &[u8]) -> Result<Vec<u8>, StateError> {
+        let rows = self.lists.prefix(&prefix_of(group)).collect::<Result<Vec<_>, _>>()?;
         let (mut all, mut result) = (Vec::new(), Vec::new());
         for row in &rows {
             all.extend(ranks(&row.value).map_err(|_| malformed(&self.lists))?);
@@ -85,34 +162,51 @@ impl<G: 'static, L: 'static> Merge<G, L> {
     fn update(&self, cx: &TaskContext, record: &Record<'_, G, Vec<u8>>) -> ProcessResult {
         let (node, mut group, mut old) = (&self.plan.store, Vec::new(), Vec::new());
         write_key(&*self.plan.key, record.key, &mut group).map_err(|e| faults::write("group", node, e))?;
-        let message = parse(record.value).map_err(|e| faults::read(node, e.into()))?;
+        let (partition, list) = parse(record.value).map_err(|e| faults::read(node, e.into()))?;
+        if self.merged_for.get() != Some(0) {
+            self.record_n(cx)?;
+        }
         let context = cx.update_context(record.timestamp, record.headers);
-        let result = self
-            .merge(&group, message, &context)
-            .map_err(|e| faults::store(node, e))?;
-        let stored_at = self.results.get(&group, &mut old).map_err(|e| faults::store(node, e))?;
+        let row_key = [&prefix_of(&group)[..], &partition].concat();
+        self.stored(
+            self.lists
+                .put(&row_key, (!list.is_empty()).then_some(list), -1, &context),
+        )?;
+        let result = self.stored(self.merge(&group))?;
+        let stored_at = self.stored(self.results.get(&group, &mut old))?;
         // Under at-least-once processing, a stored result may never have been delivered.
         if result == old && !cx.defers_deletions() {
             return Ok(());
         }
+        let timestamp = record.timestamp.max(stored_at.unwrap_or(0));
+        self.emit(cx, (record.key, &group), &result, (timestamp, record.headers))
+    }
+
+    fn emit(
+        &self,
+        cx: &TaskContext,
+        (key, group): (&G, &[u8]),
+        result: &[u8],
+        (timestamp, headers): (i64, &Headers),
+    ) -> ProcessResult {
         let new = (!result.is_empty())
-            .then(|| self.plan.value.deserialize(&result))
+            .then(|| self.plan.value.deserialize(result))
             .transpose();
-        let new = new.map_err(|e| faults::row::<L>(node, self.lists.name(), e))?;
+        let new = new.map_err(|e| faults::row::<L>(&self.plan.store, self.lists.name(), e))?;
         let change = Change {
-            key: record.key,
+            key,
             new: new.as_ref(),
             old: None,
             is_latest: true,
-            timestamp: record.timestamp.max(stored_at.unwrap_or(0)),
-            headers: record.headers,
-            key_bytes: Some(&group),
+            timestamp,
+            headers,
+            key_bytes: Some(group),
         };
         self.output.emit(cx, change, OldValue::Stored)
     }
 }
 
-impl<G: 'static, L: 'static> Receiver<G, Vec<u8>> for Merge<G, L> {
+impl<G: 'static, L: 'static> Receiver<G, Vec<u8>> for Rc<Merge<G, L>> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, G, Vec<u8>>) -> ProcessResult {
         let result = self.update(cx, &record);
         result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))

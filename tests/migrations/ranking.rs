@@ -1,0 +1,72 @@
+//! Changes of `n` in `top_n`.
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+use tempfile::tempdir;
+
+use crate::site::*;
+
+/// `n` goes from 1 to 2 in a rolling restart. Each of 100 groups has two rows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_with_a_larger_n_completes_every_list() {
+    roll(ProcessingGuarantee::ExactlyOnce).await;
+    roll(ProcessingGuarantee::AtLeastOnce).await;
+}
+
+async fn roll(guarantee: ProcessingGuarantee) {
+    let (site, t, second) = (Site::new(&["in", "out"], 4), ago(HOUR), tempdir().unwrap());
+    let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
+    site.write("in", (0..200).map(|n| (format!("group {}/{n}", n / 2), n, t)));
+    let app = || {
+        site.app()
+            .group_protocol(GroupProtocol::Classic)
+            .processing_guarantee(guarantee)
+            .commit_interval(millis(100))
+    };
+    let old = app().start_on(site.cluster.clone(), version(1)).await.unwrap();
+    old.until_caught_up(site.left()).await.unwrap();
+    let new = app()
+        .state_dir(second.path())
+        .start_on(site.cluster.clone(), version(2))
+        .await
+        .unwrap();
+    let running = || {
+        new.metrics_handle()
+            .report()
+            .tasks
+            .iter()
+            .filter(|task| task.is_running)
+            .count()
+    };
+    site.until("the new instance has half of the tasks", || running() >= 4)
+        .await;
+    tokio::time::sleep(seconds(1)).await;
+    new.until_caught_up(site.left()).await.unwrap();
+    site.close(old).await.unwrap();
+    site.until("the new instance has all tasks", || running() == 8).await;
+    let short = || {
+        BTreeMap::from_iter(site.read("out"))
+            .into_values()
+            .filter(|length| *length != 2)
+            .count()
+    };
+    for _ in 0..30 {
+        new.until_caught_up(site.left()).await.unwrap();
+        if short() == 0 {
+            return;
+        }
+        tokio::time::sleep(millis(100)).await;
+    }
+    assert_eq!(short(), 0, "groups whose list still has one row");
+}
+
+#[tokio::test]
+async fn a_restart_with_the_same_n_emits_nothing() {
+    let site = Site::new(&["in", "out"], 2);
+    let version = || topology(|builder| ranking(&builder.table_with("in", "sold"), 2));
+    site.write("in", (0..20).map(|n| (format!("group {}/{n}", n / 4), n, ago(HOUR))));
+    site.run(version()).await.unwrap();
+    let before = site.read("out");
+    site.run(version()).await.unwrap();
+    assert_eq!(site.read("out"), before);
+}
