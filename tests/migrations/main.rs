@@ -1,6 +1,7 @@
 //! Changes between two versions of an application for which a task migrates its state.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod call_ids;
 mod grace;
 mod ranking;
 mod rolling;

@@ -213,7 +213,10 @@ impl Task {
             self.restart(index, seen)?;
             return Ok(Resume::Reassign);
         }
-        self.logs.wants_commit |= log.origin == Origin::Recreated;
+        if log.origin == Origin::Recreated {
+            self.logs.wants_commit = true;
+            self.graph.restart_log(&input.partition.topic, log.id.map(LogId::bits));
+        }
         if log.id.is_none() && seen.is_some() {
             input.log.id = seen;
             self.recommit(|_| true);
@@ -234,6 +237,7 @@ impl Task {
         if let Some(input) = self.inputs.get_mut(index) {
             input.log.accept_recreation(&input.partition)?;
             input.log.former_id = std::mem::replace(&mut input.log.id, id);
+            self.graph.restart_log(&input.partition.topic, id.map(LogId::bits));
             self.jump(index, 0, None);
             self.recommit(|_| true);
         }
@@ -273,6 +277,7 @@ impl Task {
         warn(&input.partition, &message, end);
         // The epoch below `end` is at most this one, which is enough to detect a further truncation.
         let epoch = input.log.epoch_at(position);
+        self.graph.restart_log(&input.partition.topic, None);
         self.jump(index, end, epoch);
         Ok(())
     }
@@ -334,6 +339,9 @@ impl Task {
             return Err(log.stop(&input.partition, &format!("{message}{hint}")));
         };
         warn(&input.partition, &message, next);
+        if next < position {
+            self.graph.restart_log(&input.partition.topic, None);
+        }
         self.jump(index, next, None);
         Ok(())
     }

@@ -6,21 +6,24 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::saved_time::name;
+use super::{TaskGraph, saved_time::name};
 
 /// The kind of a mark. Its prefix is part of the stored format.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
     /// By `rolling` operator: the time up to which the task had processed input without it, or -1.
     AddedAt,
+    /// By source topic: `restarts(32) identity(32)`, once its offsets have started to repeat.
+    Log,
 }
 
 impl Mark {
-    const ALL: &[Self] = &[Self::AddedAt];
+    const ALL: &[Self] = &[Self::AddedAt, Self::Log];
 
     fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
+            Self::Log => "#L",
         }
     }
 
@@ -69,5 +72,19 @@ impl Marks {
         let marks = saved.iter().filter(|(name, _)| is_mark(name));
         self.values.replace(marks.cloned().collect());
         self.source_times.replace(source_times.to_vec());
+    }
+}
+
+impl TaskGraph {
+    /// States that an input continues in a log that repeats earlier offsets, so that its records get other call IDs. Repeating
+    /// the statement with the same `identity` changes nothing.
+    #[doc(hidden)]
+    pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
+        let marks = &self.context.marks;
+        let known = marks.get(Mark::Log, topic);
+        if self.has_async() && (identity.is_none() || known.map(|mark| mark as u32) != identity) {
+            let restarts = known.map_or(0, |mark| mark >> 32) + 1;
+            marks.set(Mark::Log, topic, (restarts << 32) | i64::from(identity.unwrap_or(0)));
+        }
     }
 }

@@ -8,7 +8,7 @@ use super::{
     CallId,
     row::{Held, hash},
 };
-use crate::engine::{TaskContext, poll::Cause};
+use crate::engine::{TaskContext, marks::Mark, poll::Cause};
 
 pub(super) struct Ids {
     /// `application/operator`.
@@ -16,7 +16,7 @@ pub(super) struct Ids {
     partition: i32,
     /// The topic of the last ID, and the ID up to its offset.
     prefix: Option<(Rc<str>, Arc<str>)>,
-    /// The topic, offset and upstream call of the last record, and how many records before it had the same.
+    /// The topic, offset and upstream call or log of the last record, and how many records before it had the same.
     last: Option<(Rc<str>, i64, Option<u64>)>,
     count: u64,
 }
@@ -36,7 +36,7 @@ impl Ids {
     /// Returns the number of the current record among those of its source record.
     ///
     /// Counting works only for records that arrive in one uninterrupted run. Others could get the same number twice, and a
-    /// service would skip the second call.
+    /// service would skip the second call. So would the records of a topic whose offsets repeat, so their number names the log.
     pub(super) fn number(
         &mut self,
         cx: &TaskContext,
@@ -52,6 +52,7 @@ impl Ids {
                 return hash(&[&cx.wall_clock_ms().to_be_bytes(), &sequence.to_be_bytes(), key, value]);
             }
         };
+        let upstream = upstream.or_else(|| cx.marks.get(Mark::Log, &context.topic).map(i64::unsigned_abs));
         let origin = Some((context.topic.clone(), context.offset, upstream));
         self.count = if origin == self.last { self.count + 1 } else { 0 };
         self.last = origin;

@@ -1,0 +1,91 @@
+//! Call IDs after the offsets of a source topic have started to repeat.
+use std::sync::{Arc, Mutex};
+
+use millstream::{cluster::Cluster, prelude::*};
+
+use crate::site::*;
+
+fn write(site: &Site, amounts: std::ops::RangeInclusive<i64>) {
+    site.write("in", amounts.map(|amount| ("ann", amount, ago(HOUR))));
+}
+
+fn recreate(site: &Site) {
+    let mut admin = site.cluster.admin("operator").unwrap();
+    admin.delete_topics(&["in".to_owned()], site.left()).unwrap();
+    site.cluster.create_topics(&["in"], 1).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_a_recreated_topic_get_new_call_ids() {
+    for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
+        let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
+        let builder = || site.app().processing_guarantee(guarantee);
+        write(&site, 1..=5);
+        let app = builder()
+            .start_on(site.cluster.clone(), ledger.topology())
+            .await
+            .unwrap();
+        app.until_caught_up(site.left()).await.unwrap();
+        recreate(&site);
+        write(&site, 6..=7);
+        site.until("the last record is booked", || ledger.booked().contains(&7))
+            .await;
+        app.until_caught_up(site.left()).await.unwrap();
+        site.close(app).await.unwrap();
+        // A restart must not return to the first IDs.
+        write(&site, 8..=9);
+        site.run_as(builder(), ledger.topology()).await.unwrap();
+        assert_eq!(ledger.booked(), Vec::from_iter(1..=9));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_after_a_truncation_get_new_call_ids() {
+    let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
+    write(&site, 1..=5);
+    let app = site
+        .app()
+        .start_on(site.cluster.clone(), ledger.topology())
+        .await
+        .unwrap();
+    app.until_caught_up(site.left()).await.unwrap();
+    site.cluster.truncate("in", 0, 3).unwrap();
+    write(&site, 6..=8);
+    site.until("the last record is booked", || ledger.booked().contains(&8))
+        .await;
+    app.until_caught_up(site.left()).await.unwrap();
+    assert_eq!(ledger.booked(), Vec::from_iter(1..=8));
+}
+
+/// The topic is recreated while the application is stopped and holds a record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_record_keeps_its_call_id() {
+    let (site, calls) = (Site::new(&["in"], 1), Arc::new(Mutex::new(Vec::new())));
+    let version = |hangs: bool| {
+        let calls = calls.clone();
+        let call = move |call: Call<String, i64>| {
+            calls.lock().unwrap().push((call.value, call.id.to_string()));
+            async move {
+                if hangs {
+                    std::future::pending::<()>().await;
+                }
+                Ok::<_, BoxError>(())
+            }
+        };
+        let options = Async::named("book").timeout(hours(1));
+        topology(|builder| builder.stream::<String, i64>("in").for_each_async(call, options))
+    };
+    write(&site, 1..=1);
+    let app = site.app().start_on(site.cluster.clone(), version(true)).await.unwrap();
+    site.until("the record is called", || !calls.lock().unwrap().is_empty())
+        .await;
+    site.close(app).await.unwrap();
+    recreate(&site);
+    write(&site, 2..=2);
+    site.run(version(false)).await.unwrap();
+    let mut calls = calls.lock().unwrap().clone();
+    calls.sort();
+    let first = (1, "shop/book/in/0/0/0".to_owned());
+    assert_eq!(calls[..2], [first.clone(), first.clone()]);
+    assert!(calls[2].0 == 2 && calls[2].1 != first.1, "{calls:?}");
+}
